@@ -27,7 +27,8 @@ from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 from tinymlaas.models.tflite import tensor_lists
 from tinymlaas.module import archive, stored_zip
-from tinymlaas.samples.readers import folder_samples, loading
+from tinymlaas.samples.readers import loading
+from tinymlaas.samples.readers.folders import sample_folders
 from tinymlaas.samples.readers.formats import file_formats, picture_files
 from tinymlaas.samples.readers.tables import table_text
 from tinymlaas.samples.user_files import excerpts, unzipping
@@ -79,7 +80,7 @@ def _files() -> Rows:
         ),
         "table (CSV and the like)": _size(table_text.MAX_TEXT_BYTES),
         "PNG or JPEG file; camera's frame": (
-            f"{_size(folder_samples.MAX_PICTURE_BYTES)} and {picture_files.MAX_PIXELS:,} pixels; "
+            f"{_size(sample_folders.MAX_PICTURE_BYTES)} and {picture_files.MAX_PIXELS:,} pixels; "
             f"{_size(MAX_FRAME_BYTES)}"
         ),
         "ZIP file (`.npz`, `.keras`)": (

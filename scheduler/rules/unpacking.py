@@ -37,9 +37,9 @@ def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
             fields["whole"] = order.race.limits.loss is not None
         if role == "recordings":
             fields |= {"sensor": Sensor.of(order, order.rate), "training": order.training}
-            if index := order.index:
-                fields["index"] = ModelFile(digest=index.digest, filename=index.filename)
-                fields["must_understand"] = ("index",)
+        if role in ("recordings", "data") and (index := order.index):
+            fields["index"] = ModelFile(digest=index.digest, filename=index.filename)
+            fields["must_understand"] = ("index",)
         tasks.append(UnpackTask.model_validate(fields))
     return tasks
 
@@ -54,6 +54,8 @@ def with_unpacked_file(order: CompileOrder, role: FileRole, file: UnpackedFile) 
     changes: dict[str, object] = {role: payload}
     if role == "recordings":  # for the module, a rate would count inferences
         changes = {"model": payload, "rate": None, "file_pattern": None, "index": None}
+    elif role == "data":  # the packed samples hold what the index says
+        changes["index"] = None
     elif role == "calibration" and order.calibration:
         changes[role] = order.calibration.model_copy(update={"samples": payload})
     elif role == "model":

@@ -9,7 +9,13 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath, model_path
-from tinymlaas.cli.modules import GivenCalibration, GivenData, GivenPattern, GivenStudent
+from tinymlaas.cli.modules import (
+    GivenCalibration,
+    GivenData,
+    GivenIndex,
+    GivenPattern,
+    GivenStudent,
+)
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.store import LocalOption, open_store
 from tinymlaas.contract.errors import StoreError, UsageError, one_line
@@ -40,6 +46,7 @@ def evidence(
     data: GivenData = None,
     student: GivenStudent = None,
     file_pattern: GivenPattern = None,
+    index: GivenIndex = None,
 ) -> None:
     """Test and rebuild a module; put the results in one signed file."""
     from tinymlaas.checks.audit import evidence as audit
@@ -62,7 +69,7 @@ def evidence(
         checked = modules.verify(module, key)
         file = file or module.with_suffix(".evidence.zip")
         check_file(file, keep=(module, model, calibration, data, student))
-        source_files = GivenFiles(model, calibration, data, student, file_pattern)
+        source_files = GivenFiles(model, calibration, data, student, file_pattern, index)
         signer = UserSigner(from_environment())
         with output.progress() as progress:
             evidence_index, content = audit.make_evidence(
@@ -127,10 +134,7 @@ def affected(
         ),
     ] = None,
     file_pattern: GivenPattern = None,
-    index: Annotated[
-        Path | None,
-        typer.Option(metavar="FILE.csv", readable=False, help="With --from: the training's index."),
-    ] = None,
+    index: GivenIndex = None,
 ) -> None:
     """List the stored modules that a faulty compiler, model or data set has made."""
     from tinymlaas.checks.audit.affected import keep_made_from, write_modules

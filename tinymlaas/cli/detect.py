@@ -16,7 +16,7 @@ _EVENTS = "What counts as an event"
 _SETTINGS = "The detector; default: as in the header, or chosen"
 
 
-@job_options("columns", "label_column")
+@job_options("columns", "label_column", "index")
 def detect(
     module: ModulePath,
     recordings: Annotated[
@@ -146,6 +146,7 @@ def detect(
             simulate=simulate,
             columns=options.checked(flag).columns,
             label_column=options.label_column,
+            index=options.index,
             output=output,
             model=model,
             calibration=calibration,

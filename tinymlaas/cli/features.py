@@ -75,7 +75,7 @@ def check(
 
 
 @app.command("write")
-@job_options(*READING)
+@job_options(*READING, "index")
 def write(
     features_file: _Features,
     folder: Annotated[
@@ -103,6 +103,7 @@ def write(
             folder,
             target,
             **{name: options[name] for name in READING},
+            index=options.index,
             progress=progress,
         )
     if as_json:

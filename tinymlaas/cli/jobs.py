@@ -71,7 +71,7 @@ def submit(
     from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
 
     options = options.checked(flag)
-    if options.data is not None and not is_folder_or_zipped(options.data):
+    if options.data is not None and not (options.index or is_folder_or_zipped(options.data)):
         _check_data(options.data, model, need_labels=options.needs_labels())
     board_name, profile, remarks = _resolve_board(board, options)
     output = Output(as_json)

@@ -56,7 +56,7 @@ _NUMBERS = "Running the module again"
 _BOARD = "On a board"
 
 
-@job_options("meanings", *READING)
+@job_options("meanings", *READING, "index")
 def run(
     module: ModulePath,
     data: Annotated[
@@ -226,6 +226,7 @@ def run(
             max_boxes=max_boxes,
             meanings=options.checked(flag).meanings,
             **{name: options.checked(flag)[name] for name in READING},
+            index=options.index,
             progress=progress,
             on_board=probe_runner.make_sample_runner(progress) if probe_runner else on_board,
         )
@@ -590,6 +591,10 @@ GivenPattern = Annotated[
     str | None,
     typer.Option(metavar="PATTERN", help="With a folder of samples: the job's --file-pattern."),
 ]
+GivenIndex = Annotated[
+    Path | None,
+    typer.Option(metavar="FILE.csv", readable=False, help="With recordings: the job's --index."),
+]
 
 
 def rebuild(
@@ -607,6 +612,7 @@ def rebuild(
     data: GivenData = None,
     student: GivenStudent = None,
     file_pattern: GivenPattern = None,
+    index: GivenIndex = None,
 ) -> None:
     """Compile a module again from its provenance, and compare.
 
@@ -620,7 +626,7 @@ def rebuild(
     checked = modules.verify(
         module, demands=modules.SignaturePolicy(key, builders=tuple(builder or ()))
     )
-    source_files = GivenFiles(model, calibration, data, student, file_pattern)
+    source_files = GivenFiles(model, calibration, data, student, file_pattern, index)
     with output.progress() as progress:
         report = module_rebuild.rebuild(checked.archive, checked.asked, source_files, progress)
     output.notices(module_rebuild.describe_skipped_steps(report))

@@ -71,4 +71,5 @@ class Keywords(TypedDict, total=False):
     capacity: int | str | None
     int8_weights: bool
     box_layout: Sequence[str] | str | None
+    index: Samples | None
     groups: Samples | None

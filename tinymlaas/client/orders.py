@@ -255,10 +255,16 @@ def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> 
         files.append(open_samples(options.data, DATA, True, options))
     if options.student is not None:
         files.append(load_job_model(options.student, options))
-    # The recordings of a training take the model's place, and may come with an index table.
-    if files[0].index is not None:
-        files.append(_load_input_file(files[0].index, "index"))
+    if index := _find_index_to_send(files[0], options):
+        if options.data is None and files[0].training is None:
+            raise UsageError("--index describes the recordings of --data: give these too")
+        files.append(_load_input_file(index, "index"))
     return files
+
+
+def _find_index_to_send(model: UserFile, options: Options) -> Samples | None:
+    """Return the index if a worker applies it; recordings at a path are packed with it here."""
+    return model.index or (None if isinstance(options.data, str | Path) else options.index)
 
 
 def _build_order(
@@ -292,7 +298,8 @@ def _build_order(
     if isinstance(options.deadline, timedelta):
         fields["deadline"] = datetime.now(UTC) + options.deadline
     # The files are taken from the end; their order is that of `_collect_input_files`.
-    if model.index is not None:
+    fields["index"] = None
+    if _find_index_to_send(model, options):
         index = samples.pop()
         fields["index"] = payload(index, _safe_name(index.name, "index.csv"))
     if options.student is not None:
@@ -407,7 +414,8 @@ def _pack_samples_for_farm(
     from tinymlaas.samples.readers import check_file
     from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
 
-    if isinstance(source, str | Path) and is_folder_or_zipped(Path(source)):
+    is_indexed = file_role == DATA and options.index is not None
+    if isinstance(source, str | Path) and (is_indexed or is_folder_or_zipped(Path(source))):
         file = _load_input_file(open_job_samples(source, file_role, takes_all, options), file_role)
     elif isinstance(source, str | Path):
         _check_size(Path(source), file_role)

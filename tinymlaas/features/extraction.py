@@ -161,7 +161,7 @@ def _compute_image_features(
     from tinymlaas.samples.features.image import preprocess
 
     if isinstance(signal, str | PathLike):
-        from tinymlaas.samples.readers.folder_samples import MAX_PICTURE_BYTES
+        from tinymlaas.samples.readers.folders.sample_folders import MAX_PICTURE_BYTES
         from tinymlaas.samples.readers.formats.picture_files import FrameConverter
 
         data = read_input(Path(signal), "picture", MAX_PICTURE_BYTES)

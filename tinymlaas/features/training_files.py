@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from os import PathLike
@@ -22,7 +23,7 @@ from tinymlaas.contract.python_interface import python_interface
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.features.extraction import signal_features
-from tinymlaas.inputs.data_set_summary import to_read_options
+from tinymlaas.inputs.data_set_summary import load_index, to_read_options
 from tinymlaas.system import guardian
 
 if TYPE_CHECKING:
@@ -45,12 +46,13 @@ def write_features(
     group_column: str | int | None = None,
     file_pattern: str | None = None,
     progress: Progress | None = None,
+    index: str | PathLike[str] | None = None,
 ) -> WrittenFeatures:
     """Write the features of all recordings in `folder` to `output`, whole or not at all.
 
     It gets the arrays ``x``, ``files`` and ``groups``; and ``labels`` and ``classes`` if the
-    recordings have classes. They are read as `compile` reads `data`, and with the same options.
-    A WAV file is one clip; a log of motion is cut into clips.
+    recordings have classes. They are read as `train` reads them, and with the same options.
+    A take of audio is one clip; a log of motion is cut into clips.
 
     Raises:
         UsageError: the features are malformed, or a recording cannot be read.
@@ -63,7 +65,9 @@ def write_features(
     target = Path(output)
     column_options = Options(columns=columns, label_column=label_column, group_column=group_column)
     options = to_read_options(replace(column_options, file_pattern=file_pattern))
-    options = replace(options, rate=definition.sample_rate, axes=definition.axes)
+    options = replace(
+        options, rate=definition.sample_rate, axes=definition.axes, index=load_index(index)
+    )
     if target.is_dir() or target.suffix.lower() != ".npz":
         raise UsageError(f"cannot write {target}: give the name of a file that ends in .npz")
     with unpack_if_zipped(Path(folder)) as source:
@@ -100,7 +104,7 @@ def _write_clips(
         shape=shape,
         samples=clips.samples,
         classes=tuple(map(str, arrays.get("classes", ()))),
-        notes=(*clips.notes, *clips.reader.notes),
+        notes=clips.reader.notes,
     )
 
 
@@ -108,39 +112,37 @@ class _ClipFeatures:
     """Cuts the recordings of a folder's training split into clips, and computes their features."""
 
     def __init__(self, features: Features, folder: Path, options: ReadOptions) -> None:
-        from tinymlaas.samples.readers.folder_samples import Folder, LogFolder, open_split
         from tinymlaas.samples.readers.folders.data_sets import choose_split
-        from tinymlaas.samples.readers.training_sets.data_set_files import list_by_paths
-        from tinymlaas.samples.readers.training_sets.path_doubts import find_sensor_doubts
+        from tinymlaas.samples.readers.training_sets.data_set_files import FileList
+        from tinymlaas.samples.readers.training_sets.file_listing import (
+            HasPictures,
+            choose_takes,
+            list_data_set,
+            list_sounds,
+        )
         from tinymlaas.samples.readers.training_sets.recording_reader import RecordingReader
 
         if not folder.is_dir():
             raise UsageError(f"{folder} is not a folder of recordings")
         self._definition = features.definition
         self._name = folder.resolve().name
-        self.notes = list[str]()
         self._is_motion = features.kind == "motion"
-        split = choose_split(folder, self.notes, training=True)
-        files = open_split(split, "folder", options.folder_choice, [])
-
-        if (
-            not isinstance(files, Folder | LogFolder)
-            or isinstance(files, Folder) == self._is_motion
-        ):
-            raise UsageError(f"{split.folder} has no {'CSV' if self._is_motion else 'WAV'} files")
-        recordings = list_by_paths(split.folder, [(split, files)])
-        doubts = find_sensor_doubts(recordings, has_pattern=options.file_pattern is not None)
-        if doubts:
-            raise UsageError(*doubts)
-        self.reader = RecordingReader(recordings, options)
+        files = None
+        with suppress(HasPictures):
+            files = list_data_set(folder, options.folder_choice, [])
+        if not isinstance(files, FileList) or files.is_audio == self._is_motion:
+            raise UsageError(f"{folder} has no {'CSV' if self._is_motion else 'WAV'} files")
+        split = choose_split(folder, [], training=True)
+        files = choose_takes(files, split, training=True)
+        self._prefix = "" if split.folder == folder else f"{split.name}/"
+        self.reader = RecordingReader(files, options)
         # `samples` is the length of a clip. Unless the settings state it, it is one window for
         # motion, and the median length of the files for audio.
         self._is_stated = features.samples is not None
         self.samples = features.samples or self._definition.window
-        if isinstance(files, Folder) and not self._is_stated:
-            self.samples = _median_length(
-                [x.frames / x.rate for x in files.files], self._definition
-            )
+        if files.is_audio and not self._is_stated:
+            seconds = [take.frames / take.rate for take in list_sounds(files).files]
+            self.samples = _median_length(seconds, self._definition)
         if not self._definition.frames(self.samples):
             raise UsageError(
                 f"clips of {self.samples:,} samples are too short for a frame of features"
@@ -178,8 +180,10 @@ class _ClipFeatures:
         clips = numbered.recordings
         counts = [len(clip.readings) for clip in numbered.recordings]
         arrays = {
-            "files": np.repeat([clip.file for clip in clips], counts),
-            "groups": np.repeat([str(clip.group) for clip in clips], counts),
+            "files": np.repeat([clip.file.removeprefix(self._prefix) for clip in clips], counts),
+            "groups": np.repeat(
+                [str(clip.group).removeprefix(self._prefix) for clip in clips], counts
+            ),
         }
         label_arrays = [clip.labels for clip in clips if clip.labels is not None]
         if not numbered.classes:
@@ -225,7 +229,9 @@ class _ClipFeatures:
             keep_mask = np.array(recording.classes)[recording.labels[last_steps]] != ""
             labels = recording.labels[last_steps[keep_mask]]
         if not keep_mask.all():
-            self.reader.add_note(recording.file, "has clips without a label, which were left out")
+            self.reader.file_notes.add(
+                recording.file, "has clips without a label, which were left out"
+            )
         self._clips.append(
             replace(recording, readings=np.empty((keep_mask.sum(), 0)), labels=labels)
         )
@@ -245,7 +251,7 @@ class _ClipFeatures:
                 hint = (
                     "" if self._is_stated else ", the median; the key samples sets another length"
                 )
-                self.reader.add_note(
+                self.reader.file_notes.add(
                     recording.file, f"was {adjustment} to {self.samples:,} samples{hint}"
                 )
             self._keep_clips(recording, np.zeros(1, int))
@@ -263,7 +269,7 @@ class _ClipFeatures:
         definition = self._definition
         frames = self._definition.frames(self.samples)
         if len(recording.readings) < self.samples:
-            self.reader.add_note(
+            self.reader.file_notes.add(
                 recording.file, f"was left out: a clip has {self.samples:,} readings"
             )
             return np.empty((0, frames, definition.width), np.float32)
@@ -274,7 +280,7 @@ class _ClipFeatures:
             except UsageError as error:
                 raise UsageError(f"{recording.file}: {error.reasons[0]}") from None
         for warning in clipped:
-            self.reader.add_note(recording.file, str(warning.message))
+            self.reader.file_notes.add(recording.file, str(warning.message))
         count = len(rows) // frames
         # Clips follow each other `frames` hops apart. Each is labelled by its last reading.
         ends = np.minimum(

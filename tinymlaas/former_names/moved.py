@@ -107,6 +107,7 @@ _MOVED |= {
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",
     "models.samples.folders": "samples.readers.folder_samples",
+    "samples.readers.folders.log_files": "samples.readers.log_samples",
     "models.samples.labels": "samples.readers.labels.class_labels",
     "models.samples.tables": "samples.readers.tables.parsing",
     "client.inputs.frameworks": "frameworks.dispatch",

@@ -158,9 +158,10 @@ def inspect_data(
     """
     from tinymlaas.inputs.class_files import classes_of
     from tinymlaas.samples.readers.training_sets.copies import remove_copies
+    from tinymlaas.samples.readers.training_sets.file_listing import HasPictures
     from tinymlaas.samples.readers.training_sets.given_recordings import name_classes
     from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
-    from tinymlaas.samples.readers.training_sets.whole_data_set import HasPictures, read_data_set
+    from tinymlaas.samples.readers.training_sets.whole_data_set import read_data_set
     from tinymlaas.samples.readers.training_sets.written_index import write_index
 
     job_options = Options(
@@ -197,15 +198,15 @@ def inspect_data(
 
 def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
     """Count the pictures of a data set by split (such as train or test), class and group."""
-    from tinymlaas.samples.readers.folder_samples import PictureFolder
+    from tinymlaas.samples.readers.folders.sample_folders import PictureFolder
     from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
+    from tinymlaas.samples.readers.training_sets.file_listing import open_splits
     from tinymlaas.samples.readers.training_sets.summary import Share, sum_shares
-    from tinymlaas.samples.readers.training_sets.whole_data_set import open_splits
 
     notes = list[str]()
     shares = list[Share]()
     with unpack_if_zipped(path) as unpacked:
-        for split, folder in open_splits(unpacked, options, notes):
+        for split, folder in open_splits(unpacked, options.folder_choice, notes):
             if not isinstance(folder, PictureFolder):
                 raise UsageError(f"{path}: has pictures in only some of its splits")
             blanks = [""] * len(folder.paths)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.inputs.class_files import classes_of
+from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.samples.user_files.excerpts import UserFile
 
 if TYPE_CHECKING:
@@ -21,17 +22,22 @@ DATA = "data"
 
 
 def read_samples_each_way(
-    path: Path, *class_lists: Sequence[str], is_data: bool, pattern: str | None = None
+    path: Path,
+    *class_lists: Sequence[str],
+    is_data: bool,
+    pattern: str | None = None,
+    index: Path | None = None,
 ) -> Iterator[UserFile]:
     """Pack the samples at `path` in each way that a job might have, and yield each result.
 
     The caller looks among them for the digest that a module has recorded. How a folder is packed
     depends on the job's options and class names, so every combination is tried. `class_lists` has
-    the possible class names, and `pattern` is the job's ``--file-pattern``.
+    the possible class names, and `pattern` and `index` are the job's.
 
     Raises:
         UsageError: they cannot be read in any way.
     """
+    from tinymlaas.inputs.earlier_packings import pack_as_released
     from tinymlaas.samples.readers.folder_samples import open_job_path
     from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
 
@@ -43,15 +49,15 @@ def read_samples_each_way(
     # A plain file is not packed, so one attempt is enough.
     packings = packings[: None if is_folder_or_zipped(path) else 1]
     errors = []
-    open_packed = partial(open_job_path, path, is_data=is_data, pattern=pattern)
-    # Earlier releases had no groups, or found the classes as release 0.5 did. Each pair is
-    # (grouped, as_in_0_5), and the first is today's.
-    versions = [(True, False), *[(True, True)] * is_data, (False, True)]
-    attempts = list(product(packings, versions if is_folder_or_zipped(path) else versions[:1]))
-    for (takes_all, classes), (grouped, as_in_0_5) in attempts:
+    ways = [partial(open_job_path, index=load_index(index))]
+    if is_folder_or_zipped(path):
+        releases = ("0.6", "0.5", "ungrouped") if is_data else ("0.6", "ungrouped")
+        ways += [partial(pack_as_released, release=release) for release in releases]
+    attempts = list(product(packings, ways))
+    for (takes_all, classes), pack in attempts:
         try:
-            yield open_packed(
-                read_all=takes_all, classes=classes or None, grouped=grouped, as_in_0_5=as_in_0_5
+            yield pack(
+                path, is_data=is_data, read_all=takes_all, classes=classes or None, pattern=pattern
             )
         except UsageError as error:
             errors.append(error)
@@ -143,7 +149,10 @@ def open_job_samples(
             if class_source is None
             else classes_of(class_source, options.classes_encoding),
             pattern=options.file_pattern,
+            index=load_index(options.index),
         )
+    if file_role == DATA and options.index is not None:
+        raise UsageError("an index is for files: give the path of the recordings")
     return pack_samples(
         source, file_role.removesuffix(" file"), None if takes_all else CALIBRATION_SAMPLES
     )

@@ -27,6 +27,7 @@ from tinymlaas.contract.requests.combinations import FASTEST_NEEDS_LATENCY, IMAG
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.inputs.class_files import classes_of
+from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.inputs.model_files import read_model
 from tinymlaas.model_preparation.quantisation import check_output
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
@@ -93,7 +94,11 @@ def make_compression_request(
     )
     classes = classes_of(options.classes, options.classes_encoding) if options.classes else ()
     data = options.data and open_samples(
-        options.data, "data file", classes=classes or None, pattern=options.file_pattern
+        options.data,
+        "data file",
+        classes=classes or None,
+        pattern=options.file_pattern,
+        index=load_index(options.index),
     )
     shapes = options.shapes if isinstance(options.shapes, dict) else None
     return CompressionRequest(

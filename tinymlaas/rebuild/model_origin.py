@@ -45,6 +45,7 @@ class GivenFiles:
     data: Path | None = None
     student: Path | None = None
     file_pattern: str | None = None
+    index: Path | None = None
 
 
 @dataclass(frozen=True)
@@ -146,7 +147,11 @@ def open_given_file(
         candidates = iter([UserFile.of(read_model(path, DEFAULT_LIMITS.file_bytes), path.name)])
     else:
         candidates = read_samples_each_way(
-            path, record.classes, is_data=option == "data", pattern=source_files.file_pattern
+            path,
+            record.classes,
+            is_data=option == "data",
+            pattern=source_files.file_pattern,
+            index=source_files.index,
         )
     if (
         matching_file := next(
@@ -155,7 +160,8 @@ def open_given_file(
     ) is None:
         raise UsageError(
             f"{path} is not the file {digest[:12]}… that the module was made with: give that file "
-            f"as --{option}" + (", with the job's --file-pattern if any" if path.is_dir() else "")
+            f"as --{option}"
+            + (", with the job's --file-pattern and --index if any" if path.is_dir() else "")
         )
     return matching_file
 

@@ -58,7 +58,7 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
     values by the names of options, and of ``model`` and ``board``. If one was an object in
     memory, no command can name it, and a call of `tinymlaas.compile` is returned.
     """
-    values = _option_values(order) | dict(typed)
+    values = _option_values(order) | {"index": order.index and order.index.filename} | dict(typed)
     files: dict[str, str] = {}
     if order.device is not None and "board" not in typed:
         values["board"] = f"{order.device.name}.toml"
@@ -80,7 +80,7 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
         )
         if order.training.background:
             training_options["background"] = ",".join(order.training.background)
-        if index := values.pop("index", order.index and order.index.filename):
+        if index := values.pop("index", None):
             training_options["index"] = str(index)
     if any(argument is ... for argument in typed.values()):
         return _write_call(verb, values, training_options), files

@@ -15,25 +15,32 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.truth import join_truths
 from tinymlaas.models.arrays import Array
+from tinymlaas.running.folder_batches import load_class_labels, split_pictures, split_sounds
 from tinymlaas.samples.readers import ModelTensors, Samples
 from tinymlaas.samples.readers.folder_samples import (
     AT_ONCE,
+    open_samples,
+    open_sound,
+    pack_folder,
+)
+from tinymlaas.samples.readers.folders.index_files import IndexFile
+from tinymlaas.samples.readers.folders.sample_folders import (
     ArrayFolder,
     Folder,
     FolderChoice,
     LogFolder,
     PictureFolder,
-    open_folder,
-    open_samples,
 )
 from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.readers.groups import number_groups
 from tinymlaas.samples.readers.recordings import Recording
+from tinymlaas.samples.readers.training_sets.file_listing import open_folder
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import merge_runs
 from tinymlaas.verify.replay.evaluating import may_be_autoencoder
@@ -58,7 +65,7 @@ class RunOutcome:
     `ran` has the module's outputs, and `expected` those of the original model, if that was run.
     `loaded` has the labels and remarks. For a folder or a long recording it keeps the samples only
     if the evaluation needs them. `files` are the paths within a folder, in the order in which they
-    were run.
+    were run; a file that was run in several takes is listed for each.
     """
 
     loaded: Samples
@@ -83,6 +90,7 @@ class BatchRunner:
         on_board: Whether a whole file is run at once, since a board takes no arena and has no time
             limit.
         file_pattern: Selects and labels the files of a folder.
+        index: The user's table of the takes.
     """
 
     manifest: ModuleManifest
@@ -93,6 +101,7 @@ class BatchRunner:
     progress: Progress
     on_board: bool = False
     file_pattern: str | None = None
+    index: IndexFile | None = None
 
     def run_on_data(self, data: Path | UserFile, limit: int | None) -> RunOutcome:
         """Run the module on the first `limit` samples of a file or a folder.
@@ -103,6 +112,8 @@ class BatchRunner:
             UsageError: they cannot be read, or do not go with the module.
         """
         if isinstance(data, UserFile):
+            if self.index is not None:
+                raise UsageError("an index is for files: give the path of the recordings")
             return self._run_on_unpacked(data, limit)
         with unpack_if_zipped(data) as unpacked:
             return self._run_on_unpacked(unpacked, limit)
@@ -119,9 +130,9 @@ class BatchRunner:
 
         choice = FolderChoice(most=limit, classes=self.tensors.classes, pattern=self.file_pattern)
         # With --sequence the files of a folder continue each other, unless the module is a stream.
-        folder = (
-            open_folder(data, "data", choice) if isinstance(data, Path) and data.is_dir() else None
-        )
+        folder = None
+        if isinstance(data, Path) and (self.index or data.is_dir()):
+            folder = open_folder(data, "data", replace(choice, index=self.index))
         if isinstance(folder, ArrayFolder):
             data = folder.pack()
             folder = None
@@ -130,15 +141,16 @@ class BatchRunner:
         elif folder is None:
             outcome = self._run_on_file(open_samples(data, "data", limit), report, limit)
         elif isinstance(folder, LogFolder):
-            outcome = self._run_on_file(folder.pack(), report)
+            outcome = self._run_on_file(pack_folder(folder), report)
         elif self.manifest.is_streaming or not self.sequence:
             outcome = self._run_on_folder(folder, report)
         else:
-            outcome = self._run_on_file(folder.pack(), report, limit)
+            outcome = self._run_on_file(pack_folder(folder), report, limit)
         if reported:
             self.progress.end(name, "done")
         paths = [path.relative_to(folder.path) for path in folder.paths] if folder else []
-        return replace(outcome, files=[path_text(path.as_posix()) for path in paths])
+        files = [part.file for part in outcome.loaded.parts]
+        return replace(outcome, files=files or [path_text(path.as_posix()) for path in paths])
 
     @property
     def _can_resume_sequence(self) -> bool:
@@ -203,8 +215,12 @@ class BatchRunner:
 
     def _run_on_folder(self, folder: Folder | PictureFolder, report: Report) -> RunOutcome:
         """Run the module on a folder's files in batches, and join the batches' outcomes."""
-        pieces = [*folder.split_into_batches(self.tensors, cut_settings(self.manifest))]
-        classes = folder.load_class_labels(self.tensors)
+        pieces: Sequence[Folder | PictureFolder] = (
+            [*split_sounds(folder, self.tensors, cut_settings(self.manifest))]
+            if isinstance(folder, Folder)
+            else [*split_pictures(folder, self.tensors)]
+        )
+        classes = load_class_labels(folder, self.tensors)
         outcomes = list(self._run_on_batches(pieces, report))
         # Each piece numbers its samples from 0, so shift the recordings' bounds when joining them.
         starts = list[int]()
@@ -215,7 +231,7 @@ class BatchRunner:
             if isinstance(batch_outcome.loaded, Recording):
                 ends += [offset + number for number in batch_outcome.loaded.ends or ()]
             offset += len(batch_outcome.ran.outputs)
-        remarks = [f"{folder.name}: {note}" for note in folder.notes]
+        remarks = [f"{folder.path.resolve().name}: {note}" for note in folder.notes]
         remarks += [remark for outcome in outcomes for remark in outcome.loaded.remarks]
         loaded = Recording(
             [sample for outcome in outcomes for sample in outcome.loaded.samples],
@@ -255,15 +271,18 @@ class BatchRunner:
     def _run_on_batch(self, piece: Folder | PictureFolder, report: Report) -> RunOutcome:
         """Run the module on one batch of pictures or recordings."""
         if isinstance(piece, PictureFolder):
-            return self._run_on_file(piece.pack(), report)
+            return self._run_on_file(pack_folder(piece), report)
         first = piece.files[0]
         if not self.manifest.is_streaming or first.frames <= AT_ONCE:
-            return self._run_on_file(piece.pack(padded=False), report)
+            return self._run_on_file(pack_folder(piece, padded=False), report)
         # So long a recording is a piece of its own, and is read in parts like a single file.
-        outcome = self._run_on_file(open_samples(first.path, "data"), report, aligned=True)
+        outcome = self._run_on_file(open_sound(first), report, aligned=True)
         file_samples = outcome.loaded
         last = len(outcome.ran.outputs) - 1
-        remarks = (*file_samples.remarks, about_file(piece.name, Code.JUDGED_AT_END()))
+        remarks = (
+            *file_samples.remarks,
+            about_file(piece.path.resolve().name, Code.JUDGED_AT_END()),
+        )
         loaded = Recording(file_samples.samples, None, remarks, starts=(0,), ends=[last])
         return replace(outcome, loaded=loaded)
 

@@ -31,6 +31,7 @@ from tinymlaas.evaluate.box_decoder import BoxLimits
 from tinymlaas.evaluate.limits import check_default_limits, describe_unproven_damage
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
+from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
@@ -457,6 +458,7 @@ def run_samples(
     min_score: float | None = None,
     max_iou: float | None = None,
     max_boxes: int | None = None,
+    index: Path | str | None = None,
 ) -> RunReport:
     """Run the module at `path`, once its signature is verified, on the samples `data`.
 
@@ -467,7 +469,7 @@ def run_samples(
     A stream takes a recording, in which a
     `detector` finds hits. `columns` are those of a table that the model takes, by heading or by
     number from 1; the default is what the module was compiled with, or else found by the headings.
-    `label_column`, `group_column` and `file_pattern` are as for `compile`.
+    `label_column`, `group_column`, `file_pattern` and `index` are as for `compile`.
     A folder of WAV files or pictures is run piece by piece, which `progress` is told.
 
     The result has an evaluation if the samples have labels. With the file of the `original` model,
@@ -519,6 +521,7 @@ def run_samples(
         progress or Silent(),
         on_board is not None,
         reading.file_pattern,
+        load_index(index),
     )
     pack = partial(pack_samples, name="data", model_headings=tensors.column_order)
     sample_source = Path(data) if isinstance(data, str | PathLike) else pack(data)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import replace
@@ -10,6 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
+from tests.fuzz.data_sets.commands import list_command_faults
 from tests.fuzz.data_sets.layouts import Case, write_files
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
@@ -31,7 +33,11 @@ def read_case(case: Case, folder: Path) -> DataSet:
 
 
 def _follow_advice(case: Case) -> ReadOptions:
-    return ReadOptions(label_column=case.advice.removeprefix("--label-column ") or None)
+    return ReadOptions(
+        columns=case.columns,
+        label_column=case.advice.removeprefix("--label-column ") or None,
+        index=IndexFile("takes.csv", case.index.encode()) if case.index else None,
+    )
 
 
 def _list_advice_faults(case: Case, folder: Path) -> Iterator[tuple[str, str]]:
@@ -55,6 +61,7 @@ def check_case(case: Case, folder: Path) -> tuple[str, str]:
         _list_faults(case, data),
         _list_advice_faults(case, folder),
         _list_index_faults(case, data, folder),
+        list_command_faults(case, folder, _follow_advice(case)),
     )
     return next(faults, (READ, ""))
 
@@ -132,7 +139,7 @@ def _list_takes(data: DataSet, *, has_people: bool) -> Iterator[tuple[str, str, 
         first = 0
         for label, run in groupby([] if each.labels is None else each.labels.tolist()):
             end = first + len(list(run))
-            name = data.classes[label] if label >= 0 else ""
+            name = unicodedata.normalize("NFC", data.classes[label]) if label >= 0 else ""
             yield name, str(each.group) * has_people, readings[first:end].tobytes()
             first = end
 

@@ -64,7 +64,8 @@ class Layout:
     Attributes:
         oddity: What else the reader has to see through, if anything: "packets", "sensors in turn",
             "marks", "list of labels", "label tracks", "long names", "joined takes", "bursts",
-            "class of 0 or 1", "file for each channel", or a style of `PRINTED`.
+            "class of 0 or 1", "file for each channel", "late packets", "list with times",
+            "two accents", "arrays", "unused rows", "other headings", or a style of `PRINTED`.
     """
 
     file_per: str
@@ -87,6 +88,8 @@ class Case:
         told: What a note must say about a guess.
         cause: What a refusal must mention; None if the set must be read.
         advice: The option that a message must suggest, and with which the set is read rightly.
+        index: The user's index, if the set needs one.
+        columns: The user's ``--columns``.
     """
 
     session: Session
@@ -98,6 +101,8 @@ class Case:
     told: str = ""
     cause: str | None = None
     advice: str = ""
+    index: str = ""
+    columns: tuple[str, ...] | None = None
 
 
 def draw_layout(random: Random, session: Session) -> Layout:
@@ -131,6 +136,8 @@ def name_file(layout: Layout, take: Take) -> str:
     suffix = "wav" if layout.style == "wav" else "csv"
     if layout.oddity in ("list of labels", "label tracks"):
         return f"{person}{('left', 'right')[take.number % 2]}/{take.start_ms}.{suffix}"
+    if layout.oddity == "list with times":
+        return f"day{take.number % 2}{take.person}.csv"
     if layout.oddity == "long names":
         return f"{take.label}_{take.number + 1:02}.{suffix}"
     if layout.file_per == "take":
@@ -187,7 +194,9 @@ def _format_reading(case: Case, take: Take, index: int) -> str:
     count = uptime // session.period_ms
     if layout.oddity == "packets":  # each is stamped as it is unpacked
         uptime -= index % PACKET_READINGS * (session.period_ms - 1)
-    received = EPOCH_MS + uptime + index * 7 % 3 * (layout.oddity != "packets")
+    if layout.oddity == "late packets":  # of five, in which the last reading is sometimes late
+        uptime -= index % 5 * (session.period_ms - 1) - (index % 35 == 4) * session.period_ms
+    received = EPOCH_MS + uptime + index * 7 % 3 * ("packets" not in layout.oddity)
     cells: dict[str, object] = {
         "clock": uptime - take.start_ms * (layout.divider == "restart"),
         "PC's clock": received,

@@ -175,7 +175,7 @@ def draw_case(seed: int, *, is_noise: bool = False) -> Case:
         oddities.add_oddity(case, Random(f"oddity {seed}"))
     case.files = {x: layouts.render(case, own) for x, own in layouts.sort_into_files(case).items()}
     if case.layout.oddity:
-        oddities.add_label_files(case)
+        oddities.add_label_files(case, random)
         if case.layout.oddity in layouts.PRINTED:
             random.choice((print_boot_text, reset_board))(case, min(case.files), random)
         return case

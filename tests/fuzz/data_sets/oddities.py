@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import io
+import unicodedata
+from dataclasses import replace
 from random import Random
 
 import numpy as np
@@ -28,6 +31,14 @@ def add_oddity(case: Case, random: Random) -> None:
         "joined takes": layout.file_per == "class" and layout.style != "wav",
         "bursts": layout.file_per == "class" and has_headings,
         "file for each channel": has_path_labels and has_headings and len(session.axes) > 1,
+        "late packets": is_timed and layout.divider != "restart",
+        "list with times": has_path_labels and has_headings and is_timed,
+        "two accents": has_path_labels and any(take.label == "öffnen" for take in session.takes),
+        "arrays": has_path_labels and layout.style != "wav",
+        "unused rows": layout.file_per == "take" and has_headings,
+        "other headings": has_path_labels
+        and has_headings
+        and list(layout.columns) == [*session.axes],
         "class of 0 or 1": layout.file_per == "session" and len(session.axes) > 1,
     }
     if layout.file_per == "session" or layout.divider == "number":
@@ -39,6 +50,10 @@ def add_oddity(case: Case, random: Random) -> None:
         layout.oddity = random.choice(choices)
     elif layout.oddity == "packets":
         case.told = "packets of 10 readings"
+    elif layout.oddity == "late packets":
+        case.told = "packets of 5 readings"
+    elif layout.oddity == "list with times":
+        _record_without_pauses(case, random)
     elif layout.oddity == "sensors in turn":
         session.axes = tuple(f"{sensor} {axis}" for sensor in ("accel", "gyro") for axis in "xyz")
         case.told = "sensors accel, gyro were joined"
@@ -75,6 +90,15 @@ def _record_smooth_takes(case: Case, random: Random, columns: dict[str, str]) ->
         take.readings = counts / 10**session.decimals + 0.0
 
 
+def _record_without_pauses(case: Case, random: Random) -> None:
+    """Let the takes of each log follow each other, from just after a boot or much later."""
+    for takes in layouts.sort_into_files(case).values():
+        now_ms = random.choice((3000, 4000, 900_000))
+        for take in takes:
+            take.start_ms = now_ms
+            now_ms += len(take.readings) * case.session.period_ms
+
+
 def _alternate_two_classes(case: Case) -> None:
     """Write the classes as 0 and 1, under a heading that does not say what they are."""
     for number, take in enumerate(case.session.takes):
@@ -95,8 +119,8 @@ def _lengthen_names(case: Case) -> None:
     case.told = "were kept apart"
 
 
-def add_label_files(case: Case) -> None:
-    """Write the list of labels, label tracks or files of channels, if the layout has such."""
+def add_label_files(case: Case, random: Random) -> None:
+    """Write the lists, tracks, index or other files that the layout's oddity needs."""
     files = layouts.sort_into_files(case)
     if case.layout.oddity == "file for each channel":
         case.files = {
@@ -115,3 +139,60 @@ def add_label_files(case: Case) -> None:
             track = f"0.000000\t{len(take.readings) * period:.6f}\t{take.label}"
             case.files[f"{name[:-4]}.txt"] = [Line(track)]
         case.told = "label tracks"
+    elif case.layout.oddity == "list with times":
+        _list_times(case, random)
+    elif case.layout.oddity == "two accents":
+        for name in [x for x in files if "ö" in x][1::2]:
+            case.files[unicodedata.normalize("NFD", name)] = case.files.pop(name)
+        case.told = "were treated as one name"
+    elif case.layout.oddity == "arrays":
+        _save_arrays(case, random)
+    elif case.layout.oddity in ("unused rows", "other headings"):
+        _write_index(case, random)
+
+
+def _list_times(case: Case, random: Random) -> None:
+    """Write a list whose times are the logs' stamps, or count from their first readings."""
+    is_stamped = random.random() < 0.5
+    rows = ["file,start,end,label,subject"]
+    for name, takes in layouts.sort_into_files(case).items():
+        for take in takes:
+            start = (take.start_ms - takes[0].start_ms * (not is_stamped)) / 1000
+            end = start + len(take.readings) * case.session.period_ms / 1000
+            rows.append(f"{name},{start:.3f},{end:.3f},{take.label},{take.person}")
+    case.files["labels.csv"] = [*map(Line, rows)]
+    case.told = "own time stamps" if is_stamped else "from each log's first reading"
+
+
+def _save_arrays(case: Case, random: Random) -> None:
+    """Save each take with NumPy: bare, or beside its rate in one array or one for each axis."""
+    form = random.choice(("npy", "npz", "named"))
+    case.files = {}
+    case.layout.columns = {}
+    for name, (take,) in layouts.sort_into_files(case).items():
+        file = io.BytesIO()
+        if form == "npy":
+            np.save(file, take.readings)
+        else:
+            named = dict(zip(case.session.axes, take.readings.T, strict=True))
+            arrays = named if form == "named" else {"data": take.readings}
+            np.savez(file, **arrays, fs=1000 / case.session.period_ms)
+        case.files[name.replace(".csv", ".npy" if form == "npy" else ".npz")] = file.getvalue()
+
+
+def _write_index(case: Case, random: Random) -> None:
+    """List all files as used; then reject a part of one, or give one class other headings."""
+    files = layouts.sort_into_files(case)
+    rows = [f"{name},,,{take.label},{take.person},yes" for name, (take,) in files.items()]
+    name, (take,) = random.choice([*files.items()])
+    if case.layout.oddity == "unused rows":
+        rows.append(f"{name},22,26,,,no")  # the readings 20 to 24, below the headings
+        case.session.takes.append(replace(take, readings=take.readings[25:]))
+        take.readings = take.readings[:20]
+    else:
+        case.columns = tuple(str(number + 1) for number in range(len(case.session.axes)))
+        for other_name in [x for x, (other,) in files.items() if other.label == take.label][:3]:
+            lines = case.files[other_name]
+            assert isinstance(lines, list)
+            lines[0] = Line(case.layout.separator.join(f"raw_{x}" for x in case.session.axes))
+    case.index = "\n".join(["file,first_row,last_row,class,group,used", *rows])

@@ -12,7 +12,7 @@ from tests.integration.cli.runner import Cli
 from tests.support.detection import FEATURES, sound, tone_model, write_wav
 from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.contract.progress import Progress
-from tinymlaas.running import batches, modules
+from tinymlaas.running import batches, folder_batches, modules
 from tinymlaas.samples.readers import folder_samples
 from tinymlaas.verify.replay import recordings
 
@@ -52,7 +52,7 @@ def _compile(cli: Cli, model: bytes, board: str, *options: str) -> None:
 
 
 def _read_little_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (folder_samples, recordings, batches):
+    for module in (folder_samples, folder_batches, recordings, batches):
         monkeypatch.setattr(module, "AT_ONCE", 40 * HOP)
     monkeypatch.setattr(batches, "_PIECE_BYTES", 2 * 30 * HOP)
 

@@ -12,11 +12,12 @@ from tests.unit.training.recordings import make_recording, make_request
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.samples.readers import naming
-from tinymlaas.samples.readers.folders import log_files
 from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.formats.file_formats import InMemoryArrays
 from tinymlaas.samples.readers.loading import load
+from tinymlaas.samples.readers.log_samples import read_log_files
 from tinymlaas.samples.readers.model_tensors import ModelTensors
+from tinymlaas.samples.readers.training_sets import packed_logs
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 from tinymlaas.training import search
 from tinymlaas.training.data_checks import split_recordings
@@ -95,10 +96,10 @@ def read_logs(counts, window, repeats=1, min_take_share=0):
 def read_logs_as_folder(logs, ends):
     packed = {
         naming.LOGS: np.frombuffer(b"".join(logs), np.uint8),
-        log_files.SIZES: np.array([*map(len, logs)]),
-        log_files.NAMES: np.array(["short.csv", "long.csv"]),
+        packed_logs.SIZES: np.array([*map(len, logs)]),
+        packed_logs.NAMES: np.array(["short.csv", "long.csv"]),
     }
-    return log_files.read_log_files(InMemoryArrays(packed), ends, CutSettings(None), "logs")
+    return read_log_files(InMemoryArrays(packed), ends, CutSettings(None), "logs")
 
 
 @pytest.mark.parametrize(

@@ -189,7 +189,7 @@ def search(
 
 
 def _list_digests_of(
-    path: Path, class_lists: set[tuple[str, ...]], pattern: str | None
+    path: Path, class_lists: set[tuple[str, ...]], pattern: str | None, index: Path | None
 ) -> set[str]:
     """Return the digests that a job may have given to the model or the samples at `path`.
 
@@ -208,9 +208,11 @@ def _list_digests_of(
         with contextlib.suppress(Rejection):  # it holds no model
             model = find_model(path, str(path), MAX_FILE_BYTES)
             digests.add(sha256(read_plain_model(model, MAX_FILE_BYTES)))
-    for is_data in (False, True) if is_folder_or_zipped(path) else ():
+    for is_data in (False, True) if index or is_folder_or_zipped(path) else ():
         with contextlib.suppress(UsageError):  # it holds no samples
-            packings = read_samples_each_way(path, *class_lists, is_data=is_data, pattern=pattern)
+            packings = read_samples_each_way(
+                path, *class_lists, is_data=is_data, pattern=pattern, index=index
+            )
             digests.update(packing.digest for packing in packings)
     if not digests:
         matching = " that match --file-pattern" if pattern else ""
@@ -249,7 +251,7 @@ def keep_made_from(
         UsageError: it cannot be read.
     """
     class_lists = {m.classes for m in affected.modules if "data" in m.sources}
-    digests = _list_digests_of(path, class_lists, file_pattern)
+    digests = _list_digests_of(path, class_lists, file_pattern, index)
     if is_data_set(path) and any("converted-from" in m.sources for m in affected.modules):
         digests |= _list_training_digests(path, file_pattern, index)
     matching_modules = tuple(

@@ -43,12 +43,14 @@ from tinymlaas.evaluate.events import HitMatcher
 from tinymlaas.evaluate.hits import SmoothedScores
 from tinymlaas.evaluate.limits import check_user_limits
 from tinymlaas.evaluate.text import name_list, time_text
+from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
 from tinymlaas.outputs.delivery import check_file, write_module
 from tinymlaas.running import modules
 from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.folders.index_files import IndexFile
 from tinymlaas.samples.readers.formats.python_objects import pack_samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
@@ -87,6 +89,7 @@ class DetectorRequest:
         columns: The columns of a log that the model takes.
         known_headings: The column headings that the module's record has.
         label_column: The column of a log with the labels.
+        index: The table of the takes in the recordings.
     """
 
     recordings: Sequence[Path | UserFile]
@@ -102,6 +105,7 @@ class DetectorRequest:
     columns: Sequence[str] | None = None
     known_headings: tuple[str, ...] = ()
     label_column: str | None = None
+    index: IndexFile | None = None
 
     @property
     def should_tune_settings(self) -> bool:
@@ -133,13 +137,14 @@ def evaluate_detector(
     key: Path | None = None,
     progress: Progress | None = None,
     sandbox: bool | None = None,
+    index: Path | str | None = None,
 ) -> DetectionReport:
     """Measure the misses, false accepts and delay of a stream's detector; see docs/detectors.md.
 
     `recordings` are files or folders, or logs in memory as `run_samples` takes them, and
     `sandbox` is as for `compile`.
-    Their events are in label files beside them, in the file
-    `events`, or are the clips in folders that are named after a class or match `positive`. A hit is
+    Their events are in label files beside them, in the file `events` or the `index`, or are the
+    takes that are labelled with a class or match `positive`. A hit is
     right until `tolerance` seconds after an event's end.
 
     `limits` are such as ``{"false-accepts": "0.5/h", "misses": "5%"}``. With one on false accepts
@@ -165,6 +170,7 @@ def evaluate_detector(
         simulate,
         Options(columns=columns).checked()["columns"],
         label_column=Options(label_column=label_column).checked()["label_column"],
+        index=load_index(index),
     )
     progress = progress or Silent()
     if output is not None:
@@ -251,7 +257,7 @@ def _measure(
     header = read_record(archive).detector
     folder_classes = () if request.positive else tensors.classes
     recordings = sources.find_recordings(
-        request.recordings, request.events, remarks, folder_classes, cleanup
+        request.recordings, request.events, remarks, folder_classes, cleanup, request.index
     )
     player = Player(manifest, tensors, recordings)
     window = window_of(manifest.stream, manifest.front_end)
@@ -272,7 +278,6 @@ def _measure(
     progress.stage(_PROGRESS_NAME, "reading the labels")
     row_labels, folder_labels = player.labels()
     marks = {mark.label for source in recordings for mark in source.marks}
-    marks |= {period.label for source in recordings for period in source.periods}
     label_classes, assumptions = classes.map_labels_to_classes(
         marks, folder_labels, request.positive, row_labels
     )
@@ -316,7 +321,7 @@ def _measure(
     evaluation = matcher.evaluation(tally)
     judgement = check_user_limits(evaluation, request.limits)
     report = DetectionReport(
-        files=len(recordings),
+        files=len({recording.path for recording in recordings}),
         events=len(matcher),
         seconds=sum(file.seconds for file in player.marked),
         background_seconds=matcher.background,

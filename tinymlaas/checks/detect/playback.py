@@ -1,19 +1,19 @@
 """Splits recordings into the input chunks (hops) of a streaming module, and labels into events.
 
-A recording is a WAV file or a sensor's log. A clip is a recording that is labelled as a whole, by
-its folder. A mark is an event that a label file lists, with its times.
+A clip is a recording that is labelled as a whole. A mark is an event that a label file lists.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import chain, repeat
+from itertools import chain, groupby, pairwise, repeat
 from math import ceil
 from pathlib import Path
 
 import numpy as np
 
+from tinymlaas.checks.detect.log_takes import LogTake, list_periods, read_takes, split_into_batches
 from tinymlaas.checks.detect.sources import RecordingSource
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import window_of
@@ -22,13 +22,15 @@ from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
 from tinymlaas.models.quantising import quantised
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.folder_samples import open_samples
+from tinymlaas.samples.readers.folder_samples import open_samples, open_sound
+from tinymlaas.samples.readers.folders.event_files import MarkedEvent
+from tinymlaas.samples.readers.folders.index_files import IndexRow
 from tinymlaas.samples.readers.formats.clips import check_one_rate, needs_no_resampling
 from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
 from tinymlaas.samples.readers.recordings import Recording
-from tinymlaas.samples.readers.tables.clocks import DAY_SECONDS
 from tinymlaas.samples.readers.tables.logs import LogClock
+from tinymlaas.samples.readers.training_sets.list_clocks import LogSpan, choose_clocks
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.long_runs import Call, Hop
 from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples, read_clock
@@ -38,6 +40,8 @@ _AUDIO_SAMPLES_AT_ONCE = 1 << 20
 # Limits on the logs that stay in memory between reading their labels and playing them.
 _KEPT_HOPS = 200_000
 _KEPT_BYTES = 64 << 20
+# A recording's events and hops, and for a clip the hops that are played before and after it.
+_Playback = tuple[LabelledClip, Iterable[Hop], tuple[Hop, Hop] | None]
 
 
 class Player:
@@ -64,7 +68,8 @@ class Player:
         self._sources = sources
         self._window = window_of(manifest.stream, manifest.front_end)
         self._wavs = dict[int, tuple[int, int]]()  # the rate and the frames, by position
-        self._kept = dict[Path, Samples]()
+        self._kept = dict[Path, list[LogTake]]()  # by the first log of their batch
+        self._clocks = dict[Path, tuple[LogClock, float]]()  # with the origin of the log's marks
         self.starts = list[int]()
         self.marked = list[LabelledClip]()
         self.leads = list[int]()
@@ -72,7 +77,9 @@ class Player:
         for index, source in enumerate(sources):
             if file_types.WAV.has_suffix(source.path):
                 with open_wav(source.path) as wav:
-                    self._wavs[index] = wav.rate, wav.frames
+                    self._wavs[index] = wav.rate, (source.part or wav).frames
+        logs = [source for index, source in enumerate(sources) if index not in self._wavs]
+        self._batches = list(_batch_logs(logs))
         rates = sorted({rate for rate, _ in self._wavs.values()})
         spec = tensors.inputs[0]
         if rates:
@@ -139,18 +146,38 @@ class Player:
         rows = set[str]()
         folders = set[str]()
         hops_left = min(_KEPT_HOPS, _KEPT_BYTES // max(self._tensors.sample_bytes, 1))
-        for index, source in enumerate(self._sources):
-            row_labels: Sequence[str] = ()
-            if index not in self._wavs and source.marked_in is None:
-                loaded = self._load_sensor_log(source)
-                row_labels = loaded.words
-                hops_left = hops_left - len(loaded.samples)
-                if hops_left >= 0 or len(self._sources) == 1:
-                    self._kept[source.path] = loaded
-            rows.update(row_labels)
-            if not row_labels and source.folder is not None:
-                folders.add(source.folder)
+        folders.update(filter(None, (self._sources[index].folder for index in self._wavs)))
+        self._choose_origins()
+        for batch in self._batches:
+            takes = self._read_logs(batch)
+            hops_left -= sum(len(take.hops) for take in takes)
+            if hops_left >= 0 or len(self._batches) == 1:
+                self._kept[batch[0].path] = takes
+            folders.update(take.folder for take in takes if take.folder is not None)
+            rows.update(x for take in takes if take.folder is None for *_, x in take.periods)
         return rows, folders
+
+    def _choose_origins(self) -> None:
+        """Read the clocks of the logs that have marks, and choose the one that the marks use."""
+        rows = list[tuple[IndexRow, LogSpan]]()
+        timed = []
+        for source, *_ in self._batches:
+            if not source.marks or source.path.suffix.lower() in file_types.ARRAY_SUFFIXES:
+                continue
+            if (
+                clock := read_clock(self._manifest, _open_recording(source), self._tensors)
+            ) is None:
+                continue
+            period = 1 / (self._tensors.rate or 1)
+            span = LogSpan(clock.start, float(clock.lags[:, -1].sum()) + period, period)
+            timed.append((source, clock, span))
+            rows += ((_to_row(source, mark), span) for mark in source.marks if not mark.in_samples)
+        notes = list[str]()
+        clocks = choose_clocks(rows, notes)
+        self.remarks |= dict.fromkeys(notes)
+        for source, clock, span in timed:
+            origin = span.find_origin(clocks.get(str(source.marked_in), ""))
+            self._clocks[source.path] = clock, origin
 
     def calls(
         self,
@@ -177,32 +204,16 @@ class Player:
             for wav_index, (rate, frames) in self._wavs.items()
         }
         hop_count = 0
-        spec = self._tensors.inputs[0]
-        before: Hop
-        after: Hop
-        for index, source in enumerate(self._sources):
-            if index in wav_events:
-                marked = wav_events[index]
-                clip = source.folder is not None
-                if not clip and marked.seconds < self.hop_seconds:
-                    raise UsageError(
-                        f"{source.path}: is shorter than one hop of the module, one call's audio"
-                    )
-                hops = self._read_audio_hops(source, padded=clip)
-                before = after = [quantised(np.zeros(spec.shape, np.float32), spec)]
-            else:
-                loaded = self._kept.pop(source.path, None) or self._load_sensor_log(source)
-                by_rows = loaded.labels is not None and source.marked_in is None
-                marked = self._sensor_log_events(source, loaded, of_rows if by_rows else meant)
-                clip = source.folder is not None and loaded.labels is None
-                hops = iter(loaded.samples)
-                before, after = self._hold(loaded.samples[0], 0), self._hold(loaded.samples[-1], -1)
+        for marked, hops, padding in chain(
+            self._iter_sounds(wav_events), self._iter_logs(meant, of_rows)
+        ):
             self.marked.append(marked)
-            self.leads.append(lead if clip else 0)
-            if clip:
-                hops = chain(repeat(before, lead), hops, repeat(after, tail))
+            self.leads.append(lead if padding else 0)
             self.starts.append(hop_count)
-            for number, hop in enumerate(hops):
+            padded = (
+                chain(repeat(padding[0], lead), hops, repeat(padding[1], tail)) if padding else hops
+            )
+            for number, hop in enumerate(padded):
                 if not resumes and number * self._tensors.sample_bytes > MAX_OUT_BYTES:
                     raise UsageError(
                         f"{marked.name}: is too long for a module of "
@@ -212,6 +223,36 @@ class Player:
                 hop_count += 1
                 # The module is reset before the first hop of each file.
                 yield hop, not number
+
+    def _iter_sounds(self, events: Mapping[int, LabelledClip]) -> Iterator[_Playback]:
+        spec = self._tensors.inputs[0]
+        for index, source in ((index, self._sources[index]) for index in events):
+            marked = events[index]
+            is_clip = source.folder is not None
+            if not is_clip and marked.seconds < self.hop_seconds:
+                raise UsageError(
+                    f"{source.path}: is shorter than one hop of the module, one call's audio"
+                )
+            silence = [quantised(np.zeros(spec.shape, np.float32), spec)]
+            if source.part and source.part.first:
+                marked = replace(
+                    marked, lags=np.array([[0], [source.part.first / source.part.rate]])
+                )
+            yield (
+                marked,
+                self._read_audio_hops(source, padded=is_clip),
+                (silence, silence) if is_clip else None,
+            )
+
+    def _iter_logs(
+        self, meant: Mapping[str, int | None], of_rows: Mapping[str, int | None]
+    ) -> Iterator[_Playback]:
+        for batch in self._batches:
+            for take in self._kept.pop(batch[0].path, None) or self._read_logs(batch):
+                padding = (self._hold(take.hops[0], 0), self._hold(take.hops[-1], -1))
+                by_rows = take.periods and take.folder is None
+                marked = self._list_log_events(take, of_rows if by_rows else meant)
+                yield marked, take.hops, None if take.folder is None else padding
 
     def _read_audio_hops(self, source: RecordingSource, *, padded: bool) -> Iterator[Hop]:
         """Yield the hops of a WAV file as `run` cuts them; see `CutSettings` for `padded`."""
@@ -224,17 +265,21 @@ class Player:
         for part, _ in load_in_parts(_open_recording(source), self._tensors, cut, sandboxed=False):
             yield from part.samples
 
-    def _load_sensor_log(self, source: RecordingSource) -> Samples:
-        tensors = replace(self._tensors, any_labels=True)
-        loaded = load_samples(self._manifest, _open_recording(source), tensors)
-        if loaded.words == ("",):  # an empty column of labels leaves that to the folder
-            loaded = replace(loaded, labels=None, words=())
-        for remark in loaded.remarks:
+    def _read_logs(self, batch: Sequence[RecordingSource]) -> list[LogTake]:
+        source = batch[0]
+        if source.file is not None:
+            takes, remarks = read_takes(batch, cut_settings(self._manifest), self._tensors)
+        else:
+            tensors = replace(self._tensors, any_labels=True)
+            loaded = load_samples(self._manifest, _open_recording(source), tensors)
+            takes = [_to_take(source, loaded)]
+            remarks = loaded.remarks
+        for remark in remarks:
             if remark in self.remarks or len(self.remarks) < _MAX_NOTES:
                 self.remarks[remark] = None
             else:
                 self.remarks["further notes on single files are left out"] = None
-        return loaded
+        return takes
 
     def _hold(self, hop: Hop, step: int) -> Hop:
         """Return a hop that repeats the reading at index `step` of `hop`, like a sensor at rest."""
@@ -247,51 +292,57 @@ class Player:
             for input_index, values in enumerate(hop)
         ]
 
-    def _sensor_log_events(
-        self, source: RecordingSource, loaded: Samples, label_classes: Mapping[str, int | None]
+    def _list_log_events(
+        self, take: LogTake, label_classes: Mapping[str, int | None]
     ) -> LabelledClip:
-        """Return the events of a sensor log, taken from its label file, its rows or its folder
-        name.
-        """
-        seconds = len(loaded.samples) * self.hop_seconds
-        if loaded.labels is None or source.marked_in is not None:
-            clock = None
-            if source.marks and source.path.suffix.lower() not in file_types.ARRAY_SUFFIXES:
-                clock = read_clock(self._manifest, _open_recording(source), self._tensors)
-            return _label_events(
-                source, seconds, self._tensors.rate or 1.0, label_classes, self.hop_seconds, clock
-            )
-        labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]
-        if isinstance(loaded, Recording) and loaded.ends:  # clips, played one after another
-            last_hops = np.array(loaded.ends)
+        """Return the events of a log: those of its label file, its rows or its one label."""
+        seconds = len(take.hops) * self.hop_seconds
+        rate = self._tensors.rate or 1.0
+        if take.periods:
+            events = [
+                LabelledEvent(first * self.hop_seconds, end * self.hop_seconds, number)
+                for first, end, label in take.periods
+                if (number := label_classes[label]) is not None
+            ]
+            marked = LabelledClip(take.source.name, seconds, events)
         else:
-            # Each run of hops with the same label is one stretch of time.
-            last_hops = np.flatnonzero(np.append(labels[1:] != labels[:-1], True))
-            labels = labels[last_hops]
-        edges = (np.append(0, last_hops + 1) * self.hop_seconds).tolist()
-        events = [
-            LabelledEvent(edges[index], edges[index + 1], number)
-            for index, label in enumerate(labels.tolist())
-            if (number := label_classes[loaded.words[label]]) is not None
-        ]
-        return LabelledClip(source.name, seconds, events)
+            clock, origin = self._clocks.get(take.source.path, (None, 0.0))
+            source = replace(take.source, folder=take.folder)
+            marked = _label_events(
+                source, seconds, rate, label_classes, self.hop_seconds, clock, origin
+            )
+        return replace(marked, lags=np.array([[0], [take.first / rate]])) if take.first else marked
+
+
+def _batch_logs(logs: Sequence[RecordingSource]) -> Iterator[list[RecordingSource]]:
+    """Yield the logs of a data set together, and each that has marks or is no file on its own."""
+    for is_listed, group in groupby(logs, key=lambda source: source.file is not None):
+        sources = list(group)
+        yield from split_into_batches(sources) if is_listed else ([x] for x in sources)
+
+
+def _to_take(source: RecordingSource, loaded: Samples) -> LogTake:
+    """Return a log that was read on its own. A label file overrules the labels in its rows."""
+    if loaded.labels is None or loaded.words == ("",) or source.marked_in is not None:
+        return LogTake(source, loaded.samples, folder=source.folder)
+    if isinstance(loaded, Recording) and loaded.ends:  # clips, played one after another
+        edges = pairwise([0, *(last + 1 for last in loaded.ends)])
+        labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]
+        periods = [(*hops, loaded.words[label]) for hops, label in zip(edges, labels, strict=True)]
+    else:
+        periods = list_periods(loaded, 0, len(loaded.samples))
+    return LogTake(source, loaded.samples, periods=periods)
 
 
 def _open_recording(source: RecordingSource) -> UserFile:
+    if source.part is not None:
+        return open_sound(source.part)
     return source.data or open_samples(source.path, "recording")
 
 
-def _find_origin(source: RecordingSource, clock: LogClock, seconds: float) -> float:
-    """Return the time that a log's label file gives to its first reading.
-
-    That is 0, unless the events only fit into the log as its own time stamps, or as times of day.
-    """
-    # Row 1 of `lags` says how far the log's clock is ahead of the playback; take it at the end.
-    length = seconds + float(clock.lags[1, -1])
-    for origin in (0.0, clock.start, clock.start % DAY_SECONDS):
-        if all(origin <= mark.end and mark.start <= origin + length for mark in source.marks):
-            return origin
-    return 0.0
+def _to_row(source: RecordingSource, mark: MarkedEvent) -> IndexRow:
+    place = f"{source.marked_in}, line {mark.line:,}"
+    return IndexRow(source.name, start=mark.start, end=mark.end, clock=mark.clock, place=place)
 
 
 def _label_events(
@@ -301,6 +352,7 @@ def _label_events(
     label_classes: Mapping[str, int | None],
     unplayed: float = 0.0,
     log_clock: LogClock | None = None,
+    origin: float = 0.0,
 ) -> LabelledClip:
     """Return the events of `source`, timed in seconds from the start of its playback.
 
@@ -315,12 +367,12 @@ def _label_events(
         unplayed: The seconds by which the file may be longer than its playback, because an
             incomplete last hop is dropped. An event may start within them.
         log_clock: The clock of a log with time stamps, which its label file uses.
+        origin: The time that the label file gives to the first reading.
 
     Raises:
         UsageError: an event starts after the end of the file.
     """
     lags = None if log_clock is None else log_clock.lags
-    origin = 0.0 if log_clock is None else _find_origin(source, log_clock, seconds + unplayed)
     file = LabelledClip(source.name, seconds, lags=lags)
     events = []
     # Row 0 of `lags` has playback times, and row 1 how far the log's clock is ahead at each. Their
@@ -335,9 +387,6 @@ def _label_events(
 
     if source.folder is not None and (number := label_classes[source.folder]) is not None:
         events.append(LabelledEvent(0.0, seconds, number))
-    for period in source.periods:
-        if (number := label_classes[period.label]) is not None:
-            events.append(LabelledEvent(period.start * seconds, period.end * seconds, number))
     for mark in source.marks:
         times = (mark.start, mark.end)
         start, end = (t / rate if mark.in_samples else played(max(t - origin, 0)) for t in times)

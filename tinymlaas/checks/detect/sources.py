@@ -7,20 +7,21 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass, replace
-from itertools import takewhile
+from itertools import groupby, takewhile
 from operator import eq
 from pathlib import Path, PurePosixPath
+
+import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import path_text
 from tinymlaas.samples import file_types
-from tinymlaas.samples.readers.folder_samples import Folder
 from tinymlaas.samples.readers.folders.data_sets import (
     FileNotes,
+    UnusedFiles,
     find_splits,
     find_subfolder,
-    is_log,
-    is_text,
+    name_inside,
     walk,
 )
 from tinymlaas.samples.readers.folders.event_files import (
@@ -29,9 +30,14 @@ from tinymlaas.samples.readers.folders.event_files import (
     NotEventFile,
     read_events,
 )
-from tinymlaas.samples.readers.folders.file_labels import label_loose_files
+from tinymlaas.samples.readers.folders.index_files import IndexFile
+from tinymlaas.samples.readers.folders.sample_folders import FolderChoice, WavEntry
 from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
-from tinymlaas.samples.readers.formats import edge_impulse
+from tinymlaas.samples.readers.formats.wav import open_wav
+from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
+from tinymlaas.samples.readers.training_sets.file_listing import HasPictures, list_data_set
+from tinymlaas.samples.readers.training_sets.indexed_takes import Piece
+from tinymlaas.samples.readers.training_sets.recording_reader import list_wav_pieces
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 
@@ -44,8 +50,9 @@ class RecordingSource:
 
     `marks` are the events that the label file `marked_in` lists for it. A clip without a label file
     has a `folder` instead: the name of that folder labels the whole clip. A recording that was
-    given as a Python object has its `data`, and a `path` that only names it. One of Edge
-    Impulse may have `periods` in place of marks, and one that was zipped its path `in_zip`.
+    given as a Python object has its `data`, and a `path` that only names it. One that
+    was zipped has its path `in_zip`. `file` is what the reader of data sets knows of it, `data_set`
+    the set that it was found in, and `part` the stretch of a WAV file that the index selects.
     """
 
     path: Path
@@ -53,8 +60,10 @@ class RecordingSource:
     marked_in: Path | None = None
     folder: str | None = None
     data: UserFile | None = None
-    periods: Sequence[edge_impulse.Period] = ()
     in_zip: Path | None = None
+    file: DataFile | None = None
+    data_set: FileList | None = None
+    part: WavEntry | None = None
 
     @property
     def name(self) -> str:
@@ -68,16 +77,23 @@ def find_recordings(
     remarks: list[str],
     classes: Sequence[str] = (),
     cleanup: ExitStack | None = None,
+    index: IndexFile | None = None,
 ) -> list[RecordingSource]:
     """Return each recording in the files and folders `paths` once, with its events.
 
-    The events come from the table `events` if it is given, and otherwise from a label file beside
-    each recording. Files may be named after the `classes`. Notes are appended to `remarks`.
+    The events come from the `index` or the table `events`, or else from a label file beside each
+    recording, or else from the labels that a training would read. Files may be named after the
+    `classes`. Notes are appended to `remarks`.
     With `cleanup`, zipped folders are read too; their files are there until it is closed.
 
     Raises:
         UsageError: there is none, a label file is malformed, or `events` does not go with them.
     """
+    if index is not None and (events is not None or paths[1:] or isinstance(paths[0], UserFile)):
+        raise UsageError(
+            "--index describes one folder or file of recordings: give that alone, without --events"
+        )
+    choice = FolderChoice(classes=classes, labelled=events is None, index=index, is_lenient=True)
     sources_by_path: dict[Path, RecordingSource] = {}
     for path in paths:
         if isinstance(path, UserFile):
@@ -88,8 +104,7 @@ def find_recordings(
         if path.suffix.lower() in file_types.OTHER_AUDIO.suffixes and not path.is_dir():
             raise UsageError(f"{path} is not a WAV file: {_ffmpeg_conversion_hint(path)}")
         root = path if cleanup is None else cleanup.enter_context(unpack_if_zipped(path))
-        inside = _find_recordings(root, events, classes, remarks)
-        for source in inside if root.is_dir() else [RecordingSource(path)]:
+        for source in _find_recordings(root, events, choice, remarks):
             in_zip = None if root == path else path / source.path.relative_to(root)
             sources_by_path.setdefault(
                 Path(os.path.abspath(source.path)), replace(source, in_zip=in_zip)
@@ -101,7 +116,9 @@ def find_recordings(
         return _with_table_events(sources, events, remarks)
     transcripts = list[Path]()
     notes = FileNotes()
-    sources = [_with_label_file_events(recording, transcripts, notes) for recording in sources]
+    if index is None:
+        sources = [_with_label_file_events(source, transcripts, notes) for source in sources]
+    sources = [part for source in sources for part in _cut_sound(source, notes)]
     remarks += notes.summarise()
     if transcripts:
         remarks.append(
@@ -109,11 +126,7 @@ def find_recordings(
             "times, and were not read as events"
         )
     # Beside marked recordings, one without marks has no event, whatever its folder is called.
-    marked = {
-        recording.path.parent
-        for recording in sources
-        if recording.marked_in and not recording.periods
-    }
+    marked = {x.path.parent for x in sources if x.marked_in and x.file is None}
     return [
         replace(recording, folder=None) if recording.path.parent in marked else recording
         for recording in sources
@@ -121,58 +134,100 @@ def find_recordings(
 
 
 def _find_recordings(
-    folder: Path, events: Path | None, classes: Sequence[str], remarks: list[str]
-) -> Iterator[RecordingSource]:
-    """Yield the WAV files at any depth of `folder`, or its sensor logs if it has no WAV file.
+    path: Path, events: Path | None, choice: FolderChoice, remarks: list[str]
+) -> list[RecordingSource]:
+    """Return the recordings of a folder or one file, as a training lists them.
 
-    Each is labelled as in any data set. One that gets no class has the name of its `folder`.
+    A detector also hears those without a class, which a training leaves out. They have the name of
+    their folder.
     """
-    files = [file for file in walk(folder) if events is None or file.resolve() != events.resolve()]
-    wavs = [file for file in files if file_types.WAV.has_suffix(file)]
-    logs = (
-        file for file in files if is_log(file) or file.suffix.lower() in file_types.ARRAY_SUFFIXES
-    )
-    recordings = wavs or list(logs) or list(filter(is_text, files))
-    if other_audio := [
-        file for file in files if file.suffix.lower() in file_types.OTHER_AUDIO.suffixes
-    ]:
+    # An array on its own may hold many clips with their labels, as for `run`.
+    is_plain = path.suffix.lower() in file_types.ARRAY_SUFFIXES or file_types.WAV.has_suffix(path)
+    if is_plain and path.is_file() and choice.index is None:
+        return [RecordingSource(path)]
+    paths = list(walk(path)) if path.is_dir() else [path]
+    if other_audio := [*filter(file_types.OTHER_AUDIO.has_suffix, paths)]:
         complaint = f"{len(other_audio):,} files such as {other_audio[0]} are not WAV files"
-        if not wavs:
+        if not any(map(file_types.WAV.has_suffix, paths)):
             raise UsageError(f"{complaint}: {_ffmpeg_conversion_hint(other_audio[0])}")
         remarks.append(f"{complaint}, and were left out")
-    if not recordings:
-        raise UsageError(f"the folder {folder} has no WAV files and no sensor's logs")
-    if wavs and events is None:
-        with suppress(UsageError):  # too many are bad, and playing them says why
-            readable = Folder.from_files(folder, wavs, "folder", None, spread=False)
-            recordings = readable.paths
-            remarks += readable.notes
-    # Splits are subfolders such as those for training and testing. Each is labelled on its own.
-    splits = find_splits(folder)
-    for split_folder in (folder, *splits):
-        split_files = [
-            file
-            for file in recordings
-            if next(filter(file.is_relative_to, splits), folder) == split_folder
-        ]
-        label_list = edge_impulse.find_list(split_folder)
-        entries = edge_impulse.read_entries(split_folder)
-        periods = {file: edge_impulse.find_entry(entries, file).periods for file in split_files}
-        # Loose files lie in no class's subfolder, and have no list of several labelled periods.
-        loose = [
-            file for file in split_files if file.parent == split_folder and len(periods[file]) < 2
-        ]
-        loose_labels = (
-            label_loose_files(split_folder, loose, classes, remarks) if loose and not events else {}
+    data_set = None
+    with suppress(HasPictures):
+        data_set = list_data_set(path, choice, []) if paths else None
+    if not isinstance(data_set, FileList):
+        raise UsageError(f"the folder {path} has no WAV files and no sensor's logs")
+    if data_set.doubts:
+        raise UsageError(*data_set.doubts)
+    files = {file.name: file for file in data_set.files}
+    if choice.index is None:
+        # A row that the user has marked as unused has a place in a list.
+        unlisted = (
+            DataFile(data_set.root / x.file, x.file) for x in data_set.unused if not x.place
         )
-        for file in split_files:
-            label = find_subfolder(split_folder, file) or loose_labels.get(file)
-            if len(periods[file]) > 1:
-                yield RecordingSource(file, marked_in=label_list, periods=periods[file])
-            else:
-                yield RecordingSource(
-                    file, folder=label or Path(os.path.abspath(split_folder)).name
-                )
+        files |= {file.name: file for file in unlisted if _is_playable(file.path)}
+    remarks += (x for x in data_set.notes if choice.index or not isinstance(x, UnusedFiles))
+    splits = find_splits(path) if path.is_dir() else []
+    sources = []
+    for file_path in paths:
+        file = files.get(name_inside(data_set.root, file_path))
+        if file is None or (events is not None and file_path.resolve() == events.resolve()):
+            continue
+        rows = [row._replace(is_used=False) if row.is_copy else row for row in file.rows]
+        if rows and not any(row.is_used for row in rows):
+            continue
+        if len(file.periods) == 1:  # a clip, among samples of Edge Impulse that have several labels
+            file = replace(file, label=np.str_(file.periods[0].label), periods=())
+        split = next(filter(file_path.is_relative_to, splits), data_set.root)
+        folder = find_subfolder(split, file_path) or Path(os.path.abspath(split)).name
+        label = (
+            str(file.label) if file.label not in (None, "") else folder if path.is_dir() else None
+        )
+        file = replace(file, path=file_path, rows=rows)
+        sources.append(RecordingSource(file_path, folder=label, file=file, data_set=data_set))
+    return sources
+
+
+def _is_playable(path: Path) -> bool:
+    """Return whether a file is a log or a sound WAV file; a note names the damaged ones."""
+    with suppress(UsageError), open_wav(path):
+        return True
+    return not file_types.WAV.has_suffix(path)
+
+
+def _cut_sound(source: RecordingSource, notes: FileNotes) -> Iterator[RecordingSource]:
+    """Yield the parts of a WAV file that its rows select; any other recording as it is.
+
+    Each take of the index is a part. What lies between the labels of a list is background.
+    """
+    file = source.file
+    if file is None or source.data_set is None or not (file.rows and source.data_set.is_audio):
+        yield source
+        return
+    has_gaps = file.is_cut and not source.data_set.is_exact
+    with open_wav(file.path) as wav:
+        entry = WavEntry(file.path, wav.rate, wav.frames)
+    pieces = list_wav_pieces(
+        file, entry, notes, is_exact=source.data_set.is_exact, tells_gaps=not has_gaps
+    )
+
+    def find_part(piece: Piece) -> str:
+        return "all" if has_gaps and (piece.row.is_used or not piece.row.place) else piece.row.take
+
+    for name, group in groupby(pieces, find_part):
+        if not name:
+            continue
+        run = list(group)
+        first = run[0].first
+        part = replace(source, part=entry._replace(first=first, frames=run[-1].end - first))
+        if len(run) == 1 and not has_gaps:
+            yield replace(part, folder=run[0].row.label or source.folder)
+            continue
+        marks = [
+            MarkedEvent(start - first, end - first, row.label, "", 0, in_samples=True)
+            for start, end, row in run
+            if row.is_used and row.label
+        ]
+        yield replace(part, marks=marks, marked_in=Path(file.rows[0].source), folder=None)
 
 
 def _ffmpeg_conversion_hint(path: Path) -> str:

@@ -232,7 +232,8 @@ class CompileOrder(OrderOptions):
     - `prepared` has facts about the files for the module's record. Older schedulers ignore it.
     - `training` says that `model` holds recordings to train on. Older schedulers refuse it.
       They may be a ZIP file, a table, a WAV or a NumPy file; `rate` is then that of their readings.
-    - `index` is the table that describes those recordings. Older schedulers refuse it.
+    - `index` is the table that describes those recordings, or those in `data`.
+      Older schedulers refuse it.
     """
 
     # Who sends the order.
@@ -327,8 +328,8 @@ class CompileOrder(OrderOptions):
     def _check_consistency(self) -> CompileOrder:
         if (self.board is None) == (self.device is None):
             raise ValueError("give either board or device: a board's name, or a whole profile")
-        if self.training is None and self.index is not None:
-            raise ValueError("an index describes recordings to train on: add the field training")
+        if self.training is None and self.data is None and self.index is not None:
+            raise ValueError("an index describes recordings: add the field training, or data")
         model_options = (self.calibration, self.data, self.student, self.features, self.shapes)
         if self.training is not None and any(model_options):
             raise ValueError("a training takes only its recordings: no samples, features or shapes")

@@ -83,7 +83,8 @@ PAIRS = ("NAME=D,D,…", "NAME=VALUE")
 CLASSES = "FILE|A,B,…"
 FEATURES = "FILE.toml"
 MODEL_FILE = "MODEL"
-FILES = (SAMPLES, MODEL_FILE)  # the kinds of value that are sent as files with an order
+INDEX = "FILE.csv"
+FILES = (SAMPLES, MODEL_FILE, INDEX)  # the kinds of value that are sent as files with an order
 STATES = "IN=OUT|auto"
 MEANINGS = "[OUTPUT=]KIND"
 LIMITS = "METRIC[:CLASS]=SHARE"
@@ -424,6 +425,10 @@ class Options:
     box_layout: Sequence[str] | str | None = _option(
         None, "How a detector writes its boxes, such as xywh,objectness; default: inferred.",
         "WORDS", MODEL, parse_box_layout, affects="build", wire_type=str,
+    )
+    index: Samples | None = _option(
+        None, "Read the recordings as this table says; 'inspect --index' writes one.",
+        INDEX, SAMPLE_FILES, affects="choice",
     )
     # fmt: on
 

@@ -6,13 +6,16 @@ Each part uses only those above it:
 - `tables` parses text, and finds its columns' roles, its clock and its takes.
 - `formats` opens one file or Python object as named arrays.
 - `labels` reads the truth: classes, values, masks and boxes.
-- `folders` finds a folder's files, splits and annotations, and reads its logs.
-- `loading` and `recordings` combine these for a model; `folder_samples` packs a folder for them.
-- `training_sets` reads a whole data set without a model.
+- `folders` finds a folder's files, splits, labels and annotations, and parses one log.
+- `training_sets` lists and reads the recordings of a whole data set, for every command.
+- `log_samples` cuts those logs for a model, and `loading` and `recordings` any samples file.
+- `folder_samples` packs a folder as such a file.
 
 A log is a table with a row for each reading of a sensor. A take is one continuous recording in
 it, such as one repetition of a gesture. A group is the person, machine or session that was
-recorded. A packed folder is an ``.npz`` file that holds a folder's files and their labels.
+recorded. The index is the table that gives each take its class, group and split. A packed folder
+is an ``.npz`` file that holds a folder's files and their labels. A stream is a model that takes a
+recording piece by piece; if it slides a window, each call brings a hop of new time steps.
 """
 
 from tinymlaas.samples.readers.formats.python_objects import encode_npz

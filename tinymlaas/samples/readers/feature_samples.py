@@ -1,9 +1,7 @@
 """Loads samples for a network that takes features, computing them if the file has raw signals.
 
-A front end is the preprocessing that computes features. A stream is a model that slides a window
-over its signal, by `hop` steps along the time `axis` in each call. A log is a file of a sensor's
-readings. `load` with `readings` may cut a log into windows itself, and with `spread` it takes its
-samples from all over the file.
+`load` with `readings` may cut a log into windows itself, and with `spread` it takes its samples
+from all over the file.
 """
 
 from __future__ import annotations

@@ -1,19 +1,24 @@
 """Numbers and finds the groups of samples: the person, machine or recording that each is from.
 
 Samples of one group are alike, so they are not independent evidence, and no split may divide them.
-A take is one continuous recording within a log, such as one repetition of a gesture.
 """
 
 from __future__ import annotations
 
+import re
+import unicodedata
 from collections import defaultdict
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
 import numpy as np
 
+from tinymlaas.contract.text import fold_name
 from tinymlaas.models.arrays import Array
+
+# A letter that stands alone in a name, as in "gesture_A".
+_SINGLE_LETTER = re.compile(r"(?<![^\W\d_])[^\W\d_](?![^\W_])")
 
 
 class Groups(NamedTuple):
@@ -42,13 +47,28 @@ def to_names(values: Array) -> Array:
     return np.asarray(np.array(texts, str)[indices])
 
 
+def find_respellings(names: Iterable[str]) -> dict[str, str]:
+    """Map each name that differs from an earlier one only in Unicode form or case to that one."""
+    firsts = dict[str, str]()
+    spellings = dict[str, str]()
+    for name in dict.fromkeys(names):
+        composed = unicodedata.normalize("NFC", name)
+        # The case of a single letter may be what tells two gestures apart.
+        key = composed if _SINGLE_LETTER.search(composed) else fold_name(name)
+        spellings[name] = firsts.setdefault(key, name)
+    return {name: first for name, first in spellings.items() if name != first}
+
+
 def number_groups(values: Array) -> Groups:
     """Encode each sample's group id as an index into the sorted distinct ids.
 
     For example, ["bo", "anna", "bo"] gives the numbers [1, 0, 1] and the names ("anna", "bo").
     """
     distinct, numbers = np.unique(values.reshape(-1), return_inverse=True)
-    return Groups(numbers.astype(np.int64), tuple(to_names(distinct).tolist()))
+    names = to_names(distinct).tolist()
+    if distinct.dtype.kind == "U" and (spellings := find_respellings(names)):
+        return number_groups(np.array([spellings.get(name, name) for name in names])[numbers])
+    return Groups(numbers.astype(np.int64), tuple(names))
 
 
 def find_stretches(groups: Array | None, count: int) -> list[tuple[int, int]]:

@@ -2,9 +2,7 @@
 
 `load` opens the file as named arrays, cuts recordings, assigns the arrays to inputs and labels,
 picks a subsample if asked to, and converts to the inputs' types. It may run in a sandbox on an
-excerpt, which holds only some byte ranges of the file. A label is foreign if it is none of the
-model's classes. A log is a file of a sensor's readings. A front end is a compiled model's own
-feature extraction, which takes raw signals. A stream is a model that takes a recording in steps.
+excerpt, which holds only some byte ranges of the file.
 """
 
 from __future__ import annotations
@@ -31,9 +29,9 @@ from tinymlaas.samples.readers.array_layout import (
     layout_of,
     reorder_code,
 )
-from tinymlaas.samples.readers.folders.log_files import read_log_files
 from tinymlaas.samples.readers.formats.clips import Clips, CutSettings
 from tinymlaas.samples.readers.formats.file_formats import (
+    MAX_OUT_BYTES,
     MAX_SAMPLES_BYTES,
     READ_WHOLE,
     Arrays,
@@ -60,6 +58,7 @@ from tinymlaas.samples.readers.labels.class_labels import (
 )
 from tinymlaas.samples.readers.labels.foreign_labels import UNJUDGED, ForeignLabels
 from tinymlaas.samples.readers.labels.truth_arrays import may_hold_truth
+from tinymlaas.samples.readers.log_samples import LogPart, read_log_files, with_surveyed_columns
 from tinymlaas.samples.readers.model_tensors import ModelTensors
 from tinymlaas.samples.readers.sensors import are_raw_counts
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
@@ -68,11 +67,10 @@ from tinymlaas.samples.readers.tables.text_columns import TextColumns
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read
 from tinymlaas.samples.user_files.npz import ArrayHeader
 
-__all__ = ["MAX_SAMPLES_BYTES", "ModelTensors"]
+__all__ = ["MAX_OUT_BYTES", "MAX_SAMPLES_BYTES", "ModelTensors"]
 
 
 _MAX_BYTES = 1 << 30  # of samples in the input's type
-MAX_OUT_BYTES = 256 << 20  # of samples that leave the sandbox to be run
 
 
 @dataclass(frozen=True)
@@ -92,6 +90,7 @@ class Samples:
         columns: The headings of a table's values, in the order in which the model gets them.
         groups: The person, machine or recording of each label, as an index into `group_names`.
         group_names: The names of the groups.
+        parts: For a folder of logs, the part of a log that begins at each of the `starts`.
     """
 
     samples: list[list[Array]]
@@ -106,6 +105,7 @@ class Samples:
     columns: tuple[str, ...] = ()
     groups: Array | None = None
     group_names: tuple[str, ...] = ()
+    parts: tuple[LogPart, ...] = ()
 
     @property
     def answers(self) -> Array | None:
@@ -126,23 +126,14 @@ class Samples:
 class LoadResult:
     """The result of loading samples in the sandbox.
 
+    The attributes that are not listed are those of `Samples`.
+
     Attributes:
         inputs: One array for each model input, with a row for each sample.
-        labels: One class for each sample.
-        remarks: Notes for the user on how the file was read.
-        unlabelled: Why possible labels were not read.
         lack: The byte range that the sandbox needs first; there is then no other result.
-        output: The number of the output that the labels are for.
         places: The samples' numbers in the file, unless they are its first.
-        overlap: In how many samples each step of a recording is, if they are its windows.
-        starts: The samples at which the files of a folder begin.
         by_rows: Whether the labels come from the logs' rows, and not from their paths.
         total: The number of samples in all parts of one audio file.
-        words: If not empty, the `labels` are indices into these; see `Labels`.
-        truth: In place of `labels`, if it is more than one class for each sample.
-        columns: The headings of a table's values, in the order in which the model gets them.
-        groups: The person, machine or recording of each label, as an index into `group_names`.
-        group_names: The names of the groups.
     """
 
     inputs: list[Array]
@@ -161,6 +152,7 @@ class LoadResult:
     columns: tuple[str, ...] = ()
     groups: Array | None = None
     group_names: tuple[str, ...] = ()
+    parts: tuple[LogPart, ...] = ()
 
     def to_samples(self) -> Samples:
         """Split the batched input arrays into a list of individual samples."""
@@ -171,7 +163,9 @@ class LoadResult:
         samples = Samples(
             sample_inputs, self.labels, remarks, self.unlabelled, self.output, self.overlap
         )
-        samples = replace(samples, groups=self.groups, group_names=self.group_names)
+        samples = replace(
+            samples, groups=self.groups, group_names=self.group_names, parts=self.parts
+        )
         return replace(
             samples, starts=tuple(starts), words=self.words, truth=self.truth, columns=self.columns
         )
@@ -227,6 +221,7 @@ def load(
     specs = tensors.inputs
     size = specs[0].size if len(specs) == 1 else None
     lines = _line_limit(file, limit) if spread else limit
+    tensors = with_surveyed_columns(file, name, tensors) if readings else tensors
     selection = tensors.table_signal(readings=readings)
     arrays = open_arrays(file, name, lines, size, gaps=tensors.gaps, signal=selection)
     arrays = find_pictures(arrays, specs, tensors.camera, name) or arrays
@@ -404,9 +399,8 @@ def _cut_recordings(
     if naming.LOGS not in arrays.names:
         return arrays, empty
     logs = read_log_files(arrays, tensors, cut, name)
-    return logs, replace(
-        empty, starts=logs.starts, by_rows=logs.by_rows, group_names=logs.group_names
-    )
+    bounds = replace(empty, starts=logs.starts, parts=logs.parts, by_rows=logs.by_rows)
+    return logs, replace(bounds, group_names=logs.group_names)
 
 
 def _line_limit(file: ExcerptReader, limit: int | None) -> int | None:

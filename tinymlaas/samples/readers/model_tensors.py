@@ -1,8 +1,4 @@
-"""Describes the model that samples are read for, and what it takes from a table.
-
-A log is a table with a row for each reading of a sensor. A stream is a model that takes a recording
-piece by piece. If it slides a window, each call brings a hop of new time steps.
-"""
+"""Describes the model that samples are read for, and what it takes from a table."""
 
 from __future__ import annotations
 

@@ -2,9 +2,6 @@
 
 The module may compute features, slide a window and feed state back. The file is cut into calls
 exactly as `tinymlaas run` cuts it, so the module can later be run on the same calls.
-
-A module is the compiled model with that preprocessing, and its front end computes the features.
-A hop is the new time steps that one call adds to the window.
 """
 
 from __future__ import annotations

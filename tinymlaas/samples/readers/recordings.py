@@ -1,8 +1,6 @@
 """Reads a recording, or clips of one length, and cuts it into the hops that a stream takes.
 
-A stream is a module that slides a window over a signal or keeps state. A hop is the new time steps
-that it takes in one call. A clip is a short recording with one label. A piece is one row of the
-file as it was loaded: a single time step, a hop or a clip.
+A piece is one row of the file as it was loaded: a single time step, a hop or a clip.
 """
 
 from __future__ import annotations
@@ -32,6 +30,7 @@ from tinymlaas.samples.readers.formats.file_formats import (
 from tinymlaas.samples.readers.formats.subsampling import stratified_rows
 from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples, load
+from tinymlaas.samples.readers.log_samples import with_surveyed_columns
 from tinymlaas.samples.readers.tables.column_roles import assign_column_roles, take_role_columns
 from tinymlaas.samples.readers.tables.logs import LogClock, compare_clock
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, UnfitLog
@@ -79,6 +78,7 @@ def _load_clips(
     """
     spec = tensors.inputs[window.inputs[0]]
     stepped = replace(tensors, step=max(spec.size // window.hop, 1))
+    stepped = with_surveyed_columns(file, name, stepped)
     length = _steps_per_row(file, name, stepped, spec, window)
     specs = [
         _with_axis_length(spec, window.axis, length) if index in window.inputs else spec
@@ -209,9 +209,10 @@ def read_log_clock(
 ) -> LogClock | None:
     """Return `logs.compare_clock` for a whole table; runs in the sandbox."""
     width = tensors.inputs[0].size // (cut.window.hop if cut.window else 1)
-    signal = replace(tensors, step=width).table_signal()
+    file = ExcerptReader(excerpt)
+    signal = with_surveyed_columns(file, name, replace(tensors, step=width)).table_signal()
     try:
-        table = read_any_table(ExcerptReader(excerpt), gaps=tensors.gaps, log=True, signal=signal)
+        table = read_any_table(file, gaps=tensors.gaps, log=True, signal=signal)
     except NotATable:  # an array, which has no time stamps
         return None
     table = take_role_columns(table, width, signal, name)

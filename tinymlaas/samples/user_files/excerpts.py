@@ -170,7 +170,7 @@ class UserFile:
         changed: The modification time of a file on disk, in nanoseconds, to notice a later change.
         prepared: Facts about the file's origin, such as the model that it was converted from.
         training: The settings of a training, if the file holds recordings to train on.
-        index: The table that describes those recordings, if they are yet to be read.
+        index: The table that describes those recordings, unless the job's option does.
     """
 
     name: str

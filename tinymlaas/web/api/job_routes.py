@@ -112,8 +112,8 @@ class NewJob(build_options_model(File)):  # type: ignore[misc]
     Give `board`, a name, or `device`, a whole profile. Values may be written as on the command
     line: ``64k``, ``30m``, ``95%``. A client that has converted the model says so in `prepared`.
     A file may be a ZIP file of a folder. In a form, its field may also be repeated for each file.
-    With `training`, `model` holds recordings, and the fields mean what they do for `train`;
-    `index` is the table that describes them.
+    With `training`, `model` holds recordings, and the fields mean what they do for `train`.
+    `index` is the table that describes those recordings, or those in `data`.
     """
 
     model: File
@@ -124,7 +124,6 @@ class NewJob(build_options_model(File)):  # type: ignore[misc]
     job_id: _JobId | None = None
     prepared: Prepared | None = None
     training: Training | None = None
-    index: File | None = None
 
 
 class _Waiting(Model):
@@ -209,8 +208,6 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     if board is not None and device is None:
         board, device = _board_name_or_profile(board, options)
     model = replace(order.model.to_user_file(), prepared=order.prepared, training=order.training)
-    if order.index is not None:
-        model = replace(model, index=order.index.to_user_file())
     job = with_cli_flags(call.client.submit)(
         model=model,
         board=board,

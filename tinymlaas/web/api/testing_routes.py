@@ -33,11 +33,13 @@ router = make_router("jobs")
 class NewTest(Model):
     """Labelled recordings in `data`: a table, a NumPy file, or a folder as a ZIP file.
 
-    `file_pattern` says where the folder's paths have the class.
+    `file_pattern` says where the folder's paths have the class, and `index` is the table that
+    describes its takes.
     """
 
     data: File
     file_pattern: Annotated[str, Field(max_length=200)] | None = None
+    index: File | None = None
 
 
 @router.post("/v1/jobs/{id}/test", response_model=JobStatus, status_code=HTTPStatus.ACCEPTED)
@@ -70,6 +72,7 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         "prepared": Prepared(trained_windows=report.windows),
         "data": test.data,
         "file_pattern": test.file_pattern,
+        "index": test.index,
         "labels": {"tests": id},
     }
     order = NewJob.model_validate({name: x for name, x in fields.items() if x is not None})

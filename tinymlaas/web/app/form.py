@@ -104,7 +104,7 @@ _TRAINING_FIELDS = {
             help="A CSV file with each take's file, class and group. The command "
             "“tinymlaas inspect” can write one for you to correct.",
             flag="index",
-            task="train",
+            task=None,
         ),
     ),
     "Training": (
@@ -146,6 +146,8 @@ def render_page() -> bytes:
     """Return the page's HTML."""
     sections = defaultdict(list)
     for name, option in OPTIONS.items():
+        if name == "index":  # one file, and not a folder: see `_TRAINING_FIELDS`
+            continue
         default_section = _SECTION_OF_GROUP.get(option.group, "Details of the model")
         sections[_SECTION_OF_OPTION.get(name, default_section)].append(
             _describe_field(name, option)

@@ -63,6 +63,7 @@ export async function offerTest(job) {
   for (const id of ["test-standing", "test-figures", "test-notes"]) fill($(id));
   if (!trained) return;
   setChoice("test-data");
+  $("test-index").value = "";
   $("test-classes").hidden = !job.training.false_alarms;
   const [form, tests] = await Promise.all([readForm(job.job_id), get(`jobs?limit=1&label=tests=${job.job_id}`)]);
   if (mine !== turn) return;
@@ -77,6 +78,7 @@ $("test-form").onsubmit = guarded(async () => {
   const body = new FormData();
   body.append("data", await packChoice("test-data"));
   if ($("test-pattern").value.trim()) body.append("file_pattern", $("test-pattern").value.trim());
+  for (const index of $("test-index").files) body.append("index", index);
   const accepted = await (await call(`${jobPath(job.job_id)}/test`, { method: "POST", body })).json();
   if (job === trained) await followTest(accepted.job_id);
 });

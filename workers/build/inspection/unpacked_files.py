@@ -61,7 +61,8 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     if task.file.digest in tools.given:  # the client in this process has read it already
         return UnpackedFile()
     data = tools.store.get(keys.blob(task.file.digest))
-    if not needs_unpacking(data, task.role, task.file.filename):
+    is_indexed_log = task.index is not None and task.role == "data" and not is_zip(data)
+    if not (is_indexed_log or needs_unpacking(data, task.role, task.file.filename)):
         if task.index is not None:
             raise UsageError("the index describes original files: send the recordings again")
         return UnpackedFile()
@@ -107,7 +108,7 @@ def read_upload(data: bytes, task: UnpackTask, index: bytes = b"") -> _Content:
     elif task.role == "recordings":
         content = _read_recordings(path, task, index)
     else:
-        content = _read_samples(path, task)
+        content = _read_samples(path, task, index)
     if len(content.data) > MAX_FILE_BYTES:
         raise UsageError(
             f"{name}: its content takes {len(content.data):,} bytes, and a farm takes at most "
@@ -147,8 +148,9 @@ def _read_model(path: Path, name: str) -> _Content:
     return _Content(data)
 
 
-def _read_samples(folder: Path, task: UnpackTask) -> _Content:
+def _read_samples(folder: Path, task: UnpackTask, index: bytes) -> _Content:
     from tinymlaas.samples.readers.folder_samples import open_job_path
+    from tinymlaas.samples.readers.folders.index_files import IndexFile
 
     packed = open_job_path(
         folder,
@@ -156,6 +158,7 @@ def _read_samples(folder: Path, task: UnpackTask) -> _Content:
         read_all=task.whole or task.role == "data",
         classes=task.classes,
         pattern=task.file_pattern,
+        index=IndexFile(task.index.filename, index) if task.index else None,
     )
     return _Content(packed.data or b"")
 

@@ -29,7 +29,7 @@ from tests.support.farm import RunningFarm, farm
 from tests.unit.samples.user_files.test_unzipping import zip_files
 from tinymlaas.contract.job.training import PACKED_RECORDINGS
 from tinymlaas.frameworks.model_folders import MODEL_KINDS
-from tinymlaas.samples.readers.folder_samples import AnyFolder
+from tinymlaas.samples.readers.folders.sample_folders import AnyFolder
 from tinymlaas.storage import keys
 from tinymlaas.system import guardian
 

@@ -151,3 +151,21 @@ def test_a_test_on_new_recordings_gives_the_figure_of_run(
     )
     assert ours.samples == theirs.samples
     assert ours.module.value == pytest.approx(theirs.module.value, abs=1e-4)
+
+
+@pytest.mark.slow
+def test_a_test_on_new_recordings_takes_an_index(user: Cli, url: str) -> None:
+    takes = write_noisy_logs(user.home / "takes", ("slow", "fast"), noise=0.2, length=48)
+    label = f"training={user.home.parent.name}"
+    words = ("train", takes, "--columns", "ax,ay", "--window", "48", *QUICK, "--label", label)
+    assert user(*words, "--farm", url).status == 0
+    farm = HttpClient(url, TOKEN)
+    (training,) = farm.jobs(labels=label).ended
+    index = "file,class\n" + "\n".join(f"{take}.csv,slow" for take in range(6))
+    files = {"data": (takes.name, takes.read_bytes()), "index": ("takes.csv", index.encode())}
+    sent = Http(url, TOKEN)("POST", f"/v1/jobs/{training.job_id}/test", 202, files=files)
+    test = farm.result(sent.json()["job_id"], 300)
+    assert test.chosen is not None, test.reasons
+    metrics = test.candidates[test.chosen].evaluation.all_metrics
+    accuracy = next(x for x in metrics if x.name == "accuracy" and x.part is None)
+    assert (accuracy.samples, accuracy.module.value) == (6, 0.5)  # the index calls all of them slow

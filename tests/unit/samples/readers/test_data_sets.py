@@ -222,7 +222,7 @@ def test_periods_of_edge_impulse_label_the_rows_of_a_log(unit, tmp_path):
     _export_periods(tmp_path, (0, 8 * unit - 1, "sit"), (8 * unit, 32 * unit - 1, "walk"))
     assert _load(tmp_path).labels.tolist() == [1, 0, 0, 0, 1]
     marked, clip = find_recordings([tmp_path], None, [])
-    assert (marked.periods, clip.folder) == ([(0, 0.25, "sit"), (0.25, 1, "walk")], "sit")
+    assert (marked.file.periods, clip.folder) == ([(0, 0.25, "sit"), (0.25, 1, "walk")], "sit")
 
 
 def test_periods_of_edge_impulse_with_a_gap_are_refused(tmp_path):

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.fuzz.data_sets.layouts import encode_wav
 from tinymlaas.checks.detect import sources
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.folders.data_sets import FileNotes
@@ -92,7 +93,7 @@ def test_a_transcript_has_no_events():
 def _tree(folder: Path, files: dict[str, str]) -> None:
     for name, text in files.items():
         (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(text)
+        (folder / name).write_bytes(text.encode() or encode_wav(bytes(2)))
 
 
 def test_recordings_are_found_with_their_folders_and_label_files(tmp_path):

@@ -8,7 +8,8 @@ import pytest
 from tests.fuzz.data_sets.layouts import encode_wav
 from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.readers.folder_samples import FolderChoice, open_folder
+from tinymlaas.samples.readers.folders.sample_folders import FolderChoice
+from tinymlaas.samples.readers.training_sets.file_listing import open_folder
 from tinymlaas.training.packing import pack_data_set
 
 NAMES = ("left/a", "left/b", "right/c", "right/d")
@@ -108,8 +109,11 @@ def test_a_model_is_tested_on_the_classes_of_a_list(tmp_path):
     folder = open_folder(tmp_path, "data", FolderChoice(classes=("run", "walk")))
     labels = {path.stem: label for path, label in zip(folder.paths, folder.labels, strict=True)}
     assert labels == {"b": "walk", "c": "run"}
-    assert folder.notes[0] == "the classes are those in labels.csv"
-    assert folder.notes[1].startswith("left out left/a.csv and 1 more")
+    assert folder.notes == (
+        "only the split test was read, and not train",
+        "the classes are those in labels.csv",
+        "left out right/d.csv: no list or track gives a class",
+    )
     assert len(open_folder(tmp_path, "data", FolderChoice(as_in_0_5=True)).paths) == 4
 
 

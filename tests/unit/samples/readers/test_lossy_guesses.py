@@ -7,10 +7,11 @@ import pytest
 
 from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.readers.folder_samples import FolderChoice, open_folder
 from tinymlaas.samples.readers.folders.index_files import IndexFile
+from tinymlaas.samples.readers.folders.sample_folders import FolderChoice
 from tinymlaas.samples.readers.recordings import read_log
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
+from tinymlaas.samples.readers.training_sets.file_listing import open_folder
 
 TIMES = np.arange(100) * 10
 

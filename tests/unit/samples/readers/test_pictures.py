@@ -15,6 +15,7 @@ import tinymlaas
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
 from tinymlaas.contract.tensors import Quantization, TensorSpec
+from tinymlaas.running import folder_batches
 from tinymlaas.samples.features.image import ImageExtractor
 from tinymlaas.samples.readers import (
     LoadResult,
@@ -25,7 +26,9 @@ from tinymlaas.samples.readers import (
     load,
 )
 from tinymlaas.samples.readers.feature_samples import load_as_features
-from tinymlaas.samples.readers.formats.clips import CutSettings
+from tinymlaas.samples.readers.folders import sample_folders
+from tinymlaas.samples.readers.folders.sample_folders import FolderChoice
+from tinymlaas.samples.readers.training_sets.file_listing import open_folder
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 KEYS = {"kind": "image", "format": "rgb888", "width": 16, "height": 8, "deviation": 1}
@@ -134,9 +137,9 @@ def test_a_folder_has_classes_and_any_case_of_suffixes(tmp_path) -> None:
     assert found.labels.tolist() == [1, 0, 1]
     assert "given: left out 1 of its pictures, which are not PNG or JPEG" in found.remarks
     assert "compile with --labels" in read(file.data).unlabelled
-    classes = folder_samples.open_folder(
-        tmp_path, "data", folder_samples.FolderChoice()
-    ).load_class_labels(camera(["dog", "cat"]))
+    classes = folder_batches.load_class_labels(
+        open_folder(tmp_path, "data", FolderChoice()), camera(["dog", "cat"])
+    )
     assert classes.labels.tolist() == [1, 0, 1]
     assert not any("Hz" in remark for remark in classes.remarks)
 
@@ -146,14 +149,16 @@ def test_a_large_folder_is_run_in_pieces_and_thinned_for_calibration(tmp_path, m
     found = read(folder_samples.open_samples(tmp_path, "data").data, limit=4, spread=True)
     assert sorted(found.labels) == [0, 0, 1, 1]
     assert (found.inputs[0][:, 0, 0, 0, 0] % 2 == found.labels).all()
-    monkeypatch.setattr(folder_samples, "MAX_OUT_BYTES", 600)
-    monkeypatch.setattr(folder_samples, "_SAMPLE_BYTES_AT_ONCE", 6 * PIXELS.size)
+    for module in (folder_samples, sample_folders):
+        monkeypatch.setattr(module, "MAX_OUT_BYTES", 600)
+    monkeypatch.setattr(folder_batches, "_SAMPLE_BYTES_AT_ONCE", 6 * PIXELS.size)
     with pytest.raises(UsageError, match="give fewer or smaller ones here"):
         folder_samples.open_samples(tmp_path, "data")
-    pieces = folder_samples.open_folder(
-        tmp_path, "data", folder_samples.FolderChoice()
-    ).split_into_batches(camera(), CutSettings())
-    levels = [read(each.pack().data).inputs[0][:, 0, 0, 0, 0].tolist() for each in pieces]
+    pieces = folder_batches.split_pictures(open_folder(tmp_path, "data", FolderChoice()), camera())
+    levels = [
+        read(folder_samples.pack_folder(each).data).inputs[0][:, 0, 0, 0, 0].tolist()
+        for each in pieces
+    ]
     assert levels == [[*range(first, min(first + 6, 20))] for first in range(0, 20, 6)]
     thinned = read(folder_samples.open_samples(tmp_path, "calibration", 20, spread=True).data)
     assert set(thinned.labels) == {0, 1}

@@ -55,13 +55,6 @@ def test_a_folder_gets_no_note_if_its_name_is_not_the_class(tmp_path):
     assert not list_notes(read(tmp_path, file_pattern="{label}/{group}"), "give that folder")
 
 
-def test_a_folder_of_npz_files_is_told_what_to_do(tmp_path):
-    for seed, name in enumerate(("major1", "minor1")):
-        np.savez(tmp_path / f"{name}.npz", noise(seed))
-    with pytest.raises(UsageError, match=r"arrays such as major1\.npz as CSV"):
-        read(tmp_path)
-
-
 def test_npz_files_beside_the_logs_are_named(tmp_path):
     write_logs(tmp_path, "walk/1.csv", "run/1.csv")
     np.savez(tmp_path / "walk/2.npz", noise(2))
@@ -97,11 +90,10 @@ def test_the_advice_for_columns_of_zeros_and_ones_gives_the_classes(tmp_path):
     assert read(write(log, "x,y,z,label:graze,label:walk", *rows)).classes == ("graze", "walk")
 
 
-def test_a_pattern_that_cannot_apply_to_npz_files_says_why(tmp_path):
+def test_a_pattern_chooses_npz_files_among_tables(tmp_path):
     write_logs(tmp_path, "one.csv", "two.csv")
     np.savez(tmp_path / "major_1.npz", x=noise(0))
-    with pytest.raises(UsageError, match=r"only \.npz files, such as major_1\.npz"):
-        read(tmp_path, file_pattern="{label}_*")
+    assert read(tmp_path, file_pattern="{label}_*").classes == ("major",)
     alone = summarise_recordings(read(tmp_path / "major_1.npz", file_pattern="{label}_*"))
     assert [note for note in alone.notes if "--file-pattern" in note] == [
         "--file-pattern was not used: it is for the files of a folder"

@@ -55,7 +55,7 @@ def test_time_column_is_kept_if_the_model_takes_it() -> None:
 
 def test_columns_that_do_not_fit_are_named() -> None:
     with pytest.raises(UsageError, match=r"a row has 4 values \(n, a, b, c\), but a step .* has 3"):
-        _steps(_table("n,a,b,c", TIME, SIGNAL))
+        _steps(_table("n,a,b,c", np.sin(TIME), SIGNAL))
     with pytest.raises(UsageError, match="a row has 3 values"):  # not two rows, with time across
         _steps(_table("a,b,c", SIGNAL), width=2)
 

@@ -18,11 +18,13 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.folder_samples import FolderChoice, open_folder, open_samples
+from tinymlaas.samples.readers.folder_samples import open_samples
 from tinymlaas.samples.readers.folders.annotations import find_annotations
+from tinymlaas.samples.readers.folders.sample_folders import FolderChoice
 from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.formats.python_objects import add_groups, pack_samples
 from tinymlaas.samples.readers.recordings import load_recording_part, split_into_calls
+from tinymlaas.samples.readers.training_sets.file_listing import open_folder
 from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.readers.training_sets.whole_data_set import read_data_set
 
@@ -219,7 +221,10 @@ def test_a_log_with_another_layout_is_left_out_although_it_has_columns_of_those_
     files |= {"mix.csv": text(np.hstack([take(0, 0), take(1, 1)])), "old/a.csv": "1,2"}
     found = read_data_set(write(tmp_path, files))
     assert (found.classes, found.notes[0]) == (CLASSES, "left out old: a folder beside the files")
-    assert any(note.startswith("mix.csv: was left out") for note in found.notes)
+    assert any(
+        note.startswith("mix.csv: has 6 columns (no headings), but most logs have 4")
+        for note in found.notes
+    )
 
 
 @pytest.mark.parametrize("separator", [" ", ",", "\t"])

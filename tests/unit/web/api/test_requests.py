@@ -248,6 +248,7 @@ def test_http_and_python_clients_send_the_same_order() -> None:
         "label_column": "größe",
         "group_column": 2,
         "file_pattern": "{group}/{label}_*",
+        "index": b"file,class",
     }
     grouped = {"board": "host", "data": (np.eye(4), np.arange(4)), "groups": ["a", "a", "b", "b"]}
     assert {*chip, *flags, *streaming, *compressed, *logged, *grouped} == set(vars(Options()))

@@ -85,9 +85,14 @@ def order_from_form(order: CompileOrder) -> CompileOrder:
     return make_farm_order("acme", order.model.filename, options)[0]
 
 
-# An order holds the names of the classes, and not the encoding of their file.
+# An order holds what the classes' encoding and an index have given, and not these options.
 @pytest.mark.parametrize(
-    "name", [n for n, o in OPTIONS.items() if o.affects != "job" and n != "classes_encoding"]
+    "name",
+    [
+        n
+        for n, o in OPTIONS.items()
+        if o.affects != "job" and n not in ("classes_encoding", "index")
+    ],
 )
 def test_an_option_survives_the_way_from_an_order_to_a_command_and_back(
     name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

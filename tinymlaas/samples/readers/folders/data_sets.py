@@ -1,6 +1,5 @@
 """Finds the files of a data set in a folder, and its splits. All commands use these rules.
 
-A split is the part for training, validation or testing. A log is a file of a sensor's readings.
 The module also decides which unreadable files can be left out, and sums up remarks on many files.
 """
 
@@ -36,7 +35,7 @@ _SPLIT_IN_NAME = re.compile(
 # Remarks that differ only in these numbers are of one kind.
 _NUMBERS_IN_REMARK = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
 # The remarks which say that data was lost.
-_DATA_LEFT_OUT = re.compile(r"left out damaged|so the file was left out|it has other columns")
+_DATA_LEFT_OUT = re.compile(r"left out damaged|so the file was left out")
 _MAX_NOTES = 20
 _MAX_NAMED_FILES = 8
 # One file in this many may be unreadable. A data set of very few files can spare none.
@@ -221,10 +220,14 @@ def strip_split(stem: str) -> str:
     return _SPLIT_IN_NAME.sub("", stem) if match and not match[0].isalnum() else stem
 
 
+class UnusedFiles(str):
+    """A note on files that have no place in a data set. A detector plays them all the same."""
+
+
 def describe_left_out(names: Sequence[str], reason: str) -> str:
     """Return the note that the files or folders with these `names` were left out."""
     remainder = f" and {len(names) - 1:,} more" if names[1:] else ""
-    return path_text(f"left out {names[0]}{remainder}: {reason}")
+    return UnusedFiles(path_text(f"left out {names[0]}{remainder}: {reason}"))
 
 
 def find_split_in_name(stem: str) -> str:

@@ -20,7 +20,12 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.folders.data_sets import FileNotes
 from tinymlaas.samples.readers.naming import name_list
-from tinymlaas.samples.readers.tables.clocks import is_stamp, read_clock
+from tinymlaas.samples.readers.tables.clocks import (
+    CLOCK_WORDS,
+    find_named_clock,
+    is_stamp,
+    read_clock,
+)
 from tinymlaas.samples.readers.tables.number_notation import Row, is_number
 from tinymlaas.samples.readers.tables.parsing import find_notation, is_total, read_cells
 from tinymlaas.samples.readers.tables.table_text import NotATable, UnclearNumber
@@ -54,7 +59,7 @@ class MarkedEvent(NamedTuple):
     """One labelled event, read from `line` of an annotation file.
 
     Its times are seconds, or samples if `in_samples`. `file` names its recording, if the table has
-    a column for that.
+    a column for that. `clock` is the one that the headings name; see `find_named_clock`.
     """
 
     start: float
@@ -63,6 +68,7 @@ class MarkedEvent(NamedTuple):
     file: str
     line: int
     in_samples: bool = False
+    clock: str = ""
 
 
 @dataclass(frozen=True)
@@ -144,7 +150,14 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
             for column in sorted(unread)
         ]
         notes.add(name, Code.COLUMNS_NOT_READ(columns=name_list(names)))
-    return list(distinct.values())
+    time_columns = [layout.columns[role] for role in layout.units] if layout else []
+    # A bare "timestamp" is also the usual heading of times that count from the beginning.
+    clock = find_named_clock(x for x in map(headings.__getitem__, time_columns) if _is_limit(x))
+    return [event._replace(clock=clock) for event in distinct.values()]
+
+
+def _is_limit(heading: str) -> bool:
+    return re.sub("[^a-z]", "", heading.lower()).startswith(("start", "end"))
 
 
 def _read_rows(data: bytes, name: str) -> tuple[list[Row], str]:
@@ -250,7 +263,9 @@ def _named_layout(cells: Sequence[str], name: str) -> _Layout | None:
         is_time = role not in ("label", "file")
         for word in words.split("|"):  # an earlier word is the clearer one
             pattern = (
-                f"(?:event)?{word}(?:time)?(?:in)?({unit_pattern})" if is_time else f"{word}()"
+                f"(?:event)?{word}(?:time)?{CLOCK_WORDS}(?:in)?({unit_pattern})"
+                if is_time
+                else f"{word}()"
             )
             for column, heading in enumerate(headings):
                 if role not in columns and (match := re.fullmatch(pattern, heading)):

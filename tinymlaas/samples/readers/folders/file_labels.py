@@ -2,12 +2,12 @@
 
 A class is the name of a subfolder, an entry in Edge Impulse's list, or the start of a file's name.
 A pattern of the user's, such as ``{group}/{label}_*``, comes before all of these.
-A group is the person, machine or recording that a file comes from.
 """
 
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -17,15 +17,12 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.file_pattern import compile_file_pattern
-from tinymlaas.contract.text import path_text
+from tinymlaas.contract.text import fold_name, path_text
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.folders.data_sets import (
     describe_left_out,
     find_subfolder,
-    name_inside,
     strip_split,
-    walk,
 )
 from tinymlaas.samples.readers.formats import edge_impulse
 
@@ -65,6 +62,17 @@ def are_class_folders(files: Iterable[Path], labels: Iterable[object]) -> bool:
     return len({label for file, label in pairs if label in file.parent.parts}) > 1
 
 
+def match_pattern(folder: Path, files: Sequence[Path], pattern: str) -> dict[Path, dict[str, str]]:
+    """Return the `files` that match a `pattern`, each with the label and group that it finds."""
+    matcher = compile_file_pattern(pattern)
+    paths = ((file, "/".join(file.parts[len(folder.parts) :])) for file in files)
+    return {
+        file: match.groupdict()
+        for file, path in paths
+        if (match := matcher.fullmatch(path.removesuffix(file.suffix)) or matcher.fullmatch(path))
+    }
+
+
 def apply_pattern(
     folder: Path, files: Sequence[Path], pattern: str | None, notes: list[str]
 ) -> FileLabels:
@@ -77,21 +85,9 @@ def apply_pattern(
     """
     if pattern is None or not files:
         return FileLabels(files)
-    matcher = compile_file_pattern(pattern)
     paths = {file: file.relative_to(folder).as_posix() for file in files}
-    fields_by_file = {
-        file: match.groupdict()
-        for file, path in paths.items()
-        if (match := matcher.fullmatch(path.removesuffix(file.suffix)) or matcher.fullmatch(path))
-    }
+    fields_by_file = match_pattern(folder, files, pattern)
     if not fields_by_file:
-        archives = (name_inside(folder, file) for file in walk(folder, file_types.NPZ.suffixes))
-        for archive in archives:
-            if matcher.fullmatch(archive) or matcher.fullmatch(archive.rpartition(".")[0]):
-                raise UsageError(
-                    f"--file-pattern {path_text(pattern)} matches only .npz files, such as "
-                    f"{archive}, which are not read from a folder: save each take as CSV or .npy"
-                )
         raise UsageError(
             path_text(f"--file-pattern {pattern} matches no file, such as {paths[files[0]]}")
         )
@@ -228,8 +224,8 @@ def _choose_level(
     `first` has each file's outer folder, and `second` its inner one. The outer one is the class,
     unless only the inner ones match the model's `classes`, or only the outer ones name people.
     """
-    class_keys = {*map(str.casefold, classes)}
-    outer, inner = ({*map(str.casefold, level.values())} for level in (first, second))
+    class_keys = {*map(fold_name, classes)}
+    outer, inner = ({*map(fold_name, level.values())} for level in (first, second))
     are_people = [all(map(_PERSON.fullmatch, level_names)) for level_names in (outer, inner)]
     if not class_keys & outer and (class_keys & inner or (are_people[0] and not are_people[1])):
         notes.append("the inner folders are the classes, and the outer ones the groups")
@@ -321,7 +317,13 @@ def _has_two_fields(kinds: set[str]) -> bool:
 
 
 def _to_words(text: str) -> tuple[str, ...]:
-    return tuple(re.findall(r"\d+|[^\W\d_]+", text.casefold()))
+    return tuple(re.findall(r"\d+|[^\W\d_]+", fold_name(text)))
+
+
+def _strip_counter(stem: str) -> str:
+    """Return a name up to its last letter, with the accents that follow that as separate marks."""
+    letters = [index for index, char in enumerate(stem) if unicodedata.category(char)[0] in "LM"]
+    return stem[: letters[-1] + 1] if letters else ""
 
 
 def _label_by_name(stem: str, spellings: dict[tuple[str, ...], str]) -> str:
@@ -332,5 +334,5 @@ def _label_by_name(stem: str, spellings: dict[tuple[str, ...], str]) -> str:
     """
     words = _to_words(stem)
     prefix_classes = (spellings.get(words[:count]) for count in range(len(words), 0, -1))
-    plain = stem.partition(".")[0] if "." in stem else re.sub(r"[\W\d_]+$", "", stem)
+    plain = stem.partition(".")[0] if "." in stem else _strip_counter(stem)
     return next(filter(None, prefix_classes), strip_split(plain) or plain)

@@ -1,6 +1,5 @@
 """Writes and parses the index: a CSV file with a row for each take of a data set.
 
-A take is one continuous recording, such as one repetition of a gesture; a file may hold several.
 People correct the index in a spreadsheet, so it is read however that has saved it. Lists of labels,
 such as a ``labels.csv``, are the same table with fewer columns.
 """
@@ -17,7 +16,7 @@ from typing import NamedTuple, TypeVar
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.folders.data_sets import SPLIT_NAMES
-from tinymlaas.samples.readers.tables.clocks import read_clock
+from tinymlaas.samples.readers.tables.clocks import CLOCK_WORDS, find_named_clock, read_clock
 from tinymlaas.samples.readers.tables.number_notation import Row
 from tinymlaas.samples.readers.tables.table_dialect import SEPARATORS, split_line
 from tinymlaas.samples.readers.tables.table_text import HEAD_LINES, NotText, decode_text
@@ -25,7 +24,7 @@ from tinymlaas.samples.readers.tables.table_text import HEAD_LINES, NotText, dec
 MAX_INDEX_BYTES = 64 << 20
 _MAX_NAME_CHARS = 200
 # What may follow "start" or "end" in a heading. The group captures a unit other than seconds.
-_SECONDS = "(?:time)?(?:in)?(?:s|secs?|seconds?|(ms|samples?))?"
+_SECONDS = f"(?:time)?{CLOCK_WORDS}(?:in)?(?:s|secs?|seconds?|(ms|samples?))?"
 # The headings of each field of `IndexRow`, as lower-case letters. An earlier one is the clearer.
 _HEADINGS = {
     "file": ("file", "(?:file|relative)?path", "(?:slice|audio|wav)?file(?:name)?", "fname"),
@@ -92,9 +91,10 @@ class IndexRow(NamedTuple):
         group: Its person, machine or session; empty and None are as for `label`.
         split: Such as ``train`` or ``test``; None if the file's path says that.
         is_used: Whether it is read.
-        is_copy: Whether it repeats other readings. It is read, but the search for copies leaves
-            it out as long as these are used.
+        is_copy: Whether it repeats other readings. A training reads it, and leaves it out as
+            long as these are used.
         note: Why it is not used.
+        clock: The clock of `start` and `end`, if a heading names one; see `find_named_clock`.
         place: The table and the line that it was read from, for messages.
     """
 
@@ -110,6 +110,7 @@ class IndexRow(NamedTuple):
     is_used: bool = True
     is_copy: bool = False
     note: str = ""
+    clock: str = ""
     place: str = ""
 
     @property
@@ -121,6 +122,16 @@ class IndexRow(NamedTuple):
     def has_times(self) -> bool:
         """Whether it has a start or an end."""
         return self.start is not None or self.end is not None
+
+    @property
+    def has_limits(self) -> bool:
+        """Whether it stands for a part of its file."""
+        return self.has_rows or self.has_times
+
+    @property
+    def source(self) -> str:
+        """The name of the table that it was read from."""
+        return self.place.rpartition(", line")[0]
 
 
 class ParsedIndex(NamedTuple):
@@ -186,6 +197,7 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
     says_yes = "is_used" in columns and any(
         "".join(cells[columns["is_used"] :][:1]).strip().casefold() in _YES for _, cells in records
     )
+    clock = find_named_clock(headings[columns[x]] for x in ("start", "end") if x in columns)
     rows = []
     for line, cells in records:
         location = f"{file.name}, line {line:,}"
@@ -199,9 +211,10 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
             for name, column in columns.items()
         }
         try:
-            rows.append(_parse_row(texts, units, location, is_list=is_list, says_yes=says_yes))
+            row = _parse_row(texts, units, location, is_list=is_list, says_yes=says_yes)
         except ValueError as error:
             raise UsageError(f"{location}: {error}") from None
+        rows.append(row._replace(clock=clock) if clock else row)
     not_read = [x for column, x in enumerate(headings) if x and column not in columns.values()]
     return ParsedIndex(rows, not_read)
 
@@ -323,6 +336,7 @@ def _parse_row(
         group=texts.get("group"),
         split=_parse_split(texts.get("split"), is_list=is_list),
         is_used=_parse_use(texts.get("is_used", ""), says_yes=says_yes),
+        is_copy=texts.get("is_used", "").casefold() == _COPY,
         note=texts.get("note", ""),
         place=place,
     )

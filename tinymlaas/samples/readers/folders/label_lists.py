@@ -9,14 +9,13 @@ from __future__ import annotations
 
 import os
 import re
-import unicodedata
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import path_text
+from tinymlaas.contract.text import fold_name, path_text
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.folders import event_files
 from tinymlaas.samples.readers.folders.data_sets import (
@@ -35,8 +34,9 @@ from tinymlaas.samples.readers.folders.index_files import (
 from tinymlaas.system.inputs import read_input
 
 LIST_SUFFIXES = file_types.list_suffixes(file_types.TABLE, file_types.TEXT)
-RECORDING_SUFFIXES = LIST_SUFFIXES + file_types.list_suffixes(
-    file_types.WAV, file_types.OTHER_TEXT, file_types.NPY, file_types.JSON, file_types.CBOR
+RECORDING_SUFFIXES = LIST_SUFFIXES + file_types.ARRAY_SUFFIXES
+RECORDING_SUFFIXES += file_types.list_suffixes(
+    file_types.WAV, file_types.OTHER_TEXT, file_types.JSON, file_types.CBOR
 )
 # Words in a path which suggest that the file is a list.
 _LIST_NAME = re.compile(r"label|index|meta|annot|manifest|truth|list", re.IGNORECASE)
@@ -103,7 +103,7 @@ class FileFinder:
 
 def _fold(path: str) -> str:
     """Return a path in one letter case, Unicode form and kind of slash, for comparing."""
-    return unicodedata.normalize("NFC", path_text(path)).casefold().replace("\\", "/")
+    return fold_name(path_text(path)).replace("\\", "/")
 
 
 @dataclass
@@ -197,7 +197,7 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
         if has_file and not isinstance(error, NotAnIndex) and "label" in name.casefold():
             raise
         return []  # the user is told of it among the unused files
-    whole_files = Counter(row.file for row in rows if not (row.has_rows or row.has_times))
+    whole_files = Counter(row.file for row in rows if not row.has_limits)
     has_readings = whole_files.total() > _MAX_ROWS_PER_FILE * len(whole_files)
     if has_readings or not any(row.label for row in rows):
         return []
@@ -208,7 +208,8 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
         matches = finder.find(row.file, folder)
         # Files may be numbered anew in the folder of each class and split.
         for parent in filter(None, (row.label, row.split, folder.partition("/")[0])):
-            matches = [x for x in matches if parent in x.split("/")[:-1]] or matches
+            inside = [x for x in matches if f"/{_fold(parent)}/" in _fold(f"/{x}")]
+            matches = inside or matches
         if matches[1:]:
             raise UsageError(describe_namesakes(row, matches))
         if matches:
@@ -261,4 +262,4 @@ def _to_row(recording: str, track: str, event: event_files.MarkedEvent) -> Index
     row = IndexRow(recording, label=event.label or None, place=f"{track}, line {event.line:,}")
     if event.in_samples:
         return row._replace(first_row=int(event.start) + 1, last_row=int(event.end))
-    return row._replace(start=event.start, end=event.end)
+    return row._replace(start=event.start, end=event.end, clock=event.clock)

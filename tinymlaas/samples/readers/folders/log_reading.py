@@ -1,15 +1,13 @@
 """Reads one log of a folder, with the label and the group of each row. All commands use this.
 
-A log is a table or an array of a sensor's readings. A group is the person or machine that was
-recorded. The argument `signal` says which columns to read, and `gaps` allows missing values.
-`signal.width` is the number of values in one reading. With `signal.takes_row_windows`, a long row
-may be a whole window of readings. `MAGIC` is the beginning of an ``.npy`` file.
+The argument `signal` says which columns to read, and `gaps` allows missing values.
 """
 
 from __future__ import annotations
 
-import io
-from dataclasses import dataclass
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
 
 import numpy as np
 
@@ -17,13 +15,15 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
 from tinymlaas.samples.readers.folders.data_sets import FileNotes
+from tinymlaas.samples.readers.folders.file_labels import to_labels
+from tinymlaas.samples.readers.formats.array_tables import is_array_file, read_array_table
+from tinymlaas.samples.readers.formats.edge_impulse import Period
 from tinymlaas.samples.readers.formats.file_formats import (
-    Arrays,
+    MAX_OUT_BYTES,
     EmptyTable,
     InMemoryArrays,
     LogSource,
     Original,
-    is_table,
     open_arrays,
     read_any_table,
     split_table,
@@ -31,24 +31,26 @@ from tinymlaas.samples.readers.formats.file_formats import (
 from tinymlaas.samples.readers.tables.column_roles import MIN_ROW_WINDOW
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.readers.tables.table_text import NotATable
+from tinymlaas.samples.readers.tables.takes import DIVIDED
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
-from tinymlaas.samples.user_files.npz import MAGIC, BadNpy, read_npy_header, read_rows
+from tinymlaas.system.inputs import read_input
 
 
 @dataclass(frozen=True)
 class LogFile:
     """A sensor log, with the label and group that its path or an export's list gives.
 
-    `periods` labels parts of it: ([0.25, 1.0], ["sit", "walk"]) means that its first quarter is
-    "sit". `table` is set if it has been parsed already; `data` may then be empty.
+    `periods` label parts of it. `table` is set if it has been parsed already; `data` may then be
+    empty. With `has_given_takes`, the index overrules how the log itself is divided.
     """
 
     name: str
     data: bytes
     label: np.generic | None = None
     group: np.generic | None = None
-    periods: tuple[Array, Array] | None = None
+    periods: Sequence[Period] = ()
     table: Table | None = None
+    has_given_takes: bool = False
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,8 @@ class Log:
         original: Its readings as they were, if it was resampled.
         has_row_groups: Whether the groups come from a column, and not from its path.
         source: Where the rows are in the file; None unless it is a table.
+        positions: The number of each row in the whole log, if the index has selected them.
+        has_gaps: Whether that selection keeps the readings between the labels of a list.
     """
 
     name: str
@@ -78,6 +82,8 @@ class Log:
     original: Original | None = None
     has_row_groups: bool = False
     source: LogSource | None = None
+    positions: Array | None = None
+    has_gaps: bool = False
 
     def select(self, samples: Array, rows: Array) -> Log:
         """Return a copy that holds `samples`; sample i gets the label and group of `rows[i]`."""
@@ -97,22 +103,25 @@ class Log:
         )
 
 
+def read_log_bytes(path: Path) -> bytes:
+    """Return the content of a log; for an empty file an empty line, so that it is only left out.
+
+    Raises:
+        UsageError: it cannot be read, or is too large.
+    """
+    return read_input(path, "log", MAX_OUT_BYTES) or b"\n"
+
+
 def peek_table(data: bytes, signal: ColumnSelection, *, gaps: bool) -> Table | None:
     """Parse a log's bytes into a table, before its input columns are chosen; None if that fails."""
     try:
-        if not data.startswith(MAGIC):
-            return read_any_table(
-                ExcerptReader(Excerpt.whole(data)), gaps=gaps, log=True, signal=signal
-            )
-        file = io.BytesIO(data)
-        values = _to_rows(read_rows(file, read_npy_header(file, len(data))), None)
-    except (NotATable, BadNpy):
+        if is_array_file(data):
+            return read_array_table(data, "", signal.width, signal)
+        return read_any_table(
+            ExcerptReader(Excerpt.whole(data)), gaps=gaps, log=True, signal=signal
+        )
+    except (NotATable, UsageError):
         return None
-    return (
-        None
-        if values is None
-        else Table((), values, np.arange(len(values)), places=tuple(range(values.shape[1])))
-    )
 
 
 def read_log_file(
@@ -127,41 +136,49 @@ def read_log_file(
         UsageError: it cannot be read, or does not have the `signal`.
     """
     name = file.name
+    table = file.table
+    if is_array_file(file.data):  # an array is one take
+        table = read_array_table(file.data, name, signal.width or size, signal)
+        signal = replace(signal, finds_takes=False)
     reader = ExcerptReader(Excerpt.whole(file.data))
     try:
-        if file.table is None:
+        if table is None:
             arrays = open_arrays(reader, name, None, signal.width or size, gaps=gaps, signal=signal)
         else:
-            arrays = split_table(file.table, signal.width or size, signal, name, is_complete=True)
+            arrays = split_table(table, signal.width or size, signal, name, is_complete=True)
     except EmptyTable as error:
         notes.add(name, f"{error.reasons[0]}, so the file was left out")
         return None
-    rows = _read_rows(arrays, file, signal, size)
+    if not isinstance(arrays, InMemoryArrays) or (rows := arrays.get(naming.ANONYMOUS)) is None:
+        raise UsageError(f"{name}: is not a table or array of numbers: move it out of the folder")
+    _check_width(rows.shape[1], name, signal, size)
     is_padded = signal.takes_row_windows and _has_gaps_at_ends_only(rows, signal.width or 1)
     if not gaps and not is_padded and not np.isfinite(rows).all():
         raise UsageError(f"{name}: holds NaN or infinity: fill in its missing values")
     for remark in arrays.remarks:
-        notes.add(name, remark)
+        if not (file.has_given_takes and DIVIDED in remark):
+            notes.add(name, remark)
     labels = next(
         (arrays.get(array_name) for array_name in arrays.names if naming.is_label(array_name)), None
     )
     if labels is not None and labels.dtype.kind == "U" and (labels == "").all():
         labels = None
-    if labels is None and file.periods is not None:
+    if labels is None and file.periods:
         # Each row gets the label of the period in which its middle lies.
         middles = (np.arange(len(rows)) + 0.5) / len(rows)
-        labels = file.periods[1][np.searchsorted(file.periods[0][:-1], middles)]
+        numbers = np.searchsorted([period.end for period in file.periods[:-1]], middles)
+        labels = to_labels([period.label for period in file.periods])[numbers]
     return Log(
         name,
         rows,
         _fill(labels, file.label, len(rows)),
         _fill(arrays.get(naming.GROUPS), file.group, len(rows)),
         has_row_labels=labels is not None,
-        takes=arrays.takes if isinstance(arrays, InMemoryArrays) else None,
-        original=arrays.original if isinstance(arrays, InMemoryArrays) else None,
-        span=arrays.span if isinstance(arrays, InMemoryArrays) else None,
+        takes=arrays.takes,
+        original=arrays.original,
+        span=arrays.span,
         has_row_groups=naming.GROUPS in arrays.names,
-        source=arrays.source if isinstance(arrays, InMemoryArrays) else None,
+        source=arrays.source,
     )
 
 
@@ -179,36 +196,12 @@ def _fill(of_rows: Array | None, of_file: np.generic | None, count: int) -> Arra
     return np.broadcast_to(of_file, count) if of_rows is None and of_file is not None else of_rows
 
 
-def _read_rows(arrays: Arrays, file: LogFile, signal: ColumnSelection, size: int | None) -> Array:
-    """Return a log's rows, after checking that each is one reading, one sample or one window."""
-    readable = is_table(arrays) or file.data.startswith(MAGIC)
-    array = arrays.get(naming.ANONYMOUS) if readable else None
-    rows = array if array is None or is_table(arrays) else _to_rows(array, signal.width or size)
-    if rows is None:
-        raise UsageError(
-            f"{file.name}: is not a table or array of numbers: move it out of the folder"
-        )
-    width = rows.shape[1]
+def _check_width(width: int, name: str, signal: ColumnSelection, size: int | None) -> None:
+    """Raise UnfitLog unless a row of `width` values is one reading, one sample or one window."""
     is_window = signal.takes_row_windows and width >= MIN_ROW_WINDOW
     if width not in (signal.width, size) and not (is_window and not width % (signal.width or 1)):
         taker = "a reading has" if size is None else "the model takes"
         raise UnfitLog(
-            f"{file.name}: has {width:,} columns, but {taker} {signal.width or size:,}: choose "
+            f"{name}: has {width:,} columns, but {taker} {signal.width or size:,}: choose "
             "them with --columns, and name those of labels with --label-column"
         )
-    return rows
-
-
-def _to_rows(array: Array, width: int | None) -> Array | None:
-    """Reshape an array to one row per time step or window; None if it is empty or not numeric.
-
-    `width` is the expected length of a row, if known. An array with time last is transposed.
-    """
-    if array.dtype.kind not in "iuf" or not array.ndim or not array.size:
-        return None
-    if array.size == width:
-        return array.reshape(1, -1)
-    rows = array.reshape(len(array), -1)
-    # Time is last if the first axis has the expected width, or else is short beside a long second.
-    is_wide = len(rows) < MIN_ROW_WINDOW <= rows.shape[1] if width is None else len(rows) == width
-    return rows.T if array.ndim == 2 and is_wide and rows.shape[1] != width else rows

@@ -46,6 +46,7 @@ class CutSettings:
             files do.
         padded: Whether that silence is put after it.
         rate: The exact rate in hertz at which audio is played, if the user gave one.
+        for_events: Whether logs are played for a detector, which also hears what has no label.
     """
 
     window: Window | None = None
@@ -56,6 +57,7 @@ class CutSettings:
     aligned: bool = False
     padded: bool = False
     rate: float | None = None
+    for_events: bool = False
 
 
 class Clips(ABC):

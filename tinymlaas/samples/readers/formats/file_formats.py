@@ -1,8 +1,5 @@
 """Reads the file formats of samples, each as arrays by name.
 
-A "log" is a table with a row for each reading of a sensor. A "take" is an uninterrupted recording
-within it, such as one gesture. A "group" is the person, machine or recording of a row.
-
 The argument `signal` says which columns to read. Its `width` is the number of values in one reading
 of a log, or None if the rows are whole samples. `size` is the number of values in one sample.
 `ANONYMOUS` names the array that feeds a model's only input.
@@ -65,6 +62,7 @@ from tinymlaas.samples.user_files.npz import (
 from tinymlaas.samples.user_files.zip_files import ZipLimits
 
 MAX_SAMPLES_BYTES = 16 << 30
+MAX_OUT_BYTES = 256 << 20  # of samples that leave the sandbox to be run
 _LIMITS = ZipLimits(unpacked_bytes=2 * MAX_SAMPLES_BYTES)
 READ_WHOLE = 32 << 20
 """Up to this size it costs less to read all of an array or a file than to ask for its parts."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import lru_cache
@@ -25,6 +25,8 @@ _STAMP = re.compile(
     re.IGNORECASE | re.ASCII,
 )
 _SERIAL_MONITOR = re.compile(r"(\d\d:\d\d:\d\d[.:]\d{3}) -> ?")
+CLOCK_WORDS = "(?:elapsed|(?:time)?stamp)?"
+"""What may follow "start" or "end" in a heading to name the clock of a list of labels."""
 _LOOKED_AT = 60  # the number of lines that are searched for the Serial Monitor's stamps
 
 
@@ -40,6 +42,12 @@ class TimeColumn:
     seconds: Array
     unreadable: str = ""
     may_be_hours: bool = False
+
+
+def find_named_clock(headings: Iterable[str]) -> str:
+    """Return "elapsed" if `headings` count from a log's first reading, "stamp" if by its stamps."""
+    text = " ".join(headings).lower()
+    return next((clock for clock in ("elapsed", "stamp") if clock in text), "")
 
 
 def read_clock(heading: str, cells: Sequence[str]) -> TimeColumn:

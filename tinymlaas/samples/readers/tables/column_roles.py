@@ -4,12 +4,7 @@ Columns of text get their roles before the numbers are parsed. A column of numbe
 ``subject`` or ``activity`` may as well be an input, so it gets its role only if the model does not
 need it. Without a model, `training_sets.role_rules` judges each column on all logs.
 
-A "log" is a table whose rows are a sensor's readings. A "group" is the person, machine or recording
-of a row. `signal` says which columns are wanted, and its `width` is the values in one reading.
-A table's `words` are its labels, and its `places` are its columns' positions in the file. `size` is
-the number of values in the model's input. In `signal`, `columns` are the inputs that the user
-named, `named` are the model's own names for them, and `known_headings` are those that it was
-compiled with. `signal.takes_row_windows` allows a row to be a whole window of any length.
+`size` is the number of values in the model's input. For `signal` see `ColumnSelection`.
 """
 
 from __future__ import annotations
@@ -276,6 +271,16 @@ def _find_input_columns(
     return roles.data if fits or signal.columns or (roles.by_name and signal.named) else None
 
 
+def has_spare_columns(table: Table, size: int, signal: ColumnSelection) -> bool:
+    """Return whether a log has more columns than a model takes, and no heading tells which."""
+    known_headings = {*map(to_key, (*signal.known_headings, *signal.named))}
+    if signal.columns or table.lacking or not known_headings.isdisjoint(map(to_key, table.columns)):
+        return False
+    table = take_role_columns(table, signal.width, signal, "")
+    has_more = count_reading_columns(table, signal) > (signal.width or size)
+    return has_more and _find_input_columns(table, size, signal, "") is None
+
+
 def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) -> Table:
     """Move a spare first or last column of a headerless table to its labels, if it has classes."""
     rows, width = table.values.shape
@@ -338,9 +343,7 @@ def assign_column_roles(
     everything = range(table.values.shape[1])
     if signal.columns:
         if signal.layout not in (None, (names, len(everything))):
-            raise UnfitLog(
-                f"{name}: has other columns than most logs: leave it out with --file-pattern"
-            )
+            raise UnfitLog(f"{name}: {_compare_layouts(signal.layout, names, len(everything))}")
         data = [_find_column(table, input_heading, name) for input_heading in signal.columns]
         if signal.width and len(data) % signal.width:
             raise UnfitLog(
@@ -367,6 +370,15 @@ def assign_column_roles(
     label = None if roles.label is None else order[roles.label]
     data, times = ([order[column] for column in columns] for columns in (roles.data, roles.times))
     return ColumnRoles(data, label, times, by_name=is_moved)
+
+
+def _compare_layouts(layout: tuple[tuple[str, ...], int], names: Sequence[str], count: int) -> str:
+    """Say how a log's `count` columns with the headings `names` differ from the usual ones."""
+    own_text, usual_text = (
+        f"{size} columns ({name_list([x[:40] for x in texts]) if texts else 'no headings'})"
+        for texts, size in ((names, count), layout)
+    )
+    return f"has {own_text}, but most logs have {usual_text}: give --columns their numbers"
 
 
 def find_known_order(names: Sequence[str], known_headings: Sequence[str]) -> list[int]:

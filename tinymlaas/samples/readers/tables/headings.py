@@ -1,8 +1,4 @@
-"""Recognises time stamps, sensor axes (x, y, z), labels and groups by a table's headings.
-
-A "group" is the person, machine or recording of a row. A "take" is an uninterrupted recording
-within a table, such as one gesture.
-"""
+"""Recognises time stamps, sensor axes (x, y, z), labels and groups by a table's headings."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
 """Finds takes of one length that follow each other in a log with nothing between them.
 
-A take is one uninterrupted recording, such as a gesture. An Arduino sketch prints a fixed count of
-readings for each, and the script that saves them may drop the empty lines between them. The signal
-then jumps after each such count.
+An Arduino sketch prints a fixed count of readings for each take, and the script that saves them may
+drop the empty lines between them. The signal then jumps after each such count.
 """
 
 from __future__ import annotations

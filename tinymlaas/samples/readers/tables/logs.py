@@ -1,10 +1,8 @@
 """Reads a sensor's log, a table with a row for each reading, as the signal that a model takes.
 
-`column_roles` has chosen the columns. Time stamps never reach the model unless the
-user names them: they give the order of the rows, and the rate.
-"Playback" is feeding the readings to a model at an even rate, without the log's gaps.
-A table's `clock` has time stamps that were written as text. If damaged lines were left out, its
-`slots` has the index that each row would have had with them.
+`column_roles` has chosen the columns. Time stamps never reach the model unless the user names them:
+they give the order of the rows, and the rate. "Playback" is feeding the readings to a model at an
+even rate, without the log's gaps.
 """
 
 from __future__ import annotations
@@ -25,9 +23,7 @@ from tinymlaas.samples.readers.naming import name_list
 from tinymlaas.samples.readers.resampling import resample
 from tinymlaas.samples.readers.tables import headings
 from tinymlaas.samples.readers.tables.clocks import TimeColumn
-from tinymlaas.samples.readers.tables.column_roles import (
-    ColumnRoles,
-)
+from tinymlaas.samples.readers.tables.column_roles import ColumnRoles, find_unusual_times
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.readers.tables.time_stamps import (
     LogTiming,
@@ -160,6 +156,10 @@ def _best_time_column(
         return "", LogTiming(remarks=(note_unchecked_rate(rate, reason),))
     if not stamps and rate is not None:
         reason = "no column is headed as the time: give that of the stamps the heading 'time'"
+        for position in find_unusual_times(table, roles):
+            reason = (
+                f"the stamps in column {table.name_column(position)[:40]} lack the heading 'time'"
+            )
         return "", LogTiming(remarks=(note_unchecked_rate(rate, reason),))
     if not stamps or len(table.values) < 2:
         return "", LogTiming()

@@ -3,11 +3,7 @@
 Encoding, separator, header and decimal mark are found from the text itself. A number that could be
 read in two ways is refused, with its line: 1,250 may be 1.25 or 1250.
 
-A "log", or "capture", has a line for each reading of a sensor, and may have damaged lines. A "take"
-is an uninterrupted recording within it, such as one gesture. `body` is the lines below the
-headings, and `form` is the table's `Dialect`: it splits a line into `width` cells, of which those
-at the indices `used` are numbers, and `begin` lines stand above the body. `signal` says which
-columns are wanted. A table's `words` are its labels.
+`body` is the lines below the headings, and `form` is the table's `Dialect`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Finds how a table is written: its separator, header, kinds of columns and decimal mark.
 
-A log is a sensor's readings, often captured from a serial port. It may begin with boot text, which
-the board prints at its start. A line is "filled" if it has content. A group is the person or
-machine that a row is from.
+A log may begin with boot text, which the board prints at its start. A line is "filled" if it has
+content.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Reads a whole data set without a model, for `train` and `inspect`."""
+"""Lists and reads the recordings of a whole data set, with or without a model."""

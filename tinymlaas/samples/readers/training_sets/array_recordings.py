@@ -1,8 +1,4 @@
-"""Reads recordings with their labels and groups from a NumPy file, without needing a model.
-
-A take is one continuous recording or one window. The index is the table, which a user may correct,
-that gives each take its class, group and split. A piece is a row of it with that row's readings.
-"""
+"""Reads recordings with their labels and groups from a NumPy file, without needing a model."""
 
 from __future__ import annotations
 
@@ -18,6 +14,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
 from tinymlaas.samples.readers.folders.index_files import IndexRow
 from tinymlaas.samples.readers.folders.log_reading import Log
+from tinymlaas.samples.readers.formats.array_tables import RATES
 from tinymlaas.samples.readers.formats.file_formats import Arrays, open_arrays, read_number
 from tinymlaas.samples.readers.labels.answers import read_class_labels, read_groups
 from tinymlaas.samples.readers.model_tensors import ModelTensors
@@ -30,9 +27,7 @@ from tinymlaas.samples.readers.training_sets.recording_reader import (
 )
 from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile
 
-# The names of the arrays that hold the sample rate, and that mark the takes for testing.
-_RATES = ("rate", "sample_rate", "fs", "sr")
-_TEST = "test"
+_TEST = "test"  # the array that marks the takes for testing
 # Stands in for a model's only input, so that the usual rules find the array of readings.
 _ANY_INPUT = TensorSpec(name=naming.ANONYMOUS, shape=(1,), dtype=DType.FLOAT32)
 
@@ -67,7 +62,7 @@ def read_array_recordings(
     names = [
         array_name
         for array_name in arrays.names
-        if array_name not in (*_RATES, naming.RESOLUTION, _TEST)
+        if array_name not in (*RATES, naming.RESOLUTION, _TEST)
     ]
     names = [x for x in names if x != options.regression or naming.is_label(x)]
     roles = naming.assign_roles(names, [_ANY_INPUT], lambda x: len(arrays.head(x).shape) > 1, name)
@@ -174,7 +169,7 @@ def _read_rows(
 
 
 def _read_rate(arrays: Arrays, requested_rate: float | None, name: str) -> float | None:
-    file_rate = read_number(arrays, _RATES)
+    file_rate = read_number(arrays, RATES)
     if file_rate and requested_rate and file_rate != requested_rate:
         raise UsageError(
             f"{name}: is at {file_rate:g} Hz, and arrays are not resampled: drop --rate"

@@ -4,7 +4,7 @@ People leave trimmed, combined and shuffled copies beside their raw files. To pu
 share readings into one group would not do: a combined file would join every file to every other.
 
 A "run" is a short sequence of readings that is varied enough to be unique; see `shared_runs`. Its
-"owner" is the recording that keeps it. A "take" is one uninterrupted recording, such as a gesture.
+"owner" is the recording that keeps it.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """Decides which files of a data set are read, and what the index says about each.
 
 The rows come from the user's index, or else from lists of labels, or else from the files' paths.
-The index is a table that gives each recording, or part of one, its class, group and split. A label
-track is a file beside a recording that marks periods in it.
 """
 
 from __future__ import annotations
@@ -16,17 +14,17 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import fold_name
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
-from tinymlaas.samples.readers.folder_samples import Folder, LogFolder
 from tinymlaas.samples.readers.folders.data_sets import (
     Split,
+    UnusedFiles,
     describe_left_out,
     is_for_testing,
     is_named_as_list,
     name_inside,
 )
-from tinymlaas.samples.readers.folders.file_labels import to_labels
 from tinymlaas.samples.readers.folders.index_files import IndexFile, IndexRow, parse_index
 from tinymlaas.samples.readers.folders.label_lists import (
     LIST_SUFFIXES,
@@ -34,6 +32,9 @@ from tinymlaas.samples.readers.folders.label_lists import (
     LabelLists,
     describe_namesakes,
 )
+from tinymlaas.samples.readers.folders.log_reading import read_log_bytes
+from tinymlaas.samples.readers.folders.sample_folders import Folder, LogFolder
+from tinymlaas.samples.readers.formats.edge_impulse import Period
 from tinymlaas.samples.readers.naming import name_list
 
 _ABOUT_DATA_SET = re.compile(r"(^|/)(readme|licen[cs]e|copying)[^/]*$", re.IGNORECASE)
@@ -52,9 +53,10 @@ class DataFile:
         split: The split that its path gives.
         label: The class that its path, or Edge Impulse's list, gives.
         group: The group that its path gives.
-        periods: See `LogFile`.
+        periods: The labelled parts of a sample of Edge Impulse.
         wav_rate: The rate of a WAV file, if its header has been read.
         rows: Its rows in the user's index or in a list of labels; none if only its path counts.
+        content: Its bytes, if it comes from a packed folder.
     """
 
     path: Path
@@ -62,9 +64,24 @@ class DataFile:
     split: str = ""
     label: np.generic | None = None
     group: np.generic | None = None
-    periods: tuple[Array, Array] | None = None
+    periods: Sequence[Period] = ()
     wav_rate: int | None = None
     rows: Sequence[IndexRow] = ()
+    content: Array | None = None
+
+    def read_bytes(self) -> bytes:
+        """Return the content of a log; raise UsageError if it cannot be read."""
+        return read_log_bytes(self.path) if self.content is None else self.content.tobytes()
+
+    def refuse(self, error: UsageError) -> UsageError:
+        """Return an `error` in reading it, with the line of the index that says to use it."""
+        place = next(row.place for row in self.rows if row.is_used)
+        return UsageError(f"{place}: {error.reasons[0]}; or set used to no")
+
+    @property
+    def is_cut(self) -> bool:
+        """Whether any of its rows stands for only a part of it."""
+        return any(row.has_limits for row in self.rows)
 
     @property
     def likely_class(self) -> str:
@@ -127,9 +144,8 @@ def _iter_files(root: Path, split: Split, folder: Folder | LogFolder) -> Iterato
         file = DataFile(path, name_inside(root, path), split.name, label, group)
         if isinstance(folder, Folder):
             file = replace(file, wav_rate=folder.files[index].rate)
-        elif periods := folder.periods and folder.periods[index]:
-            ends = np.array([period.end for period in periods])
-            file = replace(file, periods=(ends, to_labels([period.label for period in periods])))
+        elif folder.periods:
+            file = replace(file, periods=folder.periods[index])
         yield file
 
 
@@ -236,14 +252,14 @@ def _only_repeat_paths(
         file = files_by_name.get(name)
         for row in file_rows:
             # A row adds something if it cuts its file, or has a group, another split or no use.
-            is_cut = (row.has_rows or row.has_times) and not labels.tracks
+            is_cut = row.has_limits and not labels.tracks
             has_more = row.group or row.split not in (None, file and file.split) or not row.is_used
             if file is None or file.label is None or is_cut or has_more:
                 return False
             # The class by the file's folder, and the class by the list.
             pairs.add((str(file.label), row.label))
     if labels.tracks:  # marks for `detect`, in the folders of their classes
-        return all(folder.casefold() == (label or "").casefold() for folder, label in pairs)
+        return all(fold_name(folder) == fold_name(label or "") for folder, label in pairs)
     folders = {folder for folder, _ in pairs}
     classes = {label or "" for _, label in pairs}
     are_same = all(folder == label for folder, label in pairs)
@@ -282,5 +298,5 @@ def name_unused_files(
     if texts := [
         x for x in unread_names if x.lower().endswith(_TEXT_SUFFIXES) and x not in explained
     ]:
-        notes.append(f"these tables or text files were not used: {name_list(texts)}")
+        notes.append(UnusedFiles(f"these tables or text files were not used: {name_list(texts)}"))
     return replace(files, notes=notes, unused=[*files.unused, *unused])

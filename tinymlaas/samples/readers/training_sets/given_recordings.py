@@ -1,7 +1,6 @@
 """Turns what a user gives `train` into a data set: a path, arrays, a DataFrame or a list.
 
-A take is one continuous recording within a log, such as one repetition of a gesture. A data set's
-resolution is the real value of one count of its sensor.
+A data set's resolution is the real value of one count of its sensor.
 """
 
 from __future__ import annotations
@@ -18,6 +17,7 @@ import numpy as np
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
+from tinymlaas.contract.text import respell
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.folders.log_reading import Log
 from tinymlaas.samples.readers.formats import python_objects as objects
@@ -257,8 +257,9 @@ def name_classes(data: DataSet, names: Sequence[str]) -> DataSet:
     Raises:
         UsageError: its labels are no such numbers.
     """
-    if {*data.classes} <= {*names} and data.classes:
-        return data
+    spellings = tuple(respell(name, names) for name in data.classes)
+    if {*spellings} <= {*names} and data.classes:
+        return replace(data, classes=spellings)
     if not data.classes or not all(x.isdecimal() and int(x) < len(names) for x in data.classes):
         raise UsageError(
             f"--labels names {len(names):,} classes by their numbers from 0, and the recordings "

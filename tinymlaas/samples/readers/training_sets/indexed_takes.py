@@ -1,15 +1,13 @@
 """Finds the readings that each row of the index stands for, and fills in what the row leaves open.
 
-The index is the table that gives the parts of each file their class, group and split. A take is
-one continuous recording, such as one repetition of a gesture; it may span several rows.
-
 A file without rows counts as one row that leaves everything open. So every layout ends in the same
 table, and recordings are cut only by that.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from functools import cached_property
 from itertools import pairwise
 from typing import NamedTuple
@@ -18,15 +16,14 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.folders.data_sets import FileNotes
 from tinymlaas.samples.readers.folders.index_files import IndexRow
 from tinymlaas.samples.readers.folders.log_reading import Log
 from tinymlaas.samples.readers.groups import is_constant, to_names
-from tinymlaas.samples.readers.tables.clocks import DAY_SECONDS
 from tinymlaas.samples.readers.tables.headings import SECONDS_IN
 from tinymlaas.samples.readers.tables.time_stamps import measure_rate
+from tinymlaas.samples.readers.training_sets.list_clocks import END_TOLERANCE_SECONDS, LogSpan
 
-# A row may end this long after its log, or one reading after it if that is longer.
-_END_TOLERANCE_SECONDS = 0.05
 # In a list of labels, a file's only row stands for all of it if it lasts this share of its length.
 _WHOLE_FILE_SHARE = 0.98
 
@@ -51,11 +48,14 @@ class LogIndexer:
         is_window: bool = False,
         has_values: bool = False,
         is_exact: bool = True,
+        clocks: Mapping[str, str] | None = None,
+        notes: FileNotes | None = None,
     ) -> None:
         """Prepare for a `log` at `rate` Hz in the `split` that its path gives.
 
         With `is_window` each of its rows is a take, and with `has_values` its labels are the
         targets of a regression. Unless `is_exact`, rows that overlap or are too long are shortened.
+        `clocks` has the clock of each list of labels; see `choose_clocks`.
         """
         self._log = log
         self._count = len(log.rows)
@@ -64,26 +64,23 @@ class LogIndexer:
         self._is_window = is_window
         self._has_values = has_values
         self._is_exact = is_exact
-        # The time at which the log begins, as the rows count it. The first row with times sets it.
-        self._origin: float | None = None  # of the rows' times
-        self.remarks = list[str]()
+        self._clocks = clocks or {}
+        self._notes = notes
+        self._remarks = set[str]()
 
-    def list_pieces(self, rows: Sequence[IndexRow]) -> list[Piece]:
+    def list_pieces(self, rows: Sequence[IndexRow], *, tells_gaps: bool = True) -> list[Piece]:
         """Return the pieces of the whole log in its order, with their takes numbered from 1.
 
         Raises:
             UsageError: a row lies outside the log or overlaps another, or a label is no class.
         """
         pieces = list[Piece]()
-        is_all_used = all(row.is_used for row in rows)
         take = 0
         previous = None
         for piece in self._cover(rows) if rows else [Piece(0, self._count, IndexRow(""))]:
             if not piece.row.is_used:
-                if is_all_used:
-                    self.remarks.append(
-                        "has readings that no row or label covers; they were not used"
-                    )
+                if tells_gaps and not piece.row.place:
+                    self._add_note("has readings that no row or label covers; they were not used")
                 pieces.append(self._with_limits(piece, ""))
                 previous = None
                 continue
@@ -96,12 +93,36 @@ class LogIndexer:
                 pieces.append(self._with_limits(part, str(take)))
         return pieces
 
+    def _add_note(self, remark: str) -> None:
+        if self._notes is not None and remark not in self._remarks:
+            self._remarks.add(remark)
+            self._notes.add(self._log.name, remark)
+
     def _cover(self, rows: Sequence[IndexRow]) -> Iterator[Piece]:
         """Yield the readings of the used `rows` in order, and unused pieces between them."""
         used = [piece for row in rows if row.is_used for piece in self._locate(row, rows)]
         used.sort(key=lambda piece: (piece.first, piece.end))
-        unused = next((row for row in rows if not row.is_used), None)
-        gap = IndexRow("", is_used=False, note=unused.note if unused else "in no row of the table")
+        # Each reading has the number of the row that marks it as unused, or else of `gap`.
+        gap = IndexRow("", is_used=False, note="in no row of the table")
+        unused = [gap, *(row for row in rows if not row.is_used)]
+        reasons = np.zeros(self._count, np.int32)
+        for number, row in enumerate(unused[1:], 1):
+            if used and not row.has_limits:
+                raise UsageError(
+                    f"{row.place}: marks all of {self._log.name} as unused, but "
+                    f"{used[0].row.place.rpartition(', ')[2]} uses it: remove one of the rows"
+                )
+            for piece in self._locate(row, rows):
+                reasons[piece.first : piece.end] = number
+        for piece in self._fill_gaps(used, gap):
+            changes = _find_changes(reasons, piece.first, piece.end) if unused[1:] else []
+            if not piece.row.is_used:  # limits must not span two machines; see `_find_lines`
+                changes = sorted({*changes, *_find_changes(self._log.groups, *piece[:2])})
+            for first, end in pairwise([piece.first, *changes, piece.end]):
+                yield Piece(first, end, unused[reasons[first]] if reasons[first] else piece.row)
+
+    def _fill_gaps(self, used: Sequence[Piece], gap: IndexRow) -> Iterator[Piece]:
+        """Yield the sorted pieces `used` without overlaps, and the row `gap` between them."""
         covered_end = 0
         previous = None
         for piece in used:
@@ -111,7 +132,7 @@ class LogIndexer:
                         f"{piece.row.place}: overlaps {previous.place.rpartition(', ')[2]} in "
                         f"{self._log.name}: give each reading to one row"
                     )
-                self.remarks.append("has labels that overlap, of which the earlier one counts")
+                self._add_note("has labels that overlap, of which the earlier one counts")
             if piece.first > covered_end:
                 yield Piece(covered_end, piece.first, gap)
             if piece.end > covered_end:
@@ -123,7 +144,7 @@ class LogIndexer:
 
     def _locate(self, row: IndexRow, rows: Sequence[IndexRow]) -> list[Piece]:
         """Return the runs of readings within the limits of a `row`, which is one of `rows`."""
-        if not (row.has_rows or row.has_times):
+        if not row.has_limits:
             return [Piece(0, self._count, row)]
         positions = self._find_times(row, rows) if row.has_times else self._find_lines(row)
         if isinstance(positions, range):
@@ -131,10 +152,10 @@ class LogIndexer:
         else:
             parts = np.split(positions, np.flatnonzero(np.diff(positions) > 1) + 1)
             runs = [range(part[0], part[-1] + 1) for part in parts if len(part)]
-        if not runs and self._is_exact:
+        if not runs and self._is_exact and row.is_used:
             raise UsageError(f"{row.place}: {self._log.name} has no readings there")
-        if not runs:
-            self.remarks.append("has labels where it has no readings")
+        if not runs and row.is_used:
+            self._add_note("has labels where it has no readings")
         return [Piece(run.start, run.stop, row) for run in runs]
 
     def _find_lines(self, row: IndexRow) -> Array:
@@ -164,30 +185,32 @@ class LogIndexer:
 
     def _find_times(self, row: IndexRow, rows: Sequence[IndexRow]) -> range:
         """Return the readings from the start of a `row` to before its end."""
-        seconds, first_stamp = self._clock
-        if seconds is None and not self._rate:
-            raise UsageError(
-                f"{row.place}: has times, but the rate of {self._log.name} is not known: give "
-                "--rate, or write first_row and last_row"
-            )
-        period = 1 / self._rate if self._rate else 0.0
-        length = self._count * period if seconds is None else float(seconds[-1]) + period
-        # As for `detect`, times may also be the log's own stamps, or its times of day.
-        if self._origin is None:
-            starts = [x.start for x in rows if x.start is not None]
-            origins = (0.0, first_stamp, first_stamp % DAY_SECONDS)
-            fitting = (x for x in origins if all(x - period <= y < x + length for y in starts))
-            self._origin = next(fitting, 0.0)
-        start = 0.0 if row.start is None else row.start - self._origin
-        end = length if row.end is None else row.end - self._origin
-        if self._is_exact and end > length + max(_END_TOLERANCE_SECONDS, period):
+        seconds = self._clock[0]
+        span = self.measure_span(row)
+        _, length, period = span
+        origin = span.find_origin(self._clocks.get(row.source, ""))
+        start = 0.0 if row.start is None else row.start - origin
+        end = length if row.end is None else row.end - origin
+        if self._is_exact and end > length + max(END_TOLERANCE_SECONDS, period):
             raise UsageError(f"{row.place}: {self._log.name} ends after {length:.6g} seconds")
         if not self._is_exact and len(rows) == 1 and end - start >= _WHOLE_FILE_SHARE * length:
             return range(self._count)  # the times tell where the clip was cut from a longer one
         if seconds is None:
-            limits = (min(round(min(x, length) / period), self._count) for x in (start, end))
-            return range(*limits)
+            return range(*(round(min(max(x, 0), length) / period) for x in (start, end)))
         return range(*seconds.searchsorted([start - period / 2, end - period / 2]))
+
+    def measure_span(self, row: IndexRow) -> LogSpan:
+        """Return when the log begins and ends; raise UsageError for the `row` if nothing tells."""
+        seconds, first_stamp = self._clock
+        if seconds is not None:
+            period = 1 / self._rate if self._rate else float(seconds[-1]) / (self._count - 1)
+            return LogSpan(first_stamp, float(seconds[-1]) + period, period)
+        if not self._rate:
+            raise UsageError(
+                f"{row.place}: has times, but the rate of {self._log.name} is not known: give "
+                "--rate, or write first_row and last_row"
+            )
+        return LogSpan(None, self._count / self._rate, 1 / self._rate)
 
     @cached_property
     def _clock(self) -> tuple[Array | None, float]:
@@ -222,7 +245,7 @@ class LogIndexer:
         if self._is_window:
             take_starts = set(range(first + 1, end))
         else:
-            takes = None if row.has_rows or row.has_times else log.takes
+            takes = None if row.has_limits else log.takes
             take_starts = {*_find_changes(takes, first, end), *_find_changes(groups, first, end)}
         starts = [first, *sorted(take_starts.union(_find_changes(labels, first, end)))]
         if labels is not None and not self._has_values:
@@ -257,6 +280,32 @@ class LogIndexer:
             end=stop,
         )
         return Piece(first, end, limited)
+
+
+def select_pieces(log: Log, pieces: Sequence[Piece], *, has_gaps: bool) -> Log:
+    """Return the used `pieces` of a log as one, with the labels, groups and takes of their rows.
+
+    With `has_gaps`, the readings that no row covers stay too, without a label.
+    """
+    pieces = [x for x in pieces if x.row.is_used or (has_gaps and not x.row.place)]
+    lengths = [piece.end - piece.first for piece in pieces]
+    positions = np.concatenate([np.arange(0), *(np.arange(x.first, x.end) for x in pieces)])
+    selection = log.select(log.rows[positions], positions)
+    labels = np.array([piece.row.label or "" for piece in pieces], str).repeat(lengths)
+    groups = np.array([piece.row.group or "" for piece in pieces], str).repeat(lengths)
+    if selection.labels is not None and log.has_row_labels:
+        labels = np.where(labels == "", to_names(selection.labels), labels)
+    takes = np.array([int(piece.row.take or 0) for piece in pieces], int).repeat(lengths)
+    has_mixed_takes = ((labels[1:] != labels[:-1]) & (takes[1:] == takes[:-1])).any()
+    return replace(
+        selection,
+        labels=labels if (labels != "").any() else None,
+        groups=groups if (groups != "").any() else None,
+        takes=takes,
+        has_row_labels=bool(log.has_row_labels or has_gaps or has_mixed_takes),
+        positions=positions,
+        has_gaps=has_gaps,
+    )
 
 
 def _choose_values(of_log: Array | None, of_row: str | None, *, is_column: bool) -> Array | None:

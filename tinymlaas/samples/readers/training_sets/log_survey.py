@@ -1,7 +1,6 @@
-"""Infers a data set's axes and sample rate from all its logs, when there is no model.
+"""Infers a data set's axes and sample rate from all its logs, or checks a model's.
 
-A log is a table of a sensor's readings, and its "layout" is its headings and the positions of its
-numeric columns. A "take" is an uninterrupted recording within a log, such as one gesture.
+A log's "layout" is its headings and the positions of its numeric columns.
 """
 
 from __future__ import annotations
@@ -17,8 +16,8 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.results.data_set_summary import ColumnRole, ColumnUse
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.folders.log_reading import LogFile, peek_table
+from tinymlaas.samples.readers.formats.array_tables import is_array_file
 from tinymlaas.samples.readers.naming import name_list
 from tinymlaas.samples.readers.tables import headings
 from tinymlaas.samples.readers.tables.column_patterns import is_stepwise
@@ -29,6 +28,7 @@ from tinymlaas.samples.readers.tables.column_roles import (
     check_label_words,
     find_reading_columns,
     find_unusual_times,
+    has_spare_columns,
     make_label_doubt,
     take_role_columns,
 )
@@ -40,7 +40,6 @@ from tinymlaas.samples.readers.training_sets.role_rules import (
     RoleRule,
     judge_columns,
 )
-from tinymlaas.samples.user_files.npz import MAGIC
 
 # If all logs together have more values, only the beginning of each is judged.
 _MAX_VALUES = 1 << 24
@@ -84,20 +83,29 @@ def survey_logs(
     *,
     has_samples: bool = False,
     input_columns: Sequence[str] = (),
+    model_size: int | None = None,
 ) -> Survey:
     """Work out which columns and rate to read from some logs, by their commonest layout.
 
     `classes_of_logs` has the likely class of each.
     `signal` has what the user has specified. With `has_samples` each row is a sample of its own,
     and not a reading. If the logs have all the `input_columns`, these are the inputs.
+    For a model that takes `model_size` values, the rules only choose among spare columns.
 
     Raises:
         UsageError: a column may hold labels or not.
     """
     parsed = dict[str, Table]()
     logs = _peek_usual_logs(open_log, classes_of_logs, signal, parsed, has_samples=has_samples)
-    survey = _judge_logs(logs, signal, input_columns, has_samples=has_samples)
-    tables = {name: x for name, x in parsed.items() if _is_parsed_alike(x, signal, survey.signal)}
+    if model_size and not (logs and has_spare_columns(logs[0].table, model_size, signal)):
+        survey = Survey(signal)
+    else:
+        survey = _judge_logs(
+            _take_roles(logs, signal), signal, input_columns, has_samples=has_samples
+        )
+    # A log with another layout may look different once the columns are known.
+    names = (log.name for log in logs if log.name in parsed)
+    tables = {x: parsed[x] for x in names if _is_parsed_alike(parsed[x], signal, survey.signal)}
     return replace(survey, tables=tables)
 
 
@@ -168,8 +176,7 @@ def _judge_logs(
     )
     if signal.width not in (None, len(axes)):  # the rules for a model choose among them
         return replace(survey, signal=replace(signal, rate=rate), axes=(), columns=())
-    is_array = file_types.NPY.has_suffix(name)
-    signal = replace(signal, width=len(axes), rate=rate, columns=None if is_array else axes)
+    signal = replace(signal, width=len(axes), rate=rate, columns=axes)
     if is_chosen_here and not set(axes) <= set(first.columns):  # numbers fit any table
         read = peek_table(logs[0].reopen().data, signal, gaps=False)
         read = take_role_columns(read or first, len(axes), signal, name)
@@ -211,7 +218,7 @@ def _peek_usual_logs(
         if (
             table.is_plain
             and table.values.size <= remaining_values
-            and not file.data.startswith(MAGIC)
+            and not is_array_file(file.data)
         ):
             parsed[file.name] = table
             remaining_values -= table.values.size
@@ -221,8 +228,12 @@ def _peek_usual_logs(
             _PeekedLog(partial(open_log, number), file.name, classes[number], table)
         )
     usual_logs = max(layouts.values(), key=_rank_layout, default=[])
-    usual_logs.sort(key=lambda log: -len(log.table.values))
-    bare = replace(guessing, width=None)
+    return sorted(usual_logs, key=lambda log: -len(log.table.values))
+
+
+def _take_roles(usual_logs: Sequence[_PeekedLog], signal: ColumnSelection) -> list[_PeekedLog]:
+    """Return the logs with their labels and groups apart, if they then have the first's columns."""
+    bare = replace(signal, guesses_labels=True, width=None)
     logs_with_roles = [
         replace(x, table=take_role_columns(x.table, None, bare, x.name)) for x in usual_logs
     ]

@@ -1,6 +1,6 @@
 """Finds takes that were made from another by a gain, an offset, a shift and a little noise.
 
-A take is one continuous recording. A family is a set of takes that near copies link.
+A family is a set of takes that near copies link.
 
 Correlation cannot tell copies from real repeats: heartbeats and practised gestures reach 0.99. But
 each real take has noise of its own, which no other take predicts. So a take is a copy if another

@@ -1,17 +1,14 @@
-"""Reads a data set's recordings one by one, with labels and groups, without needing a model.
-
-Files are found, labelled and parsed by the same code as for a model's ``--data``.
-A "take" is one uninterrupted recording within a file. The "index" is a table that lists the takes
-with their labels, groups and splits; the user may correct it and give it back.
-"""
+"""Reads a data set's recordings one by one, with labels and groups. All commands use this."""
 
 from __future__ import annotations
 
 import statistics
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import groupby
+from pathlib import Path
+from typing import NamedTuple, TypeVar
 
 import numpy as np
 
@@ -19,26 +16,46 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.results.data_set_summary import ColumnUse
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.folder_samples import FolderChoice, read_log_bytes
 from tinymlaas.samples.readers.folders.data_sets import BadFiles, FileNotes
 from tinymlaas.samples.readers.folders.file_labels import are_class_folders
 from tinymlaas.samples.readers.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table, read_log_file
+from tinymlaas.samples.readers.folders.sample_folders import FolderChoice, WavEntry
 from tinymlaas.samples.readers.formats.file_formats import Original
 from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
 from tinymlaas.samples.readers.groups import is_constant, to_names
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
 from tinymlaas.samples.readers.training_sets.indexed_takes import LogIndexer, Piece
+from tinymlaas.samples.readers.training_sets.list_clocks import choose_clocks
 from tinymlaas.samples.readers.training_sets.log_survey import survey_logs
 
 # The limit of a value, chosen so that its square still fits into float32.
 MAX_MAGNITUDE = 1e15
+MAX_VALUES = 1 << 28
+"""The limit of a data set in memory, and of its windows: 1 GiB as float32."""
 MAX_TABLE_ROWS = 200_000
 MAX_TABLE_FILES = 3  # for training, validation and testing; more files are probably logs
 _MAX_ORIGINAL_SAMPLES = 1 << 26  # of resampled audio, which is kept only to find copies
 # The real value of one count of 16-bit audio.
 PCM_STEP = 2.0**-15
+_Part = TypeVar("_Part")
+
+
+class ModelInput(NamedTuple):
+    """What a model settles about the logs that are read for it.
+
+    Attributes:
+        signal: The columns and the rate that it takes.
+        size: The number of values in its input.
+        gaps: Whether it takes missing values.
+        foreign_labels: The files' labels that are none of its classes.
+    """
+
+    signal: ColumnSelection
+    size: int
+    gaps: bool
+    foreign_labels: tuple[str, ...]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -58,6 +75,7 @@ class ReadOptions:
             that would stop it then becomes a note.
         as_in_0_5: Whether to read as version 0.5 did, mistakes included. Audits find the modules
             of that version by the digest of their data as it was read.
+        model: The model that the logs are for, if there is one already.
     """
 
     columns: tuple[str, ...] | None = None
@@ -74,6 +92,7 @@ class ReadOptions:
     index: IndexFile | None = None
     drafts_index: bool = False
     as_in_0_5: bool = False
+    model: ModelInput | None = None
 
     @property
     def truth_column(self) -> str | None:
@@ -84,7 +103,11 @@ class ReadOptions:
     def folder_choice(self) -> FolderChoice:
         """How the files of a folder are chosen and labelled."""
         return FolderChoice(
-            pattern=self.file_pattern, names_are_classes=True, as_in_0_5=self.as_in_0_5
+            pattern=self.file_pattern,
+            names_are_classes=True,
+            as_in_0_5=self.as_in_0_5,
+            index=self.index,
+            is_lenient=self.drafts_index,
         )
 
 
@@ -128,7 +151,10 @@ class RecordingReader:
     def __init__(self, files: FileList, options: ReadOptions) -> None:
         """Survey the files, to find the axes and the rate; raise `UsageError` if in doubt."""
         self._list = files
-        self._file_notes = FileNotes()
+        self.file_notes = FileNotes()
+        self.is_exact = files.is_exact
+        # The clock of each list of labels that has times in logs.
+        self._clocks = dict[str, str]()
         self._options = options
         # How many more audio samples may be kept as they were before resampling.
         self._original_room = _MAX_ORIGINAL_SAMPLES
@@ -149,13 +175,17 @@ class RecordingReader:
         has_path_groups = any(x.group is not None and _leaves_group_open(x) for x in training_files)
         # Whether the data or the user names people or machines, so that groups are not just files.
         self.has_stated_groups = has_path_groups or options.group_column is not None
-        self._signal = ColumnSelection(
-            options.axes,
-            options.rate,
-            options.columns,
-            takes_row_windows=True,
-            finds_takes=options.finds_takes,
-            as_in_0_5=options.as_in_0_5,
+        self._signal = (
+            options.model.signal
+            if options.model
+            else ColumnSelection(
+                options.axes,
+                options.rate,
+                options.columns,
+                takes_row_windows=True,
+                finds_takes=options.finds_takes,
+                as_in_0_5=options.as_in_0_5,
+            )
         )
         if self.is_audio and options.table:
             raise UsageError(f"{files.root} has audio files, not a table: leave out --table")
@@ -171,19 +201,37 @@ class RecordingReader:
     def notes(self) -> tuple[str, ...]:
         """The remarks for the user on all that has been read."""
         valid_notes = (note for note in self._notes if note not in self._void_notes)
-        return (*dict.fromkeys(valid_notes), *self._file_notes.summarise())
-
-    def add_note(self, file: str, remark: str) -> None:
-        """Record a `remark` on one of the files."""
-        self._file_notes.add(file, remark)
+        return (*dict.fromkeys(valid_notes), *self.file_notes.summarise())
 
     def iter_recordings(self, max_samples: int | None = None) -> Iterator[Recording]:
-        """Yield all recordings in the order of their files; of a WAV file, up to `max_samples`.
+        """Yield all recordings in the order of their files; see `iter_logs`."""
+        axes = self._signal.width or 1
+        for file, log in self.iter_logs(max_samples):
+            yield from cut_recordings(log, self.list_pieces(file, log), axes, self._options)
+
+    def iter_logs(self, max_samples: int | None = None) -> Iterator[tuple[DataFile, Log]]:
+        """Return the files that can be read; of an uncut WAV file, up to `max_samples`.
 
         Raises:
             UsageError: many files are damaged, half of them have other columns than the rest, or
-                a row of the index does not fit its file.
+                one that the index uses cannot be read.
         """
+        logs = self._iter_readable_logs(max_samples)
+        if self._list.is_audio or not any(row.has_times for x in self.files for row in x.rows):
+            return logs
+        # No log can be cut before the clock of its list is known, which all logs decide.
+        all_logs = list(limit_values(logs, lambda pair: pair[1].rows.size, self._list.root))
+        spans = [
+            (row, indexer.measure_span(row))
+            for file, log in all_logs
+            for indexer in [LogIndexer(log, rate=self.rate)]
+            for row in file.rows
+            if row.has_times
+        ]
+        self._clocks = choose_clocks(spans, self._notes)
+        return iter(all_logs)
+
+    def _iter_readable_logs(self, max_samples: int | None) -> Iterator[tuple[DataFile, Log]]:
         is_draft = self._options.drafts_index
         unfit = list[UnfitLog]()
         for _, group in groupby(self.files, key=lambda file: file.split):
@@ -191,83 +239,126 @@ class RecordingReader:
             bad_files = BadFiles(file.likely_class for file in files)
             for file in files:
                 try:
-                    log = (
-                        self._read_wav(file, max_samples)
-                        if self._list.is_audio
-                        else self._read_log(file)
-                    )
-                except UnfitLog as error:
-                    unfit.append(error)
-                    if 2 * len(unfit) >= len(self.files) and not is_draft:
-                        raise unfit[0] from None
-                    self._leave_out(file, "was left out: it has other columns or another rate")
-                    continue
+                    log = self._read_file(file, max_samples)
                 except UsageError as error:
-                    if is_draft:
-                        self._leave_out(file, f"{error.reasons[0]}, so the file was left out")
-                    else:
-                        self._leave_out(file, bad_files.leave_out(error, file.likely_class))
+                    remark = f"{error.reasons[0]}, so the file was left out"
+                    if self.is_exact:
+                        raise file.refuse(error) from None
+                    if self.is_foreign(file):
+                        self.leave_out_foreign(file)
+                        continue
+                    if isinstance(error, UnfitLog):
+                        unfit.append(error)
+                        remark += "; to read it, also mark it as used in an index"
+                        if 2 * len(unfit) >= len(self.files) and not is_draft:
+                            raise unfit[0] from None
+                    elif not is_draft:
+                        bad_files.leave_out(error, file.likely_class)
+                    self._leave_out(file, remark)
                     continue
                 if log is None:
                     self.index.append(IndexRow(file.name, is_used=False, note="has no readings"))
                     continue
                 if not log.has_row_labels:
                     self._void_notes.clear()
-                yield from self._cut(file, log)
+                yield file, log
+
+    def is_foreign(self, file: DataFile) -> bool:
+        """Return whether a whole file has a label that is no class of the model."""
+        model = self._options.model
+        return model is not None and str(file.label) in model.foreign_labels and not file.is_cut
+
+    def leave_out_foreign(self, file: DataFile) -> None:
+        """Note that a `file` is left out because of its label."""
+        self._leave_out(file, f"was left out: the model has no class {str(file.label)[:40]!r}")
 
     def _leave_out(self, file: DataFile, remark: str) -> None:
-        self.add_note(file.name, remark)
+        self.file_notes.add(file.name, remark)
         self.index.append(IndexRow(file.name, is_used=False, note=remark))
 
-    def _cut(self, file: DataFile, log: Log) -> Iterator[Recording]:
-        """Complete a file's rows of the index, and yield the recordings that they describe."""
-        axes = self._signal.width or 1
+    def list_pieces(self, file: DataFile, log: Log, *, tells_gaps: bool = True) -> list[Piece]:
+        """Complete a file's rows of the index, and return them with their readings.
+
+        Raises:
+            UsageError: a row does not fit its file.
+        """
         rows = _to_times(file) if self._list.is_audio else file.rows
-        indexer = make_indexer(
-            log, axes, self._options, self.rate, file.split, is_exact=self._list.is_exact
+        options = self._options
+        indexer = LogIndexer(
+            log,
+            rate=self.rate,
+            split=file.split,
+            # A model's samples keep the label of each row, which may be a value.
+            is_window=not options.model and _has_windows(log, self._signal.width or 1, options),
+            has_values=bool(options.regression or options.model),
+            is_exact=self.is_exact,
+            clocks=self._clocks,
+            notes=self.file_notes,
         )
-        pieces = indexer.list_pieces(rows)
+        pieces = indexer.list_pieces(rows, tells_gaps=tells_gaps)
         self.index += (piece.row for piece in pieces)
-        for remark in dict.fromkeys(indexer.remarks):
-            self.add_note(file.name, remark)
         if any(row.group for row in rows) and _has_other_groups(log, pieces):
             self.has_stated_groups = True
             self.group_column = ""
-        return cut_recordings(log, pieces, axes, self._options)
+        return pieces
 
     def _survey(self, files: Sequence[DataFile], options: ReadOptions) -> None:
         """Look at the logs `files`, and settle the columns and the rate that all are read with."""
-        signal = replace(self._signal, label=options.truth_column, group=options.group_column)
-        signal = replace(signal, guesses_labels=all(file.label is None for file in files))
-        signal = replace(signal, label_is_value=options.regression is not None)
+        model = options.model
         has_class_folders = are_class_folders((x.path for x in files), (x.label for x in files))
-        signal = replace(signal, has_class_folders=has_class_folders)
+        signal = self._signal = replace(self._signal, has_class_folders=has_class_folders)
+        if model is None:
+            signal = replace(signal, label=options.truth_column, group=options.group_column)
+            signal = replace(signal, guesses_labels=all(file.label is None for file in files))
+            signal = replace(signal, label_is_value=options.regression is not None)
+        elif model.gaps or not signal.width:  # its rows are samples, or may lack values
+            self.rate = signal.rate
+            return
         survey = survey_logs(
             lambda number: _open_log(files[number]),
             [file.likely_class for file in files],
             signal,
             has_samples=options.table,
             input_columns=options.kept_columns,
+            model_size=model.size if model else None,
         )
-        self._signal = survey.signal
+        self._signal = replace(survey.signal, rate=signal.rate) if model else survey.signal
         self._parsed = survey.tables
-        self.rate = survey.signal.rate
+        self.rate = self._signal.rate
         self.axes = survey.axes
         self._notes += survey.notes
-        self.is_audio = survey.is_sound
+        self.is_audio = survey.is_sound and not model
         self.columns = survey.columns
         if survey.columns:
             self._signal = replace(self._signal, are_roles_shown=options.are_roles_shown)
         self.group_column = survey.group_column
         self.has_stated_groups |= survey.has_subjects
 
-    def _read_log(self, data_file: DataFile) -> Log | None:
-        """Parse one log or table of samples; None if it has no readings."""
-        file = _open_log(data_file, self._parsed.pop(data_file.name, None))
-        if self._options.table:
-            return self._read_samples(file)
+    def _read_file(self, file: DataFile, max_samples: int | None) -> Log | None:
+        """Read one file; None if it has no readings, and the index does not say that it has."""
+        if self._list.is_audio:
+            return self._read_wav(file, None if file.is_cut else max_samples)
         try:
-            log = read_log_file(file, self._signal, None, self._file_notes, gaps=False)
+            log = self._read_log(_open_log(file, self._parsed.pop(file.name, None)), self._signal)
+        except UnfitLog:
+            # The survey has replaced the numbers in --columns by the usual headings.
+            if not (self.is_exact and self._options.columns):
+                raise
+            log = self._read_log(
+                _open_log(file), replace(self._signal, columns=self._options.columns)
+            )
+        if log is None and self.is_exact:
+            raise UsageError(f"{file.name}: has no readings: record it again")
+        return log
+
+    def _read_log(self, file: LogFile, signal: ColumnSelection) -> Log | None:
+        """Parse one log or table of samples; None if it has no readings."""
+        if model := self._options.model:
+            return read_log_file(file, signal, model.size, self.file_notes, gaps=model.gaps)
+        if self._options.table:
+            return self._read_samples(file, signal)
+        try:
+            log = read_log_file(file, signal, None, self.file_notes, gaps=False)
         except UsageError as error:
             if len(self.files) > MAX_TABLE_FILES or not self._has_missing_values(file):
                 raise
@@ -285,17 +376,17 @@ class RecordingReader:
         strict, lenient = (peek_table(file.data, self._signal, gaps=x) for x in (False, True))
         return strict is None and lenient is not None
 
-    def _read_samples(self, file: LogFile) -> Log | None:
+    def _read_samples(self, file: LogFile, signal: ColumnSelection) -> Log | None:
         """Parse a table of independent samples, without the rows that have missing values."""
-        size = len(self._signal.columns or ()) or None
-        log = read_log_file(file, self._signal, size, self._file_notes, gaps=True)
+        size = len(signal.columns or ()) or None
+        log = read_log_file(file, signal, size, self.file_notes, gaps=True)
         if log is None:
             return None
         is_whole = np.asarray(np.isfinite(log.rows).all(axis=1))
         if log.labels is not None and log.labels.dtype.kind == "f":
             is_whole &= np.isfinite(log.labels)
         if incomplete_count := np.count_nonzero(~is_whole):
-            self.add_note(log.name, f"left out {incomplete_count:,} rows with missing values")
+            self.file_notes.add(log.name, f"left out {incomplete_count:,} rows with missing values")
         return log.select(log.rows[is_whole], is_whole) if is_whole.any() else None
 
     def _read_wav(self, file: DataFile, max_samples: int | None) -> Log:
@@ -305,23 +396,32 @@ class RecordingReader:
             samples = np.concatenate(blocks) if blocks[1:] else blocks[0]
             original = None
             if self.rate and wav.rate != self.rate:
-                self.add_note(file.name, resampled_note(wav.rate, self.rate))
+                self.file_notes.add(file.name, resampled_note(wav.rate, self.rate))
                 if max_samples is None and self._original_room >= wav.frames:
                     self._original_room -= wav.frames
                     nearest = np.linspace(0, wav.frames - 1, len(samples), dtype=np.int32)
                     original = Original(wav.read_mono(0, wav.frames)[:, None], nearest)
-        labels, groups = (
-            None if name is None else np.broadcast_to(name, len(samples))
-            for name in (file.label, file.group)
-        )
-        return Log(
-            file.name, samples[:, None], labels, groups, has_row_labels=False, original=original
-        )
+        return _to_wav_log(file, samples[:, None], original)
 
 
 def _open_log(file: DataFile, table: Table | None = None) -> LogFile:
-    data = read_log_bytes(file.path) if table is None else b""
-    return LogFile(file.name, data, file.label, file.group, file.periods, table)
+    data = file.read_bytes() if table is None else b""
+    has_takes = bool(file.rows) and all(row.has_limits for row in file.rows)
+    return LogFile(file.name, data, file.label, file.group, file.periods, table, has_takes)
+
+
+def limit_values(
+    parts: Iterable[_Part], count: Callable[[_Part], int], path: Path
+) -> Iterator[_Part]:
+    """Yield the `parts` of the data set at `path`; raise UsageError beyond `MAX_VALUES` values."""
+    value_count = 0
+    for part in parts:
+        if (value_count := value_count + count(part)) > MAX_VALUES:
+            raise UsageError(
+                f"{path}: has more than {MAX_VALUES:,} values: choose some files with "
+                "--file-pattern, or give a lower --rate"
+            )
+        yield part
 
 
 def _find_usual_rate(files: Sequence[DataFile]) -> int | None:
@@ -353,6 +453,23 @@ def _to_times(file: DataFile) -> list[IndexRow]:
     return rows
 
 
+def list_wav_pieces(
+    file: DataFile, wav: WavEntry, notes: FileNotes, *, is_exact: bool, tells_gaps: bool = True
+) -> list[Piece]:
+    """Return the rows of a WAV file with their frames, without reading its sound."""
+    log = _to_wav_log(file, np.empty((wav.frames, 0)))
+    indexer = LogIndexer(log, rate=wav.rate, is_exact=is_exact, notes=notes)
+    return indexer.list_pieces(_to_times(replace(file, wav_rate=wav.rate)), tells_gaps=tells_gaps)
+
+
+def _to_wav_log(file: DataFile, samples: Array, original: Original | None = None) -> Log:
+    labels, groups = (
+        None if name is None else np.broadcast_to(name, len(samples))
+        for name in (file.label, file.group)
+    )
+    return Log(file.name, samples, labels, groups, has_row_labels=False, original=original)
+
+
 def _leaves_group_open(file: DataFile) -> bool:
     return not file.rows or any(row.group is None for row in file.rows)
 
@@ -367,33 +484,19 @@ def _has_other_groups(log: Log, pieces: Sequence[Piece]) -> bool:
 
 
 def make_indexer(
-    log: Log,
-    axes: int,
-    options: ReadOptions,
-    rate: float | None = None,
-    split: str = "",
-    *,
-    is_exact: bool = True,
+    log: Log, axes: int, options: ReadOptions, rate: float | None = None, split: str = ""
 ) -> LogIndexer:
-    """Return the indexer of a log whose readings have `axes` values.
-
-    Raises:
-        UsageError: it is too long for a table.
-    """
-    count = len(log.rows)
-    if options.table and count > MAX_TABLE_ROWS:
-        raise UsageError(f"{log.name}: has {count:,} rows: give --table up to {MAX_TABLE_ROWS:,}")
-    return LogIndexer(
-        log,
-        rate=rate,
-        split=split,
-        is_window=_has_windows(log, axes, options),
-        has_values=bool(options.regression),
-        is_exact=is_exact,
-    )
+    """Return the indexer of an array whose readings have `axes` values."""
+    is_window = _has_windows(log, axes, options)
+    has_values = bool(options.regression)
+    return LogIndexer(log, rate=rate, split=split, is_window=is_window, has_values=has_values)
 
 
 def _has_windows(log: Log, axes: int, options: ReadOptions) -> bool:
+    """Return whether each row is a take; raise UsageError if a table has too many."""
+    count = len(log.rows)
+    if options.table and count > MAX_TABLE_ROWS:
+        raise UsageError(f"{log.name}: has {count:,} rows: give --table up to {MAX_TABLE_ROWS:,}")
     return options.table or log.rows.shape[1] != axes
 
 

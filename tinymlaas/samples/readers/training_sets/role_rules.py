@@ -1,8 +1,5 @@
 """Gives each column of numbers its role, by one ordered table of rules, when there is no model.
 
-The rules give the roles input, label, time, take and unused. A take is one continuous recording,
-such as one repetition of a gesture; a column with that role numbers the takes.
-
 Nothing that tells only when or where a take was recorded may become an input: classes are usually
 recorded one after another, so it would give them away in the test, and fail on a device.
 """

@@ -1,14 +1,8 @@
-"""Reads a whole data set without a model, and cuts it into windows with labels and groups.
-
-A "group" is the person, machine or session that a recording comes from. A "take" is one
-uninterrupted recording, such as a gesture. A "split" is the part for training or for testing.
-The "index" is a table of all takes, which the user may correct and give back.
-"""
+"""Reads a whole data set without a model, and cuts it into windows with labels and groups."""
 
 from __future__ import annotations
 
-import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
@@ -20,33 +14,12 @@ from tinymlaas.contract.results.data_set_summary import ColumnUse
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
-from tinymlaas.samples.readers.folder_samples import (
-    AnyFolder,
-    ArrayFolder,
-    Folder,
-    LogFolder,
-    PictureFolder,
-    open_split,
-)
-from tinymlaas.samples.readers.folders.data_sets import (
-    Split,
-    describe_left_out,
-    list_splits,
-    name_inside,
-    walk,
-)
 from tinymlaas.samples.readers.folders.data_sets import is_for_testing as is_for_testing  # noqa: PLC0414
 from tinymlaas.samples.readers.folders.index_files import IndexRow
-from tinymlaas.samples.readers.folders.label_lists import (
-    RECORDING_SUFFIXES,
-    FileFinder,
-    LabelLists,
-    read_label_lists,
-)
+from tinymlaas.samples.readers.folders.label_lists import FileFinder
 from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.readers.formats.file_formats import MAX_SAMPLES_BYTES
-from tinymlaas.samples.readers.formats.wav import is_wav_file
-from tinymlaas.samples.readers.groups import choose_file_groups
+from tinymlaas.samples.readers.groups import choose_file_groups, find_respellings
 from tinymlaas.samples.readers.tables import headings
 from tinymlaas.samples.readers.tables.number_notation import is_number
 from tinymlaas.samples.readers.training_sets import data_set_files
@@ -55,23 +28,19 @@ from tinymlaas.samples.readers.training_sets.array_recordings import (
     read_array_recordings,
 )
 from tinymlaas.samples.readers.training_sets.data_set_files import FileList
-from tinymlaas.samples.readers.training_sets.path_doubts import (
-    describe_outer_folder,
-    find_sensor_doubts,
-)
+from tinymlaas.samples.readers.training_sets.file_listing import list_data_set
+from tinymlaas.samples.readers.training_sets.path_doubts import describe_outer_folder
+from tinymlaas.samples.readers.training_sets.recording_reader import MAX_VALUES as MAX_VALUES  # noqa: PLC0414
 from tinymlaas.samples.readers.training_sets.recording_reader import (
     ReadOptions,
     Recording,
     RecordingReader,
+    limit_values,
 )
 from tinymlaas.samples.user_files.excerpts import UserFile
 
-MAX_VALUES = 1 << 28
-"""The limit of a data set in memory, and of its windows: 1 GiB as float32."""
 UNLABELLED = -1
 """The label of a step whose cell is empty, or whose file has no label while others have one."""
-# A letter that stands alone in a name, as in "gesture_A".
-_SINGLE_LETTER = re.compile(r"(?<![^\W\d_])[^\W\d_](?![^\W_])")
 # Recordings up to this long are taken for single takes.
 _MAX_TAKE_SECONDS = 10
 _USUAL_RATE = 50  # in hertz; assumed if the data states none
@@ -79,10 +48,6 @@ _USUAL_RATE = 50  # in hertz; assumed if the data states none
 _MIN_READINGS_OF_TAKES = 200
 _MIN_SECONDS_OF_SOUNDS = 5
 _AS_FOUND = ReadOptions()
-
-
-class HasPictures(UsageError):
-    """A data set holds pictures, where recordings are needed."""
 
 
 @dataclass(frozen=True)
@@ -276,24 +241,12 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
             file = UserFile.at(unpacked, "data set", MAX_SAMPLES_BYTES)
             return read_arrays([("", file)], options, notes)
         # Find the files with their splits and labels, and read them.
-        root = unpacked if unpacked.is_dir() else unpacked.parent
-        everything = list(walk(root)) if unpacked.is_dir() else [unpacked]
-        paths = {name_inside(root, file): file for file in everything}
-        labels = LabelLists()
-        if unpacked.is_dir() and options.folder_choice.takes_lists:
-            labels = _find_label_lists(root, everything, options)
-        splits = _open_splits_leniently(unpacked, options, labels, notes)
-        if arrays := [
-            (x.name, folder.pack()) for x, folder in splits if isinstance(folder, ArrayFolder)
-        ]:
-            return read_arrays(arrays, options, notes)
-        files = _list_files(unpacked, paths, splits, labels, options, notes)
+        files = list_data_set(unpacked, options.folder_choice, notes)
+        if not isinstance(files, FileList):
+            return read_arrays([(split, folder.pack()) for split, folder in files], options, notes)
         reader = RecordingReader(files, options)
-        recordings = _collect(reader.iter_recordings(), path)
-    if reader.is_audio and (other_sounds := [*filter(file_types.OTHER_AUDIO.has_suffix, paths)]):
-        notes.append(describe_left_out(other_sounds, "only WAV files are read, so convert them"))
-    if archives := [*filter(file_types.NPZ.has_suffix, paths)]:
-        notes.append(describe_left_out(archives, "a .npz file is read only if it is given alone"))
+        takes = limit_values(reader.iter_recordings(), lambda take: take.readings.size, path)
+        recordings = list(map(_to_float32, takes))
     if not recordings:
         raise UsageError(
             f"{path}: has no row of numbers: write each reading as a line such as 0.1,0.2,9.8",
@@ -323,81 +276,6 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
     return replace(
         data_set, rate=reader.rate, axes=reader.axes, is_audio=reader.is_audio, notes=(*notes,)
     )
-
-
-def _find_label_lists(root: Path, files: Sequence[Path], options: ReadOptions) -> LabelLists:
-    """Read the lists of labels. If an index is given or drafted, their errors are only notes."""
-    try:
-        return read_label_lists(root, files)
-    except UsageError as error:
-        if options.index is None and not options.drafts_index:
-            raise
-        return LabelLists(notes=[*error.reasons])
-
-
-def _open_splits_leniently(
-    path: Path, options: ReadOptions, labels: LabelLists, notes: list[str]
-) -> list[tuple[Split, AnyFolder]]:
-    """Return what `open_splits` does; if a table has the classes, the paths need not give any."""
-    without = frozenset((*labels.lists, *labels.tracks))
-    try:
-        return open_splits(path, options, notes, without)
-    except UsageError as error:
-        if not (options.index or options.drafts_index or labels.rows) or not path.is_dir():
-            raise
-        notes += [] if options.index or labels.rows else error.reasons
-    try:
-        return open_splits(path, options, [], without, labelled=False)
-    except UsageError:
-        if options.index is None:
-            raise
-        return []
-
-
-def _list_files(
-    path: Path,
-    paths: Mapping[str, Path],
-    splits: Sequence[tuple[Split, AnyFolder]],
-    labels: LabelLists,
-    options: ReadOptions,
-    notes: list[str],
-) -> FileList:
-    """Return which of all `paths` to read: by the index, lists of `labels`, or else the `splits`.
-
-    The `notes` so far move into the result.
-
-    Raises:
-        UsageError: they are not all WAV files or all logs, or a row of the index is wrong.
-    """
-    root = path if path.is_dir() else path.parent
-    usable = [(x, folder) for x, folder in splits if isinstance(folder, Folder | LogFolder)]
-    files = data_set_files.list_by_paths(root, usable)
-    files = replace(files, notes=[*notes, *files.notes])
-    notes.clear()
-    used_lists = {*labels.lists, *labels.tracks}
-    if options.index is not None:
-        names = [x for x in paths if x.lower().endswith(RECORDING_SUFFIXES) or not path.is_dir()]
-        index_notes = list[str]()
-        rows = data_set_files.read_index_rows(options.index, FileFinder(root, names), index_notes)
-        files = data_set_files.apply_index(files, paths, rows)
-        # The index may mean to mix sensors, but it may also have been left as it was written.
-        index_notes += find_sensor_doubts(files, has_pattern=True)
-        files = replace(files, notes=index_notes, is_exact=True)
-        return data_set_files.name_unused_files(files, paths, used_lists, "not in the index")
-    if any(isinstance(folder, PictureFolder) for _, folder in splits):
-        raise HasPictures(f"{path} has pictures: give WAV files, or logs of a sensor")
-    if len(usable) < len(splits) or len({type(folder) for _, folder in usable}) > 1:
-        raise UsageError(f"{path} has other files too: give only WAV files, or only logs")
-    has_pattern = options.file_pattern is not None
-    listed_files = data_set_files.apply_label_lists(files, paths, labels, has_pattern=has_pattern)
-    if listed_files is None:
-        files = replace(files, notes=[*files.notes, *(() if labels.rows else labels.notes)])
-        used_lists = set()
-    files = listed_files or files
-    doubts = find_sensor_doubts(files, has_pattern=has_pattern, as_in_0_5=options.as_in_0_5)
-    files = replace(files, doubts=doubts)
-    reason = "no list or track gives a class" if listed_files else None
-    return data_set_files.name_unused_files(files, paths, used_lists, reason)
 
 
 def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
@@ -434,37 +312,6 @@ def _are_short(recordings: Sequence[Recording], rate: float | None) -> bool:
         rate or _USUAL_RATE
     )
     return bool(seconds <= _MAX_TAKE_SECONDS)
-
-
-def open_splits(
-    path: Path,
-    options: ReadOptions,
-    notes: list[str],
-    without: frozenset[Path] = frozenset(),
-    *,
-    labelled: bool = True,
-) -> list[tuple[Split, AnyFolder]]:
-    """Return (split, its files) for each split of the data set at `path`, training first.
-
-    If `path` is a single file, it becomes one unnamed split. The files `without` are no samples.
-    Unless they are `labelled`, the files get no classes.
-
-    Raises:
-        UsageError: see `open_samples`.
-    """
-    if path.is_dir():
-        splits = sorted(list_splits(path, notes), key=lambda candidate: not candidate.is_training)
-        splits = [replace(split, without=without) for split in splits]
-        choice = replace(options.folder_choice, labelled=labelled)
-        return [(split, open_split(split, "data set", choice, [])) for split in splits]
-    if not path.exists():
-        raise UsageError(f"there is no file or folder {path}")
-    only_split = Split("", path.parent)
-    if is_wav_file(path):
-        return [
-            (only_split, Folder.from_files(path.parent, [path], "data set", None, spread=False))
-        ]
-    return [(only_split, LogFolder(path.parent, [path], None))]
 
 
 def read_arrays(
@@ -509,20 +356,9 @@ def read_arrays(
     return replace(data_set, rate=rate, resolution=resolution, notes=(*notes, *data_set.notes))
 
 
-def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
-    """Return the `recordings` as float32; raise UsageError beyond `MAX_VALUES` values."""
-    collected = []
-    value_count = 0
-    for recording in recordings:
-        readings = recording.readings.astype(np.float32, copy=False)
-        is_same = readings is recording.readings
-        collected.append(recording if is_same else replace(recording, readings=readings))
-        if (value_count := value_count + recording.readings.size) > MAX_VALUES:
-            raise UsageError(
-                f"{path}: has more than {MAX_VALUES:,} values: choose some files with "
-                "--file-pattern, or give a lower --rate"
-            )
-    return collected
+def _to_float32(recording: Recording) -> Recording:
+    readings = recording.readings.astype(np.float32, copy=False)
+    return recording if readings is recording.readings else replace(recording, readings=readings)
 
 
 def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
@@ -567,9 +403,9 @@ def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
 
 
 def _unify_spellings(recordings: Sequence[Recording]) -> tuple[list[Recording], list[str]]:
-    """Give classes and groups that differ only in letter case their first spelling; add a note."""
-    classes = _find_respellings(name for recording in recordings for name in recording.classes)
-    groups = _find_respellings(recording.group for recording in recordings if recording.group)
+    """Give classes and groups that `find_respellings` finds their first spelling; add a note."""
+    classes = find_respellings(name for recording in recordings for name in recording.classes)
+    groups = find_respellings(recording.group for recording in recordings if recording.group)
     if not (both := classes | groups):
         return list(recordings), []
     other, first = next(iter(both.items()))
@@ -581,14 +417,6 @@ def _unify_spellings(recordings: Sequence[Recording]) -> tuple[list[Recording], 
         )
         for recording in recordings
     ], [path_text(f"names such as {first!r} and {other!r} were treated as one name")]
-
-
-def _find_respellings(names: Iterable[str]) -> dict[str, str]:
-    firsts = dict[str, str]()
-    # The case of a single letter may be what tells two gestures apart.
-    words = (name for name in dict.fromkeys(names) if not _SINGLE_LETTER.search(name))
-    spellings = {name: firsts.setdefault(name.casefold(), name) for name in words}
-    return {name: first for name, first in spellings.items() if name != first}
 
 
 def _choose_groups(recordings: Sequence[Recording]) -> list[str]:

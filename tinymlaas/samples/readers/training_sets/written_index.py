@@ -16,7 +16,7 @@ def write_index(data: DataSet) -> bytes:
     for row in sorted(data.index, key=lambda row: split_numbers(row.file)):
         recording = recordings.get((row.file, row.take))
         if not row.is_used:
-            rows.append(row)
+            rows.append(row._replace(is_copy=False))
         elif recording is None:
             rows.append(row._replace(is_copy=True))
         else:
@@ -25,5 +25,6 @@ def write_index(data: DataSet) -> bytes:
             # A recording without a group is in that of its folder, or is one of its own.
             is_own_group = recording.group in files or str(recording.group).endswith(f"/{row.file}")
             group = row.group or (None if is_own_group else recording.group)
-            rows.append(row._replace(label=row.label if has_label else None, group=group))
+            label = row.label if has_label else None
+            rows.append(row._replace(label=label, group=group, is_copy=False))
     return format_index(rows, in_seconds=file_types.WAV.has_suffix(data.recordings[0].file))
