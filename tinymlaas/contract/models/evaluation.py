@@ -9,6 +9,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.text import fold_name
 
 EVERY_OUTPUT = "*"
 """Stands for all outputs where a user states meanings by the outputs' names."""
@@ -207,7 +208,7 @@ class Metric(Model):
     def answers_to(self, part: str) -> bool:
         """Return whether `part` is the number or name (in any case) of this metric's class."""
         names = (name for name in (self.part, self.number) if name is not None)
-        return part.casefold() in (str(name).casefold() for name in names)
+        return fold_name(part) in (fold_name(str(name)) for name in names)
 
 
 class Evaluation(Model):

@@ -16,6 +16,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import fold_name
 from tinymlaas.evaluate.truth import NO_BOX
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.formats import edge_impulse
@@ -216,7 +217,7 @@ def _number_categories(document: Mapping[str, Any], names: Sequence[str]) -> dic
     }
     used = {annotation["category_id"] for annotation in document["annotations"]}
     category_names = {
-        category["id"]: str(category.get("name", "")).casefold()
+        category["id"]: fold_name(str(category.get("name", "")))
         for category in document["categories"]
         if category["id"] in used or category.get("name", "") not in groups
     }
@@ -238,7 +239,7 @@ def _read_edge_impulse(
     if path is None or not names:
         return None
     numbers = _number_objects(classes or names)
-    if unknown := [repr(name[:40]) for name in names if name.casefold() not in numbers]:
+    if unknown := [repr(name[:40]) for name in names if fold_name(name) not in numbers]:
         raise UsageError(
             f"{path}: has objects that are no class of the model, {name_list(unknown)}: give "
             "--labels the export's names, in the model's order"
@@ -246,7 +247,7 @@ def _read_edge_impulse(
     return {
         picture: _as_rows(
             [
-                np.array([numbers[name.casefold()], x + width / 2, y + height / 2, width, height])
+                np.array([numbers[fold_name(name)], x + width / 2, y + height / 2, width, height])
                 for name, (x, y, width, height) in edge_impulse.find_entry(entries, picture).boxes
             ],
             path,
@@ -257,7 +258,7 @@ def _read_edge_impulse(
 
 def _number_objects(classes: Sequence[str]) -> dict[str, int]:
     """Return the number of each class of objects; a leading "background" is not one of them."""
-    names = [name.casefold() for name in classes]
+    names = [fold_name(name) for name in classes]
     has_background = names[:1] == ["background"]
     return {name: number for number, name in enumerate(names[has_background:])}
 
