@@ -172,7 +172,9 @@ def with_surveyed_columns(file: ExcerptReader, name: str, tensors: ModelTensors)
     start = file.read(_PEEKED_BYTES)
     file.seek(0)
     table = None if file_types.identify(start) else peek_table(start, signal, gaps=False)
-    if table is None or not has_spare_columns(table, tensors.inputs[0].size, signal):
+    # A stream's rows are measured on the first few, in which no column of labels changes yet.
+    model_signal = replace(signal, guesses_labels=not tensors.step)
+    if table is None or not has_spare_columns(table, tensors.inputs[0].size, model_signal):
         return tensors
     log = LogFile(name, file.read(READ_WHOLE))
     file.seek(0)

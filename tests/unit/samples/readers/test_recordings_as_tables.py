@@ -53,6 +53,12 @@ def test_time_column_is_kept_if_the_model_takes_it() -> None:
     assert found.samples[2][0][0, 0] == 40
 
 
+def test_a_stream_reads_a_log_without_headings_that_ends_with_labels() -> None:
+    rows = np.c_[np.sin(SIGNAL), np.arange(len(SIGNAL)) // 25]
+    found = _steps("\n".join(",".join(map(str, row)) for row in rows.tolist()).encode())
+    assert found.labels.tolist() == [0] * 25 + [1] * 25
+
+
 def test_columns_that_do_not_fit_are_named() -> None:
     with pytest.raises(UsageError, match=r"a row has 4 values \(n, a, b, c\), but a step .* has 3"):
         _steps(_table("n,a,b,c", np.sin(TIME), SIGNAL))
