@@ -10,13 +10,13 @@ import typer
 from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.requests.options import Options, flag
+from tinymlaas.contract.requests.options import READING, Options, flag
 
 _EVENTS = "What counts as an event"
 _SETTINGS = "The detector; default: as in the header, or chosen"
 
 
-@job_options("columns", "label_column", "index")
+@job_options(*READING, "index")
 def detect(
     module: ModulePath,
     recordings: Annotated[
@@ -146,6 +146,8 @@ def detect(
             simulate=simulate,
             columns=options.checked(flag).columns,
             label_column=options.label_column,
+            group_column=options.group_column,
+            file_pattern=options.file_pattern,
             index=options.index,
             output=output,
             model=model,

@@ -90,6 +90,8 @@ class DetectorRequest:
         known_headings: The column headings that the module's record has.
         label_column: The column of a log with the labels.
         index: The table of the takes in the recordings.
+        group_column: The column of a log that tells its recordings apart.
+        file_pattern: Selects and labels the files of a folder.
     """
 
     recordings: Sequence[Path | UserFile]
@@ -106,6 +108,8 @@ class DetectorRequest:
     known_headings: tuple[str, ...] = ()
     label_column: str | None = None
     index: IndexFile | None = None
+    group_column: str | None = None
+    file_pattern: str | None = None
 
     @property
     def should_tune_settings(self) -> bool:
@@ -138,6 +142,8 @@ def evaluate_detector(
     progress: Progress | None = None,
     sandbox: bool | None = None,
     index: Path | str | None = None,
+    group_column: str | int | None = None,
+    file_pattern: str | None = None,
 ) -> DetectionReport:
     """Measure the misses, false accepts and delay of a stream's detector; see docs/detectors.md.
 
@@ -157,6 +163,8 @@ def evaluate_detector(
         UsageError: the module has no detector, or the recordings or labels do not go with it.
         VerificationError: the module does not verify.
     """
+    reading = Options(columns=columns, label_column=label_column, group_column=group_column)
+    reading = replace(reading, file_pattern=file_pattern).checked()
     request = DetectorRequest(
         _to_paths_and_files(recordings),
         None if events is None else Path(events),
@@ -168,8 +176,10 @@ def evaluate_detector(
         [positive] if isinstance(positive, str) else positive,
         None if tolerance is None else parse(parse_seconds, tolerance, "--tolerance"),
         simulate,
-        Options(columns=columns).checked()["columns"],
-        label_column=Options(label_column=label_column).checked()["label_column"],
+        reading["columns"],
+        label_column=reading["label_column"],
+        group_column=reading["group_column"],
+        file_pattern=reading.file_pattern,
         index=load_index(index),
     )
     progress = progress or Silent()
@@ -257,7 +267,13 @@ def _measure(
     header = read_record(archive).detector
     folder_classes = () if request.positive else tensors.classes
     recordings = sources.find_recordings(
-        request.recordings, request.events, remarks, folder_classes, cleanup, request.index
+        request.recordings,
+        request.events,
+        remarks,
+        folder_classes,
+        cleanup,
+        request.index,
+        request.file_pattern,
     )
     player = Player(manifest, tensors, recordings)
     window = window_of(manifest.stream, manifest.front_end)
@@ -356,7 +372,7 @@ def _find_scores(archive: Archive, request: DetectorRequest) -> tuple[ModelTenso
         .with_columns(
             request.columns, request.known_headings or read_record(archive).known_headings
         )
-        .with_sensor(Sensor(label=request.label_column))
+        .with_sensor(Sensor(label=request.label_column, group=request.group_column))
     )
     number = scores_index(tensors.outputs)
     if not archive.manifest.is_streaming or number is None:

@@ -78,12 +78,13 @@ def find_recordings(
     classes: Sequence[str] = (),
     cleanup: ExitStack | None = None,
     index: IndexFile | None = None,
+    pattern: str | None = None,
 ) -> list[RecordingSource]:
     """Return each recording in the files and folders `paths` once, with its events.
 
     The events come from the `index` or the table `events`, or else from a label file beside each
     recording, or else from the labels that a training would read. Files may be named after the
-    `classes`. Notes are appended to `remarks`.
+    `classes`, or chosen by a `pattern`. Notes are appended to `remarks`.
     With `cleanup`, zipped folders are read too; their files are there until it is closed.
 
     Raises:
@@ -93,7 +94,9 @@ def find_recordings(
         raise UsageError(
             "--index describes one folder or file of recordings: give that alone, without --events"
         )
-    choice = FolderChoice(classes=classes, labelled=events is None, index=index, is_lenient=True)
+    choice = FolderChoice(classes=classes, labelled=events is None, index=index)
+    # Paths that give no clear classes are no error here, but a pattern that matches nothing is.
+    choice = replace(choice, pattern=pattern, is_lenient=pattern is None)
     sources_by_path: dict[Path, RecordingSource] = {}
     for path in paths:
         if isinstance(path, UserFile):
@@ -159,13 +162,14 @@ def _find_recordings(
     if data_set.doubts:
         raise UsageError(*data_set.doubts)
     files = {file.name: file for file in data_set.files}
-    if choice.index is None:
+    is_chosen = choice.index is not None or choice.pattern is not None
+    if not is_chosen:
         # A row that the user has marked as unused has a place in a list.
         unlisted = (
             DataFile(data_set.root / x.file, x.file) for x in data_set.unused if not x.place
         )
         files |= {file.name: file for file in unlisted if _is_playable(file.path)}
-    remarks += (x for x in data_set.notes if choice.index or not isinstance(x, UnusedFiles))
+    remarks += (x for x in data_set.notes if is_chosen or not isinstance(x, UnusedFiles))
     splits = find_splits(path) if path.is_dir() else []
     sources = []
     for file_path in paths:

@@ -227,6 +227,15 @@ def test_an_index_may_number_its_classes(tmp_path, cells, classes):
     assert read_for_model(tmp_path, index, classes).labels.tolist() == [1, 0, 0]
 
 
+def test_a_pattern_chooses_one_sensor_for_a_detector(tmp_path):
+    for seed, name in enumerate(("run/1_acc", "run/1_gyro", "walk/1_acc", "walk/1_gyro")):
+        write_log(tmp_path / f"{name}.csv", seed)
+    with pytest.raises(UsageError, match="seem to come from different sensors"):
+        find_recordings([tmp_path], None, [], CLASSES)
+    sources = find_recordings([tmp_path], None, [], CLASSES, pattern="*_acc")
+    assert [(x.folder, x.path.stem) for x in sources] == [("run", "1_acc"), ("walk", "1_acc")]
+
+
 def test_a_list_cuts_sound_for_a_model_and_marks_it_for_a_detector(tmp_path):
     samples = np.arange(16_000, dtype="<i2")
     (tmp_path / "a.wav").write_bytes(encode_wav(samples.tobytes()))
