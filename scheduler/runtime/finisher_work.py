@@ -59,7 +59,6 @@ class StoreResult(_Message):
 
     Attributes:
         tenant: Whose job it is.
-        job_id: The job's id.
         record: The encoded record.
         module: The digest of the module, unless the tenant is known to have it.
         was_stored: Whether an earlier job has built the module, so that the tenant may have it.

@@ -1,8 +1,8 @@
 """Finds the channels that must be pruned together, and removes channels from a network.
 
 A layer with weights creates new channels. A channel keeps its number through every operator that
-treats channels independently, and an addition merges the channels of its operands. A "value" is the
-number of a tensor. With `scaling`, the same analysis finds the channels that can be rescaled.
+treats channels independently, and an addition merges the channels of its operands. With `scaling`,
+the same analysis finds the channels that can be rescaled.
 """
 
 from __future__ import annotations

@@ -2,9 +2,9 @@
 
 A layer with weights can learn any scale and offset, but neither a bound nor a normalisation.
 
-A student is a smaller network that is trained to imitate the original. A "value" is the number of a
-tensor. An output's "head" is the tensor at which the two networks are compared, such as the logits.
-A network's `nodes` compute its heads, and its `tail` computes the outputs from them.
+A student is a smaller network that is trained to imitate the original. An output's "head" is the
+tensor at which the two networks are compared, such as the logits. A network's `nodes` compute its
+heads, and its `tail` computes the outputs from them.
 """
 
 from __future__ import annotations

@@ -3,8 +3,7 @@
 The layer after a global average can be applied before it. That gives an answer for each pixel, and
 so far more to learn from each sample. Such an extra target is a "hint".
 
-A "value" is the number of a tensor. A "head" is a tensor at which the pruned network is compared
-with the original, such as the logits.
+A "head" is a tensor at which the pruned network is compared with the original, such as the logits.
 """
 
 from __future__ import annotations

@@ -52,7 +52,6 @@ class LabelledFile:
     """The samples of one calibration or data file, with their classes.
 
     Attributes:
-        inputs: The model's inputs.
         name: The file's name.
         classes: For each sample a number from 0 that stands for its class, or `UNKNOWN`.
         overlap: If the samples are known to be windows of a recording: in how many of them each

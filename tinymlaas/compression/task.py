@@ -99,7 +99,7 @@ class _ModelAndSamples:
     """The model to compress, its calibration samples, any ``--data`` samples, and their split.
 
     Attributes:
-        given: The user's model.
+        source_model: The user's model.
         own: The calibration samples.
         data: The samples of ``--data``, if there are any.
         parts: The split into training, validation and test sets.
@@ -109,7 +109,7 @@ class _ModelAndSamples:
         raw: The sensor's signals behind `own`, if those are features.
     """
 
-    given: SourceModel
+    source_model: SourceModel
     own: LoadResult
     data: LoadResult | None
     parts: SampleSplit
@@ -167,7 +167,7 @@ class _ModelAndSamples:
         self, request: CompressionRequest, graph: Graph | None
     ) -> tuple[HeldOutSet, tuple[str, ...]]:
         """Run the original on the checking samples, and infer what its outputs mean."""
-        source_model = self.given
+        source_model = self.source_model
         data = self.data
         evaluation_samples = self.evaluation_samples
         parts = self.parts
@@ -231,7 +231,7 @@ class _ModelAndSamples:
         """Return the original's threshold on the training samples, as firmware would set it."""
         calibration_samples = self.own
         rows = self.parts.fitting[:_MAX_THRESHOLD_SAMPLES]
-        results = self.given.run_on_samples(
+        results = self.source_model.run_on_samples(
             graph, calibration_samples.inputs, rows, request.calibration_name
         )
         labels = None if calibration_samples.labels is None else calibration_samples.labels[rows]
@@ -346,7 +346,7 @@ def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
         Rejection: a model or the samples are not accepted, or do not go together.
     """
     loaded = _ModelAndSamples.from_request(request, scratch)
-    source_model = loaded.given
+    source_model = loaded.source_model
     calibration_samples = loaded.own
     parts = loaded.parts
     max_count = max(

@@ -3,8 +3,8 @@
 A "split" views the input as three axes: the elements before time, the time steps, and the elements
 after. It "shifts" if rolling the input along that time axis hardly changes the network's answers.
 
-A "value" is the number of a tensor. A student is a new network that learns to imitate this one. A
-"front end" computes the input's features from a signal, and a stream slides a window over it.
+A student is a new network that learns to imitate this one. A "front end" computes the input's
+features from a signal, and a stream slides a window over it.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ scores. `original` has the outputs of the user's model, and `module` those of th
 Without `truth`, the original's objects stand in for it; without both, a result is None.
 
 `folds` assigns each sample to a fold. Each figure is computed once for every *replicate*: on all
-samples, and then without each fold in turn. `jackknife` makes a confidence interval of them.
+samples, and then without each fold in turn.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Measures how well marked elements overlap the true ones: IoU of masks, and F1 of labels.
 
 Each figure is computed once for every *replicate*: on all samples, and then without each of the
-`folds` in turn. `jackknife` makes a confidence interval of them. Without `truth`, the answers of
-the `original` model stand in for it; `module` has those of the compiled one.
+`folds` in turn. Without `truth`, the answers of the `original` model stand in for it; `module` has
+those of the compiled one.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Measures real-valued outputs: MAE and R² of predictions, and cosine similarity of embeddings.
 
 Each figure is computed once for every *replicate*: on all samples, and then without each of the
-`folds` in turn. `jackknife` makes a confidence interval of them. `original` has the outputs of the
-user's model, and `module` those of the compiled one.
+`folds` in turn. `original` has the outputs of the user's model, and `module` those of the compiled
+one.
 """
 
 from __future__ import annotations

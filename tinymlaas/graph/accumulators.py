@@ -3,8 +3,7 @@
 A sum is bias + Σ weight × (input − zero point). Each term's range includes 0, so the bounds also
 hold for partial sums, at padded borders, and for a bias that has the zero point folded in.
 
-A *tap* is one weight of a channel. To *fit* a channel is to change its weights, bias and scale so
-that its sum stays within int32.
+To *fit* a channel is to change its weights, bias and scale so that its sum stays within int32.
 
 `WEIGHTED` gives, for each operator with weights, their channel `axis` and the positions of the
 activations (`source`) and the `bias` among its inputs.

@@ -6,7 +6,7 @@ that do.
   fit one int8 scale.
 
 Each rule adds operators to the graph and returns the tensor that replaces the operator's output, or
-returns None to keep the operator. TFLM is TensorFlow Lite for Microcontrollers.
+returns None to keep the operator.
 """
 
 from __future__ import annotations

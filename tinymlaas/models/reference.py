@@ -24,10 +24,10 @@ from tinymlaas.models.tflite import litert, tflm_host, tflm_operators
 from tinymlaas.models.tflite.detections import zero_unused_detections
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteOperator, read_tflite
 
-Place = tuple[int, int]
+TensorId = tuple[int, int]
 """A tensor between operators: the index of the operator in the file, and that of its output.
 
-In TFLite, the state that an operator writes counts as further outputs: see `list_state_places`.
+In TFLite, the state that an operator writes counts as further outputs: see `list_state_tensor_ids`.
 """
 _SILENT = 4
 """onnxruntime's severity "fatal"."""
@@ -64,7 +64,7 @@ def open_reference(
     data: bytes,
     format: ModelFormat,
     dtype: DType = DType.FLOAT32,
-    keep: Sequence[Place] = (),
+    keep: Sequence[TensorId] = (),
 ) -> Reference:
     """Load a static, checked model into the reference implementation of its format.
 
@@ -85,7 +85,7 @@ def open_reference(
     return TfliteReference(data, keep)
 
 
-def open_exact_reference(data: bytes, keep: Sequence[Place] = ()) -> Reference:
+def open_exact_reference(data: bytes, keep: Sequence[TensorId] = ()) -> Reference:
     """Load an integer TFLite model into TFLM or, where that is not installed, into our interpreter.
 
     Raises:
@@ -104,8 +104,8 @@ def count_computed_tensors(data: bytes, format: ModelFormat) -> int:
     return sum(bool(name) for node in graph.node for name in node.output)
 
 
-def list_places(data: bytes, format: ModelFormat) -> list[Place]:
-    """Return the places of all tensors with data that a static, checked model computes."""
+def list_tensor_ids(data: bytes, format: ModelFormat) -> list[TensorId]:
+    """Return the tensor ids of all tensors with data that a static, checked model computes."""
     if format is ModelFormat.TFLITE:
         graph = read_tflite(data).graphs[0]
         read = {
@@ -125,8 +125,8 @@ def list_places(data: bytes, format: ModelFormat) -> list[Place]:
     return [(layer, n) for layer, node in nodes for n, name in enumerate(node.output) if name]
 
 
-def list_state_places(data: bytes, format: ModelFormat) -> list[Place]:
-    """Return the places of the state that a static, checked model keeps for its next inference.
+def list_state_tensor_ids(data: bytes, format: ModelFormat) -> list[TensorId]:
+    """Return the tensor ids of the state that a static, checked model keeps for its next inference.
 
     These are the variable tensors of an SVDF or LSTM, and the values that ASSIGN_VARIABLE stores.
     """
@@ -143,7 +143,7 @@ def list_state_places(data: bytes, format: ModelFormat) -> list[Place]:
 class OnnxReference:
     """onnxruntime on the CPU, without graph optimisations."""
 
-    def __init__(self, data: bytes, keep: Sequence[Place] = ()) -> None:
+    def __init__(self, data: bytes, keep: Sequence[TensorId] = ()) -> None:
         """Load a serialised ``ModelProto`` without external data; see `open_reference`."""
         from tinymlaas.models.onnx.ort import ort
 
@@ -196,7 +196,7 @@ class TfliteReference:
     def __init__(
         self,
         data: bytes,
-        keep: Sequence[Place] = (),
+        keep: Sequence[TensorId] = (),
         *,
         like: ModelSummary | None = None,
         fast: bool = False,
@@ -268,7 +268,7 @@ class TfliteReference:
 class TflmReference:
     """TensorFlow Lite Micro's interpreter with its reference kernels."""
 
-    def __init__(self, data: bytes, keep: Sequence[Place] = ()) -> None:
+    def __init__(self, data: bytes, keep: Sequence[TensorId] = ()) -> None:
         """Load a TFLite flatbuffer and plan its tensors; see `open_reference`."""
         self._graph = graph = read_tflite(data).graphs[0]
         self._outputs = len(graph.outputs)
@@ -321,7 +321,7 @@ class TflmReference:
 class IntegerReference:
     """Our interpreter of integer models, which stands in for TFLM."""
 
-    def __init__(self, data: bytes, keep: Sequence[Place] = ()) -> None:
+    def __init__(self, data: bytes, keep: Sequence[TensorId] = ()) -> None:
         """Load a TFLite flatbuffer and prepare its operators; see `open_reference`."""
         self._interpreter = integer_interpreter.IntegerInterpreter(data)
         self._kept = _kept_tensor_indices(read_tflite(data).graphs[0], keep)
@@ -345,7 +345,7 @@ class IntegerReference:
         return self._interpreter.run(inputs) + self._interpreter.read_tensors(self._kept)
 
 
-def _kept_tensor_indices(graph: TfliteGraph, keep: Sequence[Place]) -> list[int]:
+def _kept_tensor_indices(graph: TfliteGraph, keep: Sequence[TensorId]) -> list[int]:
     return [_written_tensors(graph, graph.operators[layer])[output] for layer, output in keep]
 
 
@@ -357,7 +357,7 @@ def _written_tensors(graph: TfliteGraph, operator: TfliteOperator) -> tuple[int,
     return (*operator.outputs, *variables)
 
 
-def _with_extra_outputs(data: bytes, keep: Sequence[Place]) -> tuple[bytes, list[str]]:
+def _with_extra_outputs(data: bytes, keep: Sequence[TensorId]) -> tuple[bytes, list[str]]:
     """Return the model with more outputs, and the names of all requested outputs in order."""
     import onnx
 

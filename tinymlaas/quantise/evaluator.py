@@ -100,7 +100,7 @@ class Evaluator:
         # Only the inputs (`given`) and outputs (`shown`) that are not state are evaluated.
         boundary = replace(
             model_boundary,
-            inputs=tuple(map(stream.module_input, stream.given)),
+            inputs=tuple(map(stream.module_input, stream.input_positions)),
             outputs=tuple(model_boundary.outputs[number] for number in stream.shown),
         )
         states = {model_boundary.outputs[computed].name for _, computed in stream.state}
@@ -246,7 +246,7 @@ def damage_warnings(
 
         def run(sample: Sequence[Array]) -> list[Array]:
             changed = list(sample)
-            for position in playback.stream.given if playback else range(len(inputs)):
+            for position in playback.stream.input_positions if playback else range(len(inputs)):
                 changed[position] = np.asarray(
                     change(sample[position], inputs[position]), sample[position].dtype
                 )

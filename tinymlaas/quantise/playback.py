@@ -177,10 +177,10 @@ def read_playback(
     """
     recorded = read_calls(file, name, module, classes, sensor, every_call=every_call)
     # Here `given` is the recording itself, as the user gave it, cut into calls.
-    files = [list(compute_hops(recording, module)) for recording in recorded.given.by_file()]
+    files = [list(compute_hops(recording, module)) for recording in recorded.all_calls.by_file()]
     hops = [hop for file_hops in files for hop in file_hops]
     samples = [hops[call] for call in recorded.calls]
-    judged_samples = replace(recorded.given, samples=samples, overlap=recorded.overlap)
+    judged_samples = replace(recorded.all_calls, samples=samples, overlap=recorded.overlap)
     playback = Playback(
         stream_of(module), files, recorded.calls, judged_samples, estimate_call_work(module)
     )
@@ -195,7 +195,7 @@ def from_single_calls(dataset: Samples, module: ModelSummary, run: Run) -> Playb
     labels are kept only if each sample's state is the one that the previous sample produces.
     """
     stream = stream_of(module).model_copy(update={"window": None})
-    hops = [[sample[position] for position in stream.given] for sample in dataset.samples]
+    hops = [[sample[position] for position in stream.input_positions] for sample in dataset.samples]
     is_recording = all(
         np.allclose(run(before)[computed].ravel(), after[state].ravel(), rtol=1e-3, atol=1e-4)
         for before, after in pairwise(dataset.samples[:_CHECKED_ROWS])

@@ -40,7 +40,8 @@ class Recipe:
         units: The files to compile, by their path below ``src/``.
         flags: The C compiler's flags.
         objects: The objects that were compiled before, by file name.
-        given: The objects that came from the model's compiler, by path. Their machine is checked.
+        supplied_objects: The objects that came from the model's compiler, by path. Their machine is
+            checked.
         two_abis: Whether firmware for the core may pass floats in two ways.
         entries: The compiler's functions that the interface calls.
         abi_mark: The object for `float_abi.mark_neutral`, if there are `two_abis`.
@@ -52,7 +53,7 @@ class Recipe:
     units: tuple[str, ...]
     flags: tuple[str, ...]
     objects: Files
-    given: Files
+    supplied_objects: Files
     two_abis: bool
     entries: tuple[str, ...]
     abi_mark: bytes = b""
@@ -86,10 +87,13 @@ def make_library(recipe: Recipe) -> BuiltArchive:
     """
     cwd = Path()
     toolchain = archiver_for(recipe.core)
-    supplied_objects = {f"given_{path.replace('/', '_')}.o": path for path in recipe.given}
+    supplied_objects = {
+        f"given_{path.replace('/', '_')}.o": path for path in recipe.supplied_objects
+    }
     job_files.write(cwd, recipe.files)
     job_files.write(
-        cwd / "obj", recipe.objects | {o: recipe.given[p] for o, p in supplied_objects.items()}
+        cwd / "obj",
+        recipe.objects | {o: recipe.supplied_objects[p] for o, p in supplied_objects.items()},
     )
     for file_name, path in supplied_objects.items():
         _check_elf_machine(cwd / "obj" / file_name, path, toolchain)
@@ -149,7 +153,7 @@ def _archive_for_float_abis(recipe: Recipe, toolchain: Toolchain, cwd: Path) -> 
     _archive_objects(toolchain, library, cwd)
     if not recipe.two_abis:
         return BuiltArchive(library.read_bytes(), neutral=True)
-    if recipe.given:  # objects that were not compiled here have other attributes
+    if recipe.supplied_objects:  # objects that were not compiled here have other attributes
         return BuiltArchive(library.read_bytes(), neutral=False)
     if calls := float_abi.abi_dependent_calls(library, recipe.name):
         other = float_abi.convert_to_softfp(

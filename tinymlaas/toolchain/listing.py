@@ -1,7 +1,6 @@
 """Reads sections, symbols and instructions of a linked program in the sandbox.
 
-objdump does that, or else Capstone, which comes with the extra `standalone`. A symbol's `place` is
-its range of addresses.
+objdump does that, or else Capstone, which comes with the extra `standalone`.
 """
 
 from __future__ import annotations
@@ -45,7 +44,7 @@ class ListedSymbol(NamedTuple):
     """A function or an array. `name` is without the suffix of gcc's copies (``.isra.0``)."""
 
     name: str
-    place: range
+    address_range: range
     function: bool
     local: bool
 
@@ -72,7 +71,9 @@ class Listing(Protocol):
 
     def function_addresses(self, name: str) -> range:
         """Return the addresses of an external function; empty if there is none."""
-        return next((s.place for s in self.symbols if s.name == name and not s.local), range(0))
+        return next(
+            (s.address_range for s in self.symbols if s.name == name and not s.local), range(0)
+        )
 
     def instruction_at(self, address: int) -> Instruction:
         """Decode the instruction at `address`. Bytes that are taken for data count as a nop."""
@@ -83,10 +84,10 @@ class Listing(Protocol):
     def word_at(self, address: int) -> int:
         """Return the 32-bit constant that lies among the code at `address`."""
 
-    def list_lines(self, place: range) -> Iterator[DisassembledLine]:
+    def list_lines(self, address_range: range) -> Iterator[DisassembledLine]:
         """Yield the instructions of a function."""
-        address = place.start
-        while address < place.stop:
+        address = address_range.start
+        while address < address_range.stop:
             line = self.line_at(address)
             if line is not None:
                 yield line
@@ -204,7 +205,7 @@ class CapstoneListing(Listing):
                 if section["sh_flags"] & _EXECUTABLE
             )
             self._code: bytes = code.data()
-        self._place = self.sections[code.name]
+        self._address_range = self.sections[code.name]
         self.symbols = tuple(_read_symbols(table))
         # The ELF's mapping symbols: each begins data ($d) or code.
         self._marks = sorted(
@@ -233,7 +234,7 @@ class CapstoneListing(Listing):
         """Return the text of the instruction at `address`; None for data."""
         # The last mapping symbol up to the address says whether code lies there.
         marks = bisect_right(self._marks, (address, True))
-        if address not in self._place:
+        if address not in self._address_range:
             return None
         if marks and not self._marks[marks - 1][1]:
             return self._find_vector_instruction(address)
@@ -241,7 +242,7 @@ class CapstoneListing(Listing):
 
     def word_at(self, address: int) -> int:
         """Return the 32-bit constant that lies among the code at `address`."""
-        offset = address - self._place.start
+        offset = address - self._address_range.start
         return int.from_bytes(self._code[offset : offset + 4], "little")
 
     def _find_vector_instruction(self, address: int) -> DisassembledLine | None:
@@ -254,7 +255,7 @@ class CapstoneListing(Listing):
         if vector := self._find_vector_instruction(address):
             return vector
         if address not in self._lines:
-            offset = address - self._place.start
+            offset = address - self._address_range.start
             instructions = self._capstone.disasm_lite(
                 self._code[offset : offset + _IT_BLOCK_BYTES], address
             )
@@ -285,14 +286,14 @@ def _read_symbols(table: list[Any]) -> Iterator[ListedSymbol]:
         start = symbol["st_value"]
         if (function := info["type"] == "STT_FUNC") or info["type"] == "STT_OBJECT":
             start &= ~1 if function else ~0  # the lowest bit marks Thumb code
-            place = range(start, start + symbol["st_size"])
+            address_range = range(start, start + symbol["st_size"])
             yield ListedSymbol(
-                symbol.name.partition(".")[0], place, function, info["bind"] == "STB_LOCAL"
+                symbol.name.partition(".")[0], address_range, function, info["bind"] == "STB_LOCAL"
             )
 
 
 def _read_code(program: Path, tables: str) -> bytes:
-    """Return the bytes of the section ``.text``, whose place in the file is in `tables`."""
+    """Return the bytes of the section ``.text``, whose position in the file is in `tables`."""
     ((size, offset),) = _CODE.findall(tables)
     with program.open("rb") as file:
         file.seek(int(offset, 16))

@@ -40,7 +40,7 @@ def bound_stack(listing: Listing, core: Core, functions: Collection[str]) -> int
     The result is None for recursion, calls through pointers and frames of variable size.
     """
     program = _Program(listing, core)
-    entries = [symbol.place.start for symbol in listing.symbols if symbol.name in functions]
+    entries = [symbol.address_range.start for symbol in listing.symbols if symbol.name in functions]
     try:
         return max((program.walk_call(entry).max_bytes for entry in entries), default=None)
     except (UnboundedStack, ValueError, LookupError):  # or operands in an unknown notation
@@ -105,7 +105,7 @@ class _Program:
         self._listing = listing
         self._decode = _DECODERS[family_of(core)]
         self._functions = [symbol for symbol in listing.symbols if symbol.function]
-        self._names = {function.place.start: function.name for function in self._functions}
+        self._names = {function.address_range.start: function.name for function in self._functions}
         self._calls: dict[int, _Call] = {}
 
     def walk_call(self, entry: int, nesting: int = 0) -> _Call:
@@ -132,7 +132,10 @@ class _Program:
 
         So no table is read. Compiled code has the same depth on all ways to an instruction.
         """
-        function = next((x.place for x in self._functions if switch.address in x.place), range(0))
+        function = next(
+            (x.address_range for x in self._functions if switch.address in x.address_range),
+            range(0),
+        )
         is_first = function not in call.cases
         cases = call.cases.setdefault(function, [])
         call.pending += [(case, switch.depth) for case in cases]

@@ -4,8 +4,8 @@ One job of the sandbox links and runs it, however many machines it has to try. F
 the harness's output, the cycles and the number of the machine are used; all else is known outside.
 
 The *harness* is the C program that feeds the samples to the module and measures each call. A
-*place* is a machine that may run it (`RunTarget`); the closest to the target is tried first. An
-*order* is a command to the harness for one sample, such as a reset, and the *script* lists them.
+*run target* is a machine that may run it (`RunTarget`); the closest to the target is tried first.
+An *order* is a command to the harness for one sample, such as a reset, and the *script* lists them.
 """
 
 from __future__ import annotations
@@ -140,12 +140,12 @@ def run_module(
         # This raises if the sample has a wrong shape or type.
         harness_streams.to_bytes(sample, inputs)
     # Build the harness for each machine that may run the module, and decide what to trace.
-    places = tuple(_run_targets(target_of_library(target, module.library), cache))
+    run_targets = tuple(_run_targets(target_of_library(target, module.library), cache))
     library = module.library
     header = module.header
-    places = tuple(_add_runtime(place, library, cache) for place in places)
-    is_traced = (trace_all or layers is not None) and places[0].target.core is target.core
-    tracing = _make_trace_request(places[0], layers or (), cache) if is_traced else None
+    run_targets = tuple(_add_runtime(run_target, library, cache) for run_target in run_targets)
+    is_traced = (trace_all or layers is not None) and run_targets[0].target.core is target.core
+    tracing = _make_trace_request(run_targets[0], layers or (), cache) if is_traced else None
     if tracing is not None:
         tracing = replace(tracing, slow_arena=slow_arena, calls=len(samples) if trace_all else 1)
     # Plan the checks of a thorough run: repeated samples, or garbage that fills the arena.
@@ -180,7 +180,7 @@ def run_module(
         inputs,
         outputs,
         [*samples, *(samples[repeat.sample] for repeat in planned_repeats)],
-        places,
+        run_targets,
         timeout,
         tracing,
         script,
@@ -254,8 +254,11 @@ def _guard_bytes(core: Core) -> int:
 
 def _tool_versions(job: RunJob) -> list[str]:
     """Return the versions of the toolchain and the simulators that may link and run `job`."""
-    linker = toolchain_for(job.places[0].target.core).version()
-    return [linker, *(_machine_names(place.where, job.target)[1] for place in job.places)]
+    linker = toolchain_for(job.run_targets[0].target.core).version()
+    return [
+        linker,
+        *(_machine_names(run_target.where, job.target)[1] for run_target in job.run_targets),
+    ]
 
 
 def link_and_run(job: RunJob) -> JobResult:
@@ -270,16 +273,16 @@ def link_and_run(job: RunJob) -> JobResult:
 
 
 def _make_trace_request(
-    place: RunTarget, layers: tuple[CompiledLayer, ...], cache: Path | None
+    run_target: RunTarget, layers: tuple[CompiledLayer, ...], cache: Path | None
 ) -> TraceRequest | None:
-    """Return what is needed to trace `layers` on `place`; None if it cannot be traced."""
-    if not isinstance(place.where, Machine):
+    """Return what is needed to trace `layers` on `run_target`; None if it cannot be traced."""
+    if not isinstance(run_target.where, Machine):
         return None
-    if place.where.emulator == UNICORN:
+    if run_target.where.emulator == UNICORN:
         return TraceRequest(b"", layers)
-    if not can_disassemble(place.target.core):
+    if not can_disassemble(run_target.target.core):
         return None
-    plugin = get_trace_plugin(bare_metal.version(place.where), cache)
+    plugin = get_trace_plugin(bare_metal.version(run_target.where), cache)
     return None if plugin is None else TraceRequest(plugin, layers)
 
 
@@ -315,10 +318,12 @@ def _run_targets(target: CapabilityClass, cache: Path | None) -> Iterator[RunTar
             yield RunTarget(machine, target, parts, hooks)
 
 
-def _add_runtime(place: RunTarget, library: bytes, cache: Path | None) -> RunTarget:
-    """Return `place` with the objects of zig's runtime that the module and the harness need."""
-    runtime = zig_runtime.objects_for([library, *place.parts.values()], place.target, cache)
-    return replace(place, parts=place.parts | runtime)
+def _add_runtime(run_target: RunTarget, library: bytes, cache: Path | None) -> RunTarget:
+    """Return `run_target` with the objects of zig's runtime that module and harness need."""
+    runtime = zig_runtime.objects_for(
+        [library, *run_target.parts.values()], run_target.target, cache
+    )
+    return replace(run_target, parts=run_target.parts | runtime)
 
 
 def _build_harness(
@@ -338,7 +343,7 @@ def _checked_harness_outputs(
     Raises:
         RunFailed: a stream is incomplete, or its content is impossible.
     """
-    if not 0 <= job_result.place < len(job.places):
+    if not 0 <= job_result.run_target < len(job.run_targets):
         raise RunFailed("the module was run on an unknown machine")
     if sum(part.samples for part in job_result.parts) != len(job.samples):
         raise RunFailed("the module was run on the wrong samples")
@@ -363,8 +368,8 @@ def _result(
     job_result: JobResult, job: RunJob, answers: Sequence[HarnessOutput], measured: int
 ) -> RunResult:
     """Build a run's result: all outputs, and instructions and stack of the first samples."""
-    used_machine = job.places[job_result.place].where
-    has_counts = job.places[0].counter or family_of(job.target.core) is CoreFamily.MSP430
+    used_machine = job.run_targets[job_result.run_target].where
+    has_counts = job.run_targets[0].counter or family_of(job.target.core) is CoreFamily.MSP430
     counts = job_result.instructions if has_counts else ()
     if isinstance(used_machine, Machine):
         counts = tuple(
@@ -381,7 +386,7 @@ def _result(
     if job.target.accelerator == GPU:
         machine = GPU_STAND_IN
         level = Level.HOST
-    if job.places[job_result.place].target.core is not job.target.core:
+    if job.run_targets[job_result.run_target].target.core is not job.target.core:
         machine = OTHER_CORE
         level = Level.ESTIMATED
     return RunResult(

@@ -1,8 +1,8 @@
-"""Defines a run: a module, its samples, and the places where its code may run.
+"""Defines a run: a module, its samples, and the run targets where its code may run.
 
-A "place" is a simulated machine or the host. The "harness" is the C program that feeds the samples
-to the module. The methods of `RunFolder` run in the sandbox, in the job's folder: they link the
-harness and start it. Its output is interpreted only outside.
+The "harness" is the C program that feeds the samples to the module. The methods of `RunFolder` run
+in the sandbox, in the job's folder: they link the harness and start it. Its output is interpreted
+only outside.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ class HarnessRun:
 class JobResult:
     """The raw result of running a module: the index of the machine used, and its outputs."""
 
-    place: int
+    run_target: int
     parts: tuple[HarnessRun, ...]
     work: ModuleWork | None = None
     instructions: tuple[int, ...] = ()  # of each sample, if the simulator counts them itself
@@ -172,7 +172,7 @@ class RunJob:
         inputs: The module's input tensors.
         outputs: The module's output tensors.
         samples: The inputs of each inference.
-        places: The machines, closest to the target first.
+        run_targets: The machines, closest to the target first.
         timeout: The seconds that one run of the program may take.
         tracing: What to trace for the cycle model, if anything.
         script: Extra commands for the test harness.
@@ -187,7 +187,7 @@ class RunJob:
     inputs: tuple[TensorSpec, ...]
     outputs: tuple[TensorSpec, ...]
     samples: Sequence[Sample]
-    places: tuple[RunTarget, ...]
+    run_targets: tuple[RunTarget, ...]
     timeout: float
     tracing: TraceRequest | None = None
     script: Commands | None = None
@@ -207,8 +207,8 @@ class RunFolder:
     @classmethod
     def of(cls, job: RunJob, number: int) -> RunFolder:
         """Write the module's files into a work folder for the job's machine with index `number`."""
-        place = job.places[number]
-        module = LinkInputs(job.name, place.target, job.library, job.header, place.parts)
+        run_target = job.run_targets[number]
+        module = LinkInputs(job.name, run_target.target, job.library, job.header, run_target.parts)
         folder = Path(f"place{number}")
         guard = job.script.guard if job.script else 0
         return cls(job, module, folder, tuple(write_link_inputs(module, folder, guard)))

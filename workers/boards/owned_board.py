@@ -5,7 +5,7 @@ two runs, so that the board's firmware gets its registers and memory back.
 
 A module's *image* is the program that runs it on the board, and its *golden inputs* are test inputs
 with known outputs. A module is *skipped* if it cannot be timed here, and *broken* if it fails or
-gives wrong outputs. The parameter `place` is always the task's `TimingContext`.
+gives wrong outputs.
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ class OwnedBoard:
         with self._lock:
             pass
 
-    def run_timing_task(self, task: PoolTask, worker: str, place: TimingContext) -> TaskEnd:
+    def run_timing_task(self, task: PoolTask, worker: str, context: TimingContext) -> TaskEnd:
         """Time a task's modules on the board; if the board is faulty, ask for a retry."""
         work = task.work
         if not isinstance(work, MeasureTask):
@@ -167,7 +167,7 @@ class OwnedBoard:
             # `STALE` lets the scheduler offer the task to another worker of the pool.
             return make_end(task, worker, status=TaskStatus.STALE, reasons=(reason,))
         try:
-            results = self._measure(work, place)
+            results = self._measure(work, context)
         except _TaskStopped:
             return make_end(task, worker, status=TaskStatus.KILLED)
         except (_BoardUnusable, _UnstableTiming) as error:
@@ -177,28 +177,28 @@ class OwnedBoard:
             return make_end(task, worker, **retry_fields(error, task.pool))
         return make_end(task, worker, board_times=BoardTimes(**vars(results)))
 
-    def _measure(self, work: MeasureTask, place: TimingContext) -> _Results:
+    def _measure(self, work: MeasureTask, context: TimingContext) -> _Results:
         """Fetch the modules of `work`, and time those that can run here in one connection."""
         results = _Results()
-        place.stage("fetching the images")
-        runnable = dict(self._fetch_runnable_modules(work, place, results))
+        context.stage("fetching the images")
+        runnable = dict(self._fetch_runnable_modules(work, context, results))
         if runnable:
-            place.stage("connecting to the board")
+            context.stage("connecting to the board")
             with self._lock, self._connect_and_self_test() as board:
-                self._time_all_modules(board, runnable, place, results)
+                self._time_all_modules(board, runnable, context, results)
         for outcome, modules in (("skipped", results.skipped), ("broken", results.broken)):
             for _ in modules:
-                place.count(outcome)
+                context.count(outcome)
         return results
 
     def _fetch_runnable_modules(
-        self, work: MeasureTask, place: TimingContext, results: _Results
+        self, work: MeasureTask, context: TimingContext, results: _Results
     ) -> Iterator[tuple[str, Runnable]]:
         """Fetch and yield the modules that can run on this board, before its firmware is halted."""
         for module in work.modules:
-            self._raise_if_cancelled(place)
+            self._raise_if_cancelled(context)
             try:
-                runnable = place.images(module)
+                runnable = context.images(module)
             except (ObjectNotFound, ObjectDamaged):
                 results.skipped[module] = "the module or its image is missing from the store"
             except StoreError:
@@ -250,7 +250,7 @@ class OwnedBoard:
         self,
         board: ProbedBoard,
         runnable: Mapping[str, Runnable],
-        place: TimingContext,
+        context: TimingContext,
         results: _Results,
     ) -> None:
         """Add each module's stored or newly measured time to `results`, or why it has none."""
@@ -258,20 +258,20 @@ class OwnedBoard:
         if conditions is None:
             results.skipped |= dict.fromkeys(runnable, _NO_COUNTER)
             return
-        conditions, stored_times = self._load_stored_times(conditions, runnable, place)
+        conditions, stored_times = self._load_stored_times(conditions, runnable, context)
         self._clock_hz = conditions.clock_hz
         results.stored = tuple(stored_times)
         cycles_by_module: dict[str, int] = {}
         for number, (module, runnable_module) in enumerate(runnable.items(), 1):
             if module in stored_times:
                 results.timed[module] = stored_times[module]
-                place.count("known")
+                context.count("known")
                 continue
-            self._raise_if_cancelled(place)
-            place.stage(f"timing candidate {number} of {len(runnable)}")
+            self._raise_if_cancelled(context)
+            context.stage(f"timing candidate {number} of {len(runnable)}")
             try:
                 cycles_by_module[module] = self._verify_and_count_cycles(
-                    board, runnable_module, place
+                    board, runnable_module, context
                 )
             except WrongBoard as error:
                 results.skipped[module] = _format_error_reason(error)
@@ -281,11 +281,13 @@ class OwnedBoard:
         # Times are stored only now, when the counts of all modules have proved to be steady.
         for module, cycles in cycles_by_module.items():
             board_time = BoardTime(**dict(conditions), cycles=cycles)
-            results.timed[module] = store_board_time(place.store, place.pool, module, board_time)
-            place.count("timed")
+            results.timed[module] = store_board_time(
+                context.store, context.pool, module, board_time
+            )
+            context.count("timed")
 
     def _load_stored_times(
-        self, conditions: TimingConditions, modules: Collection[str], place: TimingContext
+        self, conditions: TimingConditions, modules: Collection[str], context: TimingContext
     ) -> tuple[TimingConditions, dict[str, BoardTime]]:
         """Return the stored times of `modules`, and the conditions under which they were stored.
 
@@ -300,16 +302,16 @@ class OwnedBoard:
         for clock in dict.fromkeys(clocks):
             nearby_conditions = conditions.model_copy(update={"clock_hz": clock})
             if stored_times := read_board_times(
-                place.store, place.pool, modules, nearby_conditions
+                context.store, context.pool, modules, nearby_conditions
             ):
                 return nearby_conditions, stored_times
         return conditions, {}
 
     def _verify_and_count_cycles(
-        self, board: ProbedBoard, module: Runnable, place: TimingContext
+        self, board: ProbedBoard, module: Runnable, context: TimingContext
     ) -> int:
         """Run the golden inputs, check the outputs, and return the cycles of the first input."""
-        progress = _Checkpoints(lambda: self._raise_if_cancelled(place))
+        progress = _Checkpoints(lambda: self._raise_if_cancelled(context))
         board_run = verify_image(
             board, module.archive, module.image, device=self._profile, progress=progress
         )
@@ -319,8 +321,8 @@ class OwnedBoard:
             raise WrongBoard(_NO_COUNTER)
         return board_run.cycles
 
-    def _raise_if_cancelled(self, place: TimingContext) -> None:
-        if self._closed or not place.wanted():
+    def _raise_if_cancelled(self, context: TimingContext) -> None:
+        if self._closed or not context.wanted():
             raise _TaskStopped
 
 

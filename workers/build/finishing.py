@@ -1,8 +1,7 @@
 """Adds a job's details, such as its limits, to the winning module, and signs that module.
 
-The winner is the best of the job's builds. A pool is the group of workers that run one compiler.
-An image is the module as one binary for devices. `action` is the digest under which the outcome of
-this step is stored.
+The winner is the best of the job's builds. An image is the module as one binary for devices.
+`action` is the digest under which the outcome of this step is stored.
 """
 
 from __future__ import annotations

@@ -272,7 +272,7 @@ def verify_by_product(case: Case) -> str:
             reference = make_reference(files)
         except Rejection:
             return LEFT_OUT
-        inside = module.compiled.visible and reference.inner.places
+        inside = module.compiled.visible and reference.inner.tensor_ids
         try:
             fault = Check(job, files, module).find_fault(reference)
         except Exception as error:

@@ -14,11 +14,13 @@ from tinymlaas.contract.requests.options import OPTIONS
 
 
 def test_rules_name_only_options_that_exist() -> None:
-    named = {name for rule in RULES for name in (*rule.given, *rule.without) if "=" not in name}
+    named = {
+        name for rule in RULES for name in (*rule.with_options, *rule.without) if "=" not in name
+    }
     assert named - OPTIONS.keys() == {IMAGE_FEATURES}
 
 
-@pytest.mark.parametrize("rule", RULES, ids=lambda rule: "+".join(sorted(rule.given)))
+@pytest.mark.parametrize("rule", RULES, ids=lambda rule: "+".join(sorted(rule.with_options)))
 def test_a_farm_enforces_each_rule_whatever_the_client(rule: CombinationRule) -> None:
     assert rule.order or rule.scheduler
 

@@ -52,7 +52,7 @@ def test_deaf_detector_is_worse_although_its_accuracy_is_higher() -> None:
 
 @pytest.mark.parametrize(("names", "was"), [("eabcd", 100), ("EABCD", 100), ("abcde", 0)])
 def test_classes_are_matched_by_name(names: str, was: int) -> None:
-    found = judge(LABELS, LABELS + 1, LABELS + 1, places=match_classes("abcd", names))
+    found = judge(LABELS, LABELS + 1, LABELS + 1, new_indices=match_classes("abcd", names))
     assert found.figures.endswith(f"was {was}%")
 
 

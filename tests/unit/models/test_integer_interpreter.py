@@ -26,8 +26,8 @@ from tinymlaas.models.integer_interpreter import interpreter
 from tinymlaas.models.reference import (
     IntegerReference,
     TflmReference,
-    list_places,
-    list_state_places,
+    list_state_tensor_ids,
+    list_tensor_ids,
     open_reference,
 )
 from tinymlaas.models.summary import inspect, summarise
@@ -71,7 +71,9 @@ def test_random_operators_match_tflm(case: Case, count: int) -> None:
 def assert_same_as_tflm(data: bytes, runs: int = 3) -> None:
     """Compare all tensors and the state on random inputs, and again after a reset."""
     pytest.importorskip("tflite_micro")
-    places = list_places(data, ModelFormat.TFLITE) + list_state_places(data, ModelFormat.TFLITE)
+    places = list_tensor_ids(data, ModelFormat.TFLITE) + list_state_tensor_ids(
+        data, ModelFormat.TFLITE
+    )
     specs, rng = summarise(data, ModelFormat.TFLITE).inputs, np.random.default_rng(0)
     tflm, ours = TflmReference(data, places), IntegerReference(data, places)
     for _ in range(2):
@@ -85,7 +87,7 @@ def assert_same_as_tflm(data: bytes, runs: int = 3) -> None:
 @pytest.mark.parametrize("case", test_state.CASES, ids=lambda case: case.__name__)
 def test_state_matches_tflm_and_is_reset(case: Case) -> None:
     data = merged(draw(case, 5)).to_bytes()
-    assert len(list_state_places(data, ModelFormat.TFLITE)) >= 5
+    assert len(list_state_tensor_ids(data, ModelFormat.TFLITE)) >= 5
     assert_same_as_tflm(data)
 
 

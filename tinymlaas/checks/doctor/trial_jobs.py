@@ -1,7 +1,6 @@
 """Sends one small job through each pool of a farm, and verifies the module that comes back.
 
-A pool is the group of workers that run one compiler. The pool ``prepare`` inspects and quantises a
-model before any compiler gets it, and trains models.
+The pool ``prepare`` inspects and quantises a model before any compiler gets it, and trains models.
 """
 
 from __future__ import annotations

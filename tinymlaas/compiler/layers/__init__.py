@@ -120,7 +120,6 @@ class AddLayer(Layer):
     Attributes:
         size: The elements of each tensor.
         input_zero_points: The zero points of both inputs.
-        output_zero_point: The zero point of the output.
         multipliers: The multipliers of input 1, input 2 and the output.
         shifts: Their shifts in bits; more than 0 is to the left.
         left_shift: The bits by which both inputs are shifted first: TFLite's 20.
@@ -224,7 +223,6 @@ class ElementwiseLayer(Layer):
         shape: The output's shape.
         strides: Each input's strides over that shape, in elements; 0 where it is broadcast.
         input_zero_points: The zero points of both inputs.
-        output_zero_point: The zero point of the output.
         multipliers: The multipliers that the operation needs.
         shifts: Their shifts in bits; more than 0 is to the left.
         left_shift: The bits by which both inputs are shifted first.

@@ -1,6 +1,6 @@
 """Lowers activations, SOFTMAX and (de)quantisation: to lookup tables for int8, otherwise to loops.
 
-`context.wide` means that the operator computes int16. TFLM is TensorFlow Lite Micro.
+`context.wide` means that the operator computes int16.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """SVDF and UNIDIRECTIONAL_SEQUENCE_LSTM: layers that keep a state between runs.
 
-`context.wide` means that the activations are int16, and not int8. TFLM is TensorFlow Lite Micro.
+`context.wide` means that the activations are int16, and not int8.
 """
 
 from __future__ import annotations

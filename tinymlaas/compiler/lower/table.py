@@ -1,7 +1,7 @@
 """Maps each TFLite operator to the function that lowers it, and to its element types.
 
 To lower an operator is to turn it into the compiler's layers. The layers of the *further* operators
-have only our C kernels, unlike the *common* ones. TFLM is TensorFlow Lite Micro.
+have only our C kernels, unlike the *common* ones.
 """
 
 from __future__ import annotations

@@ -10,7 +10,7 @@ get longer tiles, in up to a quarter of the RAM that the board still has free.
 
 The *arena* is the module's one block of RAM, and *scratch* is a kernel's working memory in it.
 `codes` holds a kernel for each step, and `live[i]` the bytes of the tensors that are live at step
-i. A *tap* is one weight of an output channel.
+i.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 A model may have had its weights as int8 or float16, or without the zeros that pruning left. They
 reach the kernels as float32, so these forms are recognised by the values. The product reads them
 where they lie, so none needs RAM.
-
-A *tap* is one input of a weighted sum, or its weight.
 """
 
 from __future__ import annotations

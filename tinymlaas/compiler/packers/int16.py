@@ -4,7 +4,7 @@ To pack a layer is to arrange its trained values in the order that a kernel read
 has the multipliers and shifts of an int8 layer; any other has multipliers of 15 bits.
 
 For a module that can take new weights, the flag ``general`` selects a slower kernel that suits any
-values. A *tap* is one input of a weighted sum, or its weight.
+values.
 """
 
 from __future__ import annotations

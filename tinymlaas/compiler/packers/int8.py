@@ -2,10 +2,6 @@
 
 A fast kernel is exact only for usual scales and weights. For others, the same arrays hold the
 layer in its general form, and the module calls a slower routine (``nn_any_weights.h``) instead.
-
-A *packer* is a function that arranges a layer's trained values as the arrays that a kernel reads. A
-*folded* layer has its input's zero point included in the bias. It is *narrow* if its sums and
-shifts are small enough for the short form of requantisation.
 """
 
 from __future__ import annotations

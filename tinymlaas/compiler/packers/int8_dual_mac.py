@@ -7,10 +7,6 @@ functions.
 The dual MAC adds two products of int16 in one instruction. The numbers 8 and 2 that are passed to
 `fit_scale` say that a kernel's sums are 2^8 or 2^2 times the accumulator. Its result, `scale`
 below, is a pair: the biases, and each channel's multiplier, offset and shift.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*folded* layer has its input's zero point included in the bias. A *tap* is one input of a weighted
-sum, or its weight.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The cell state has the scale 2^`cell_power`. A *factor* is a multiplier and a shift, which is
 negative if it is to the right. ``pairs`` stores two weights in one int16, where a weight of −128
-may need a *correction* at run time. A *tap* is one input of a weighted sum, or its weight.
+may need a *correction* at run time.
 """
 
 from __future__ import annotations

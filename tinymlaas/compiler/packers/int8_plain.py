@@ -1,7 +1,6 @@
 """Packs int8 layers for the kernels that multiply their weights as they are.
 
-A channel's *parameters* are its bias, its multiplier and its shift. A *folded* layer has its
-input's zero point included in the bias.
+A channel's *parameters* are its bias, its multiplier and its shift.
 """
 
 from __future__ import annotations

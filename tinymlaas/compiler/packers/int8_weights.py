@@ -1,7 +1,4 @@
-"""Lays out the int8 weights of float layers that round their inputs to 16 bits.
-
-A *tap* is one input of a weighted sum, or its weight.
-"""
+"""Lays out the int8 weights of float layers that round their inputs to 16 bits."""
 
 from __future__ import annotations
 

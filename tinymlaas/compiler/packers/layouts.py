@@ -1,7 +1,4 @@
-"""Lays out a layer's constants as one stream of words, in the order in which they are read.
-
-A *tap* is one input of a weighted sum, or its weight.
-"""
+"""Lays out a layer's constants as one stream of words, in the order in which they are read."""
 
 from __future__ import annotations
 

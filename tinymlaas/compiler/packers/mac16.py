@@ -1,7 +1,7 @@
 """Packs int8 layers for Xtensa's MAC16 unit, which gets their inputs plus 128.
 
 Such a layer is `signed` if results below the output's zero point are possible, as they are without
-a ReLU. A *folded* layer has its input's zero point included in the bias.
+a ReLU.
 """
 
 from __future__ import annotations

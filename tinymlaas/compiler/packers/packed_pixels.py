@@ -7,8 +7,6 @@ most 255. After each group the halves are added to sums of 32 bits.
 
 Trained weights seldom exceed that limit. Where a group does, its largest weight is changed by 127,
 and a correction adds the missing products.
-
-A *tap* is one input of a weighted sum, or its weight.
 """
 
 from __future__ import annotations

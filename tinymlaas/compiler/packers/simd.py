@@ -1,8 +1,7 @@
 """Packs layers for the SIMD kernels of application processors, with a channel in each lane.
 
 The *plane* is the kernel's padded copy of its input. A layer is `narrow` if its shifts are to the
-right, and twice its sums fit 32 bits. A *folded* layer has its input's zero point included in the
-bias. A *tap* is one input of a weighted sum, or its weight.
+right, and twice its sums fit 32 bits.
 """
 
 from __future__ import annotations

@@ -5,10 +5,6 @@
 - With a = −128 and b < 0 the pair wraps, and a counts as +128. A list of corrections names each
   such weight, and the kernel takes 256 times its input off the sum.
 - Sums are 256 times as large, so they have 24 bits. Longer rows are summed in parts.
-
-The dual MAC is Arm's instruction that adds two products of int16. An *updatable* module can be
-given retrained weights later, so its C must not depend on them. A *tap* is one input of a weighted
-sum, or its weight.
 """
 
 from __future__ import annotations

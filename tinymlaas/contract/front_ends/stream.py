@@ -100,11 +100,16 @@ class Stream(Model):
         return self.window is not None and self.window.hop < self.window.length
 
     @property
-    def given(self) -> list[int]:
+    def input_positions(self) -> list[int]:
         """The positions of the model's inputs that the module exposes: those that are not state."""
         return [
             position for position in range(len(self.inputs)) if position not in dict(self.state)
         ]
+
+    @property
+    def given(self) -> list[int]:
+        """The former name of `input_positions`."""
+        return self.input_positions
 
     @property
     def shown(self) -> list[int]:
@@ -223,7 +228,9 @@ def window_of(stream: Stream | None, front_end: AnyFrontEnd | None) -> Window | 
     if stream is None or window is None or front_end is not None:
         return None
     # The module has no inputs for the state, so the model's positions are mapped to its own.
-    return window.model_copy(update={"inputs": tuple(map(stream.given.index, window.inputs))})
+    return window.model_copy(
+        update={"inputs": tuple(map(stream.input_positions.index, window.inputs))}
+    )
 
 
 def is_continuous(stream: Stream | None, front_end: AnyFrontEnd | None) -> bool:

@@ -91,7 +91,7 @@ class Inspection(CodedModel):
         if is_flat and (stream := summary.stream) is not None:
             # Called only for its errors: the model's whole input may have an ambiguous layout,
             # although that of one hop is clear.
-            front_end(features, stream.inputs[stream.given[0]], continuous=True, fpu=True)
+            front_end(features, stream.inputs[stream.input_positions[0]], continuous=True, fpu=True)
         if window is not None and not (
             0 in window.inputs and (is_flat or window.hop == extraction.frames)
         ):

@@ -188,7 +188,7 @@ class ModelSummary(Model):
 
     def streamed(self, stream: Stream) -> ModelSummary:
         """Return the model's summary with the inputs and outputs of its streaming module."""
-        inputs = tuple(map(stream.module_input, stream.given))
+        inputs = tuple(map(stream.module_input, stream.input_positions))
         outputs = tuple(stream.outputs[position] for position in stream.shown)
         return self.model_copy(update={"inputs": inputs, "outputs": outputs, "stream": stream})
 

@@ -27,7 +27,7 @@ _NOT_UPDATABLE = {WEIGHTS_BLOCK: "none", **PACKED, "weights": "ram", "library": 
 
 @dataclass(frozen=True)
 class CombinationRule:
-    """Refuses a job that has all the options `given`, and none of those `without`.
+    """Refuses a job that has all the options `with_options`, and none of those `without`.
 
     An option counts if it differs from its default. A compiler's option is ``NAME=VALUE``.
 
@@ -37,7 +37,7 @@ class CombinationRule:
         scheduler: The sentence of the scheduler, when it chooses the compilers.
     """
 
-    given: Set[str]
+    with_options: Set[str]
     without: Set[str] = frozenset()
     client: str = ""
     order: str = ""
@@ -136,6 +136,6 @@ def find_refusal(option_names: Set[str], stage: Stage) -> str | None:
     """Return why a job with these options is refused at `stage`, or None if it is not."""
     for rule in RULES:
         sentence: str = getattr(rule, stage)
-        if sentence and rule.given <= option_names and rule.without.isdisjoint(option_names):
+        if sentence and rule.with_options <= option_names and rule.without.isdisjoint(option_names):
             return sentence
     return None

@@ -66,25 +66,16 @@ class QuantisationReport(CodedModel):
     `fitted_layers` is the number of their matrices that were fitted to the samples.
     """
 
-    # The format of the float model.
     source: FloatFormat
-    # The type of the quantised activations.
     activations: Activations
     # The number of calibration samples.
     samples: int
-    # The quantised model's inputs.
     inputs: tuple[TensorSpec, ...]
-    # The quantised model's outputs.
     outputs: tuple[TensorSpec, ...]
-    # The size of the float model's file.
     float_bytes: int
-    # The size of the quantised model's file.
     quantised_bytes: int
-    # The float model's accuracy on the `samples`, as a share; None without labels.
     float_accuracy: float | None
-    # The same for the quantised model.
     quantised_accuracy: float | None
-    # The error of each output against the float model.
     errors: tuple[OutputError, ...]
     # The runtime that ran the float model.
     float_reference: str
@@ -92,23 +83,16 @@ class QuantisationReport(CodedModel):
     quantised_reference: str
     # What has made the quantised model.
     converter: str
-    # Lines for the user.
     warnings: Sentences = ()
     # The file that was written; in a job's result, the float file's name.
     model: str | None = None
     # Whether the store had the result.
     cached: bool = False
-    # Compares the two models.
     evaluation: Evaluation | None = omittable(None)
-    # Whether that was on the samples of --data, and not on those for calibration.
     evaluated_on_data: bool = omittable(False)
-    # The type of each layer, if the model has mixed precision.
     layers: tuple[LayerPrecision, ...] | None = omittable(None)
-    # The float model's name for each of the first operators, by kind and index.
     origins: dict[str, str] | None = omittable(None)
-    # Whether only the weights were rounded.
     int8_weights: bool = omittable(False)
-    # The number of their matrices that were fitted to the samples.
     fitted_layers: int | None = omittable(None)
 
     @property

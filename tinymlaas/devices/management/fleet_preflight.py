@@ -2,8 +2,6 @@
 
 256 samples are run, from all over the file; with labels up to 4,096 or 1 MiB, and 32 of each class
 that is rarer. An image that keeps state gets the first ones, in their order.
-
-If the two modules' classes differ, `places` has the new index of each class of the running module.
 """
 
 from __future__ import annotations
@@ -84,7 +82,6 @@ class CandidateImage:
     """A new image that a rollout is to install.
 
     Attributes:
-        image: The image.
         tensors: Its module's tensor shapes and class names, if they are known.
         code: For a weights image, the updatable module that is needed to run it.
     """
@@ -123,8 +120,8 @@ def check_before_start(
     """
     try:
         candidate, running = _find_running_image(fleet, candidates, devices)
-        places = match_outputs(candidate.image, running.image, plan.classes, running.classes)
-        verdict, loaded = _compare_images(candidate, running.image, data, plan, places)
+        new_indices = match_outputs(candidate.image, running.image, plan.classes, running.classes)
+        verdict, loaded = _compare_images(candidate, running.image, data, plan, new_indices)
     except (_NotCompared, Failure, ImportError, UnknownRollout, UsageError) as problem:
         if is_requested and isinstance(problem, UsageError):
             raise
@@ -135,14 +132,14 @@ def check_before_start(
     basis = f"{len(loaded.samples):,} samples, against {running.origin}"
     if loaded.unlabelled:
         basis += f" (without labels: {loaded.unlabelled})"
-    if places and not (plan.classes and running.classes):
+    if new_indices and not (plan.classes and running.classes):
         basis += " (classes are matched by number, since not both rollouts have --labels)"
     if verdict.worse and not plan.accept_worse:
         figures = "; ".join(dict.fromkeys((verdict.figures, verdict.worse)))
         raise Rejection(
             f"the new module is worse on {basis}: {figures}; to start anyway, give --accept-worse"
         )
-    differs = verdict.differs or _describe_moved_class(places, running.classes, plan.classes)
+    differs = verdict.differs or _describe_moved_class(new_indices, running.classes, plan.classes)
     is_meant = plan.change_answers or plan.change_interface or plan.accept_worse
     if differs and not (is_meant or _is_earlier_model(fleet, candidates, devices)):
         labels = "" if verdict.expected else ", or labelled --data that shows which is better"
@@ -205,32 +202,34 @@ def match_outputs(
         former_sizes[first_output + 1 :],
     ):
         raise _NotCompared("the running module has other inputs or outputs")
-    places = list(range(former_sizes[first_output]))
+    new_indices = list(range(former_sizes[first_output]))
     if (len(names), len(former_names)) == (sizes[first_output], former_sizes[first_output]):
         by_name = match_classes(former_names, names)
-        # Classes whose names have changed are still the same, unless another has taken the place.
-        if any(place < len(names) for place in by_name):
-            used_places = set(by_name)
+        # Classes whose names have changed are still the same, unless another has taken its index.
+        if any(new_index < len(names) for new_index in by_name):
+            used_new_indices = set(by_name)
             # A class that is not found by name has an index beyond the new classes.
-            renamed = [n for n in places if by_name[n] >= len(names) > n and n not in used_places]
-            places = [n if n in renamed else by_name[n] for n in places]
-    if sizes[first_output] == former_sizes[first_output] and places == list(
+            renamed = [
+                n for n in new_indices if by_name[n] >= len(names) > n and n not in used_new_indices
+            ]
+            new_indices = [n if n in renamed else by_name[n] for n in new_indices]
+    if sizes[first_output] == former_sizes[first_output] and new_indices == list(
         range(former_sizes[first_output])
     ):
         return None
     meanings = {image.MEANINGS.get(module_image.meaning) for module_image in (new, running)}
     if min(sizes[first_output], former_sizes[first_output]) < 2 or not meanings <= _WITH_CLASSES:
         raise _NotCompared("the running module has other inputs or outputs")
-    return places
+    return new_indices
 
 
 def _describe_moved_class(
-    places: Sequence[int] | None, former_names: Sequence[str], names: Sequence[str]
+    new_indices: Sequence[int] | None, former_names: Sequence[str], names: Sequence[str]
 ) -> str:
     """Describe the first class whose index has changed or that is gone; "" if there is none."""
-    for number, (name, place) in enumerate(zip(former_names, places or (), strict=False)):
-        if place != number:
-            now = f"is {place}" if place < len(names) else "is gone"
+    for number, (name, new_index) in enumerate(zip(former_names, new_indices or (), strict=False)):
+        if new_index != number:
+            now = f"is {new_index}" if new_index < len(names) else "is gone"
             return f"class {name[:40]!r} was number {number}, and {now}"
     return ""
 
@@ -268,11 +267,11 @@ def _compare_images(
     running: Image,
     data: GivenSamples,
     plan: RolloutPlan,
-    places: Sequence[int] | None,
+    new_indices: Sequence[int] | None,
 ) -> tuple[SampleVerdict, Samples]:
     """Run the new and the running image on `data`; return the verdict and the samples used.
 
-    `places` has the new index of each former class. Raises `_NotCompared` if the two cannot be
+    `new_indices` has the new index of each former class. Raises `_NotCompared` if the two cannot be
     compared here, and Rejection if the new image gives NaN or infinity.
     """
     new = candidate.image
@@ -309,7 +308,7 @@ def _compare_images(
     )
     if before[0].shape != after[0].shape and (context.labels is None or loaded.output):
         raise _NotCompared("the two modules have different outputs, and the samples have no labels")
-    verdict = judge_samples(before, after, context, places, accepts_worse=plan.accept_worse)
+    verdict = judge_samples(before, after, context, new_indices, accepts_worse=plan.accept_worse)
     return verdict, loaded
 
 

@@ -60,7 +60,7 @@ def judge_samples(
     before: Sequence[Array],
     after: Sequence[Array],
     context: Context,
-    places: Sequence[int] | None = None,
+    new_indices: Sequence[int] | None = None,
     *,
     accepts_worse: bool = False,
 ) -> SampleVerdict:
@@ -68,13 +68,13 @@ def judge_samples(
 
     Each array has the samples along its first axis. With labels, the verdict also predicts the
     change that devices will see, which includes new mistakes only with `accepts_worse`. If the
-    classes differ, `places` has the new index of each former class.
+    classes differ, `new_indices` has the new index of each former class.
     """
     former = list(before)
     new = list(after)
-    if places is not None:
-        width = max(after[0][0].size, max(places) + 1)
-        former[0] = _move_classes(before[0], places, width)
+    if new_indices is not None:
+        width = max(after[0][0].size, max(new_indices) + 1)
+        former[0] = _move_classes(before[0], new_indices, width)
         new[0] = _move_classes(after[0], range(after[0][0].size), width)
     evaluation = evaluate(former, new, context, meanings=infer_meanings(former, context))
     metrics = evaluation.all_metrics
@@ -132,13 +132,13 @@ def match_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
     return [numbers[n] if (n := name.casefold()) in numbers else next(lost) for name in former]
 
 
-def _move_classes(scores: Array, places: Sequence[int], width: int) -> Array:
-    """Rearrange class `scores` into `width` columns, moving column i to column `places[i]`.
+def _move_classes(scores: Array, new_indices: Sequence[int], width: int) -> Array:
+    """Rearrange class `scores` into `width` columns, moving column i to column `new_indices[i]`.
 
     The other columns are filled with a value that is no higher than any score.
     """
     moved = np.full((len(scores), width), 2 * min(scores.min(), 0.0), scores.dtype)
-    moved[:, list(places)] = scores.reshape(len(scores), -1)
+    moved[:, list(new_indices)] = scores.reshape(len(scores), -1)
     return moved
 
 

@@ -1,8 +1,7 @@
 """Replaces a model's text categories by numeric codes, and its encoders by lookup tables.
 
-The tables are made by calling each encoder, so its options need no converters of their own.
-A "module" is the compiled model. A step's `sources` give the table's column behind each of its
-inputs, or None for a computed input.
+The tables are made by calling each encoder, so its options need no converters of their own. A
+step's `sources` give the table's column behind each of its inputs, or None for a computed input.
 """
 
 from __future__ import annotations

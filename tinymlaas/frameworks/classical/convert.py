@@ -1,8 +1,8 @@
 """Converts a fitted model to ONNX, and refuses it unless that gives the library's predictions.
 
-A "module" is the compiled model. A "booster" is a model of XGBoost, LightGBM or CatBoost. A
-`probes.Feature` says what is known of one input column, so that test rows can be generated. In this
-file, `value` is the name of an ONNX tensor.
+A "booster" is a model of XGBoost, LightGBM or CatBoost. A `probes.Feature` says what is known of
+one input column, so that test rows can be generated. In this file, `value` is the name of an ONNX
+tensor.
 """
 
 from __future__ import annotations

@@ -4,9 +4,9 @@ A module would scale in float32, and so send a reading that lies on a threshold 
 To *take* a scaler is to remove it from the pipeline, and to return the function that it computed.
 The thresholds are then moved to the unscaled values by means of that function.
 
-A "module" is the compiled model. A column is *exact* if it reaches the trees without arithmetic.
-Steps are recognised by their attributes: ``powers_`` marks PolynomialFeatures, ``transformers_`` a
-ColumnTransformer, ``steps`` a pipeline, and ``get_support`` a feature selector.
+A column is *exact* if it reaches the trees without arithmetic. Steps are recognised by their
+attributes: ``powers_`` marks PolynomialFeatures, ``transformers_`` a ColumnTransformer, ``steps`` a
+pipeline, and ``get_support`` a feature selector.
 """
 
 from __future__ import annotations

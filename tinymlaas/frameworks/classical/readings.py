@@ -1,7 +1,7 @@
 """Relates a module's float32 inputs to the float64 values that the training library saw.
 
 A table holds 300.3, and a module gets 300.29998779. With rounded readings many rows lie on a
-threshold, so it matters which of the two is compared with it. A "module" is the compiled model.
+threshold, so it matters which of the two is compared with it.
 """
 
 from __future__ import annotations

@@ -2,7 +2,6 @@
 
 The nodes of all trees are kept in the parallel lists of ONNX's TreeEnsembleRegressor. A node's
 *position* is its index in those lists, and its *number* is its index within its own tree.
-A "module" is the compiled model.
 """
 
 from __future__ import annotations

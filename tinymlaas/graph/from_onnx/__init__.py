@@ -11,4 +11,8 @@ scales, which is within one quantisation step of ONNX's.
 The graph may contain operators that TFLite lacks and our compiler has kernels for. A caller that
 needs only TFLite operators uses `reading.translate`, in which `graph.expansion` replaces our own
 operators. For both, `decompositions` rewrites composite nodes in simpler ones before they are read.
+
+`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
+stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i. An
+*affine* is the scale and zero point of a quantised tensor; None stands for a tensor without them.
 """

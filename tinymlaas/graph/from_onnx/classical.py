@@ -1,10 +1,4 @@
-"""Readers for classical models: trees, support vector machines and nearest-neighbour distances.
-
-`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
-stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
-`values.raw` returns a value in the type that the model declares, so dequantised if that is float.
-`values.put` records the tensor that holds a result.
-"""
+"""Readers for classical models: trees, support vector machines and nearest-neighbour distances."""
 
 from __future__ import annotations
 

@@ -3,8 +3,7 @@
 Where possible, they keep the stored element type and axis order of a value. In an `order`, entry i
 is the ONNX axis that is stored as axis i. `values.held` maps each ONNX name to its stored form.
 
-An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
-them. `values.weights` holds each dequantised constant as its integers and their scales.
+`values.weights` holds each dequantised constant as its integers and their scales.
 """
 
 from __future__ import annotations

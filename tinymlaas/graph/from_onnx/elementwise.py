@@ -2,14 +2,6 @@
 
 A node that maps directly to one graph operator needs no code here: `Traits.onnx` in `operators.py`
 names it. On int8, any function of one tensor and of scalar constants becomes a lookup table.
-
-`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
-stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
-`values.raw` returns a value in the type that the model declares, so dequantised if that is float.
-`values.put` records the tensor that holds a result.
-
-An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
-them. `affine_for` returns that of a result if its operator can be computed on int8.
 """
 
 from __future__ import annotations

@@ -3,8 +3,6 @@
 Its option ``points`` is the length of the transform. ``taken`` is the number of samples that are
 read from each frame; the remaining points are zeros.
 
-`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
-stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
 `get_operand(name, order, None)` returns a value as float32.
 """
 

@@ -1,7 +1,5 @@
 """MatMul, which is a dense layer if one operand is a constant matrix.
 
-`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
-stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
 `values.weights` has the constants that the model stores as quantised integers.
 
 A matrix is *banded* if the weights of each output are zero outside one short run of inputs.

@@ -2,9 +2,6 @@
 
 An *updatable* module can be given retrained weights without new code. So the operator that is
 chosen for it must not depend on the values of the scales.
-
-An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
-them. `affine_for` returns that of a result if its operator can be computed on int8.
 """
 
 from __future__ import annotations

@@ -1,7 +1,5 @@
 """QuantizeLinear and DequantizeLinear, and which operators between them are computed on int8.
 
-`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
-stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
 `values.held` maps each name to its tensor and that order.
 
 An `Affine` is a scale and a zero point. With `values.integers` false, operators on dequantised

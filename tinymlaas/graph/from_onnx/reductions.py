@@ -1,13 +1,6 @@
 """Readers for operators along whole axes: reductions, ArgMax, ArgMin, Softmax, normalisation.
 
-`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
-stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
-`values.raw` returns a value in the type that the model declares, so dequantised if that is float.
-`values.put` records the tensor that holds a result.
-
-An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
-them. `affine_for` returns that of a result if its operator can be computed on int8. An *updatable*
-module is a compiled model that accepts retrained weights.
+An *updatable* module is a compiled model that accepts retrained weights.
 """
 
 from __future__ import annotations

@@ -1,10 +1,6 @@
 """The reader for Resize, which may change the height and the width of an image.
 
-`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
-stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
-`values.raw` returns a value in the type that the model declares, so dequantised if that is float.
-`values.put` records the tensor that holds a result. `affine_for` returns the scale and zero point
-of a result that can be computed on int8.
+`affine_for` returns the scale and zero point of a result that can be computed on int8.
 """
 
 from __future__ import annotations

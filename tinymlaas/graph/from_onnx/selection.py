@@ -1,8 +1,4 @@
-"""Readers for TopK and NonMaxSuppression.
-
-`values` holds the graph under construction, and knows each ONNX value by its name. A value may be
-stored with permuted axes: entry i of an `order` is the ONNX axis that is stored as axis i.
-"""
+"""Readers for TopK and NonMaxSuppression."""
 
 from __future__ import annotations
 

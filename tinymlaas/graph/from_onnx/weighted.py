@@ -6,8 +6,7 @@ weights, the factor includes their scale. *Steps* are quantised integers without
 An *updatable* module can be given retrained weights without new code, so every training of a model
 must lead to the same operators.
 
-An *affine* is the scale and zero point of a quantised tensor; None stands for a tensor without
-them. `values.weights` holds each dequantised constant as its integers and their scales. With
+`values.weights` holds each dequantised constant as its integers and their scales. With
 `values.bound_sums`, no input may overflow the 32-bit sums of an int8 layer. `source` is the ONNX
 name of a layer's input.
 """

@@ -3,9 +3,8 @@
 Each `_prepare_...` function checks an operator and returns its kernel. `require` refuses a form
 that is not implemented; its text follows the operator's name in the message.
 
-A `Multiplier` is a real factor in fixed point, and is called to apply it. A *saturator* adds the
-output's zero point and clamps. `node.require_types(types, 0, 1)` checks inputs 0 and 1 and the
-output.
+A *saturator* adds the output's zero point and clamps. `node.require_types(types, 0, 1)` checks
+inputs 0 and 1 and the output.
 """
 
 from __future__ import annotations

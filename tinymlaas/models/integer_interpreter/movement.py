@@ -1,8 +1,7 @@
 """Operators that move values, and resizing. The interpreter gives results their declared shapes.
 
-Each `_prepare_...` function checks an operator and returns its *kernel*, a function from the input
-arrays to the result. `require` refuses a form that is not implemented. The results equal those of
-TFLM (TensorFlow Lite for Microcontrollers) bit for bit.
+`require` refuses a form that is not implemented. The results equal those of TFLM (TensorFlow Lite
+for Microcontrollers) bit for bit.
 """
 
 from __future__ import annotations

@@ -3,12 +3,8 @@
 Sums of products are computed in a float type that holds them exactly, since NumPy multiplies
 matrices of floats many times faster than those of integers.
 
-Each `_prepare_...` function checks an operator and returns its *kernel*, a function from the input
-arrays to the result. `require` refuses a form that is not implemented. The results equal those of
-TFLM (TensorFlow Lite for Microcontrollers) bit for bit.
-
-A `Multiplier` is a real factor in fixed point, and is called to apply it. A *saturator* adds the
-zero point of a tensor, and clamps to its range.
+`require` refuses a form that is not implemented. The results equal those of TFLM (TensorFlow Lite
+for Microcontrollers) bit for bit.
 """
 
 from __future__ import annotations

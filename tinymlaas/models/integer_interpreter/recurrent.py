@@ -3,9 +3,6 @@
 Both overwrite the variable tensors among their inputs. An SVDF (singular value decomposition
 filter) multiplies its input by feature weights, keeps a history of the results, and filters that
 with time weights.
-
-A `Multiplier` is a real factor in fixed point, and is called to apply it. A *saturator* adds the
-zero point of a tensor, and clamps to its range.
 """
 
 from __future__ import annotations

@@ -1,10 +1,6 @@
 """Pools, reductions along axes, and the softmax, bit for bit as TFLM computes them.
 
 Qn is a 32-bit fixed-point number with n bits before the binary point.
-
-Each `_prepare_...` function checks an operator and returns its *kernel*, a function from the input
-arrays to the result. A `Multiplier` is a real factor in fixed point, and is called to apply it. A
-*saturator* adds the zero point of a tensor, and clamps to its range.
 """
 
 from __future__ import annotations

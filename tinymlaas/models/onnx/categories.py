@@ -1,8 +1,4 @@
-"""Rewrites the encoders of categorical columns (``ai.onnx.ml``) in ONNX's own operators.
-
-`nodes` is a `Builder`: its `add` appends an ONNX node and returns the name of the result. A rewrite
-returns False to leave its node as it is.
-"""
+"""Rewrites the encoders of categorical columns (``ai.onnx.ml``) in ONNX's own operators."""
 
 from __future__ import annotations
 

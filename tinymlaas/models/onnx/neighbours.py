@@ -1,9 +1,6 @@
 """Rewrites the distance loops of k-nearest-neighbour models as whole-array ONNX operators.
 
 skl2onnx writes them as a Scan with a step for each training sample, or as onnxruntime's CDist.
-
-`nodes` is a `Builder`: its `add` appends an ONNX node and returns the name of the result. A rewrite
-returns False to leave its node as it is.
 """
 
 from __future__ import annotations

@@ -3,9 +3,6 @@
 onnxruntime's tools write them to the files that they save: fused operators when optimising, and
 ``QLinear…`` when quantising in the QOperator format. They are defined in onnxruntime's
 ContribOperators.md.
-
-`nodes` is a `Builder`: its `add` appends an ONNX node and returns the name of the result. A rewrite
-returns False to leave its node as it is.
 """
 
 from __future__ import annotations

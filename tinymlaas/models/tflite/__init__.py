@@ -1,1 +1,4 @@
-"""Checks, reads and edits TFLite files, and fixes their shapes."""
+"""Checks, reads and edits TFLite files, and fixes their shapes.
+
+`tree` is the whole file, unpacked into editable objects.
+"""

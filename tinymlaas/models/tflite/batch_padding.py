@@ -1,9 +1,6 @@
 """Moves the padding of a quantised SPACE_TO_BATCH_ND into a separate PAD operator.
 
 TensorFlow Lite Micro does not pad with the zero point there, as LiteRT does. Its PAD does.
-
-`tree` is the whole file, unpacked into editable objects. A *place* is an operator's index in its
-subgraph.
 """
 
 from __future__ import annotations
@@ -19,24 +16,27 @@ from tinymlaas.models.tflite.model import read_tflite
 
 def split_batch_padding(data: bytes) -> bytes:
     """Return a TFLite model with each quantised SPACE_TO_BATCH_ND's padding done by a PAD."""
-    places = [
-        (number, place)
+    operator_indices = [
+        (number, operator_index)
         for number, graph in enumerate(read_tflite(data).graphs)
-        for place, operator in enumerate(graph.operators)
+        for operator_index, operator in enumerate(graph.operators)
         if operator.name == "SPACE_TO_BATCH_ND"
         and len(operator.inputs) == 3
         and graph.tensors[operator.inputs[0]].quantization.scales
     ]
-    if not places:
+    if not operator_indices:
         return data
     tree = unpack(data)
-    changed = [_split_pad(tree, tree.subgraphs[number], place) for number, place in places[::-1]]
+    changed = [
+        _split_pad(tree, tree.subgraphs[number], operator_index)
+        for number, operator_index in operator_indices[::-1]
+    ]
     return pack(tree) if any(changed) else data
 
 
-def _split_pad(tree: Any, graph: Any, place: int) -> bool:
+def _split_pad(tree: Any, graph: Any, operator_index: int) -> bool:
     """Move a SPACE_TO_BATCH_ND's constant padding into a new PAD; return whether it had any."""
-    operator = graph.operators[place]
+    operator = graph.operators[operator_index]
     source, blocks, paddings = map(int, operator.inputs)
     stored = tree.buffers[graph.tensors[paddings].buffer].data
     shape = graph.tensors[source].shape

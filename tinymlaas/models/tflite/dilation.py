@@ -3,8 +3,8 @@
 TensorFlow writes a dilated convolution as SPACE_TO_BATCH_ND, a plain one, and BATCH_TO_SPACE_ND,
 and its converter joins only some of them again. Joined, they compute the same sums without copies.
 
-A *place* is an operator's index in the subgraph as it was read. `graph` is that read-only form,
-while `tree` and `subgraph` are the unpacked objects that are edited.
+`graph` is that read-only form, while `tree` and `subgraph` are the unpacked objects that are
+edited.
 """
 
 from __future__ import annotations
@@ -32,11 +32,12 @@ _VALID = 1
 class _SplitDilatedConv:
     """A dilated convolution from tensor `source` to `target`, split over several operators.
 
-    `places` are their indices, the last first, and `conv` is that of the convolution. `shapes` are
-    those of both tensors as images; `dilation` and `padding` have rows for height and width.
+    `operator_indices` are their indices, the last first, and `conv` is that of the convolution.
+    `shapes` are those of both tensors as images; `dilation` and `padding` have rows for height and
+    width.
     """
 
-    places: tuple[int, ...]
+    operator_indices: tuple[int, ...]
     conv: int
     source: int
     target: int
@@ -71,29 +72,31 @@ class _DilationFuser:
         reads = Counter((*graph.outputs, *(n for op in graph.operators for n in op.inputs)))
         # The producer of each tensor that has a single reader; only such operators may be removed.
         self._writers = {
-            op.outputs[0]: place
-            for place, op in enumerate(graph.operators)
+            op.outputs[0]: operator_index
+            for operator_index, op in enumerate(graph.operators)
             if len(op.outputs) == 1 and op.inputs and reads[op.outputs[0]] == 1
         }
 
-    def _find_upstream_operator(self, places: list[int], *names: str) -> int | None:
+    def _find_upstream_operator(self, operator_indices: list[int], *names: str) -> int | None:
         """Follow an operator chain backwards to a producer among `names`, and return its index.
 
-        The producer must feed only the last operator of `places`. It is appended to `places`, as
-        are reshapes in between.
+        The producer must feed only the last operator of `operator_indices`. It is appended to
+        `operator_indices`, as are reshapes in between.
         """
         operators = self._graph.operators
-        while (place := self._writers.get(operators[places[-1]].inputs[0])) is not None:
-            if operators[place].name not in (*names, *_RESHAPES):
+        while (
+            operator_index := self._writers.get(operators[operator_indices[-1]].inputs[0])
+        ) is not None:
+            if operators[operator_index].name not in (*names, *_RESHAPES):
                 break
-            places.append(place)
-            if operators[place].name in names:
-                return place
+            operator_indices.append(operator_index)
+            if operators[operator_index].name in names:
+                return operator_index
         return None
 
-    def _constant_int_input(self, place: int, position: int, *shape: int) -> Array | None:
+    def _constant_int_input(self, operator_index: int, position: int, *shape: int) -> Array | None:
         """Return an operator's input `position` if it is an integer constant of `shape`."""
-        inputs = self._graph.operators[place].inputs
+        inputs = self._graph.operators[operator_index].inputs
         if position >= len(inputs) or inputs[position] < 0:
             return None
         tensor = self._graph.tensors[inputs[position]]
@@ -102,31 +105,37 @@ class _DilationFuser:
         stored = bytes(self._tree.buffers[tensor.buffer].data)
         return np.frombuffer(stored, _INTEGERS[tensor.type]).astype(np.int64).reshape(shape)
 
-    def _io_tensors(self, place: int) -> tuple[Any, Any]:
-        operator = self._graph.operators[place]
+    def _io_tensors(self, operator_index: int) -> tuple[Any, Any]:
+        operator = self._graph.operators[operator_index]
         return self._graph.tensors[operator.inputs[0]], self._graph.tensors[operator.outputs[0]]
 
-    def _keeps_scale(self, place: int) -> bool:
-        source, target = self._io_tensors(place)
+    def _keeps_scale(self, operator_index: int) -> bool:
+        source, target = self._io_tensors(operator_index)
         return bool((source.type, source.quantization) == (target.type, target.quantization))
 
     def find_conv_ending_at(self, last: int) -> _SplitDilatedConv | None:
         """Return the dilated convolution that ends with the operator at `last`, if there is one."""
         operators = self._graph.operators
-        places = [last]
+        operator_indices = [last]
         if operators[last].name != "BATCH_TO_SPACE_ND" or len(operators[last].inputs) != 3:
             return None
-        conv = self._find_upstream_operator(places, *_CONVOLUTIONS)
-        first = None if conv is None else self._find_upstream_operator(places, "SPACE_TO_BATCH_ND")
+        conv = self._find_upstream_operator(operator_indices, *_CONVOLUTIONS)
+        first = (
+            None
+            if conv is None
+            else self._find_upstream_operator(operator_indices, "SPACE_TO_BATCH_ND")
+        )
         if conv is None or first is None or not self._is_unit_stride_valid(conv):
             return None
         # `axes` is the number of spatial axes. The first and the last operator have the block sizes
         # as input 1, and their padding or crops as input 2.
         axes = len(self._io_tensors(first)[0].shape) - 2
         blocks, output_blocks = (
-            self._constant_int_input(place, 1, axes) for place in (first, last)
+            self._constant_int_input(operator_index, 1, axes) for operator_index in (first, last)
         )
-        padding, crops = (self._constant_int_input(place, 2, axes, 2) for place in (first, last))
+        padding, crops = (
+            self._constant_int_input(operator_index, 2, axes, 2) for operator_index in (first, last)
+        )
         if blocks is None or output_blocks is None or padding is None or crops is None:
             return None
         # A sequence is convolved as an image of one row (axis 1 is added) or one column (axis 2).
@@ -146,19 +155,21 @@ class _DilationFuser:
         if (
             not shapes_fit
             or (blocks != output_blocks).any()
-            or not all(map(self._keeps_scale, {*places} - {conv}))
+            or not all(map(self._keeps_scale, {*operator_indices} - {conv}))
         ):
             return None
-        padding = padding - crops + self._absorb_preceding_pad(places, axes)
+        padding = padding - crops + self._absorb_preceding_pad(operator_indices, axes)
         if (padding < 0).any():
             return None
         if added_axis:
             blocks = np.insert(blocks, added_axis[0] - 1, 1)
             padding = np.insert(padding, added_axis[0] - 1, 0, 0)
-        source = operators[places[-1]].inputs[0]
+        source = operators[operator_indices[-1]].inputs[0]
         target = operators[last].outputs[0]
         shapes = tuple(image(self._graph.tensors[n].shape) for n in (source, target))
-        return _SplitDilatedConv(tuple(places), conv, source, target, shapes, blocks, padding)
+        return _SplitDilatedConv(
+            tuple(operator_indices), conv, source, target, shapes, blocks, padding
+        )
 
     def _is_unit_stride_valid(self, conv: int) -> bool:
         options = self._originals[conv].builtinOptions
@@ -166,30 +177,30 @@ class _DilationFuser:
         unit = all(getattr(options, step, 0) == 1 for step in steps)
         return unit and options.padding == _VALID
 
-    def _absorb_preceding_pad(self, places: list[int], axes: int) -> Array | int:
+    def _absorb_preceding_pad(self, operator_indices: list[int], axes: int) -> Array | int:
         """Absorb a PAD that precedes a dilated convolution, and return its padding amounts."""
-        place = self._writers.get(self._graph.operators[places[-1]].inputs[0])
+        operator_index = self._writers.get(self._graph.operators[operator_indices[-1]].inputs[0])
         if (
-            place is None
-            or self._graph.operators[place].name != "PAD"
-            or not self._keeps_scale(place)
+            operator_index is None
+            or self._graph.operators[operator_index].name != "PAD"
+            or not self._keeps_scale(operator_index)
         ):
             return 0
-        amounts = self._constant_int_input(place, 1, axes + 2, 2)
+        amounts = self._constant_int_input(operator_index, 1, axes + 2, 2)
         if amounts is None or amounts[[0, -1]].any():
             return 0
-        places.append(place)
+        operator_indices.append(operator_index)
         return amounts[1:-1]
 
     def fuse(self, split: _SplitDilatedConv) -> None:
         """Replace the operators of `split` by a single dilated convolution."""
         tensors = self._subgraph.tensors
         conv = self._originals[split.conv]
-        last = self._originals[split.places[0]]
-        for place in split.places[1:]:
-            self._subgraph.operators.remove(self._originals[place])
+        last = self._originals[split.operator_indices[0]]
+        for operator_index in split.operator_indices[1:]:
+            self._subgraph.operators.remove(self._originals[operator_index])
             # TFLM gives memory even to a tensor that nothing uses.
-            unused = tensors[self._graph.operators[place].outputs[0]]
+            unused = tensors[self._graph.operators[operator_index].outputs[0]]
             unused.shape = [1]
             unused.shapeSignature = None
         new = Appender(self._tree, self._subgraph, before=last, prefix="dilated")

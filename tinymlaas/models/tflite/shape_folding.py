@@ -3,10 +3,7 @@
 TFLiteConverter turns Keras' Flatten and Reshape into SHAPE → STRIDED_SLICE → PACK → RESHAPE, and
 other exporters compute sizes in similar ways. Compilers then never see these operators.
 
-A *place* is an operator's index in the main subgraph.
-
-`tree` is the whole file, unpacked into editable objects. `graph` is a read-only view of its main
-subgraph.
+`graph` is a read-only view of its main subgraph.
 """
 
 from __future__ import annotations
@@ -80,7 +77,7 @@ def find_foldable(
     # The candidates are the shape queries, and the small operators that read only constants or
     # the results of other candidates.
     candidates: list[int] = []
-    for place, operator in enumerate(graph.operators):
+    for operator_index, operator in enumerate(graph.operators):
         pure = (
             operator.name in pure_operators
             and operator.inputs
@@ -97,21 +94,21 @@ def find_foldable(
         is_shape_query = is_shape_query and operator.inputs[0] not in dynamic
         if not (is_shape_query or (pure and small and has_foldable_type)):
             continue
-        candidates.append(place)
+        candidates.append(operator_index)
         constants.update(operator.outputs)
         if is_shape_query or from_shapes.intersection(operator.inputs):
             from_shapes.update(operator.outputs)
     needed_tensors = set(from_shapes)
-    foldable_places: list[int] = []
+    foldable_operator_indices: list[int] = []
     # Fold results of other types than `_SIZE_TYPES` only if they come from a shape, or if another
     # folded operator needs them.
-    for place in reversed(candidates):
-        operator = graph.operators[place]
+    for operator_index in reversed(candidates):
+        operator = graph.operators[operator_index]
         kinds = {graph.tensors[index].type for index in operator.outputs}
         if needed_tensors.intersection(operator.outputs) or kinds.issubset(_SIZE_TYPES):
-            foldable_places.append(place)
+            foldable_operator_indices.append(operator_index)
             needed_tensors.update(operator.inputs)
-    return foldable_places[::-1]
+    return foldable_operator_indices[::-1]
 
 
 def _dynamic_shape_tensors(graph: TfliteGraph) -> frozenset[int]:
@@ -144,8 +141,10 @@ def constant_tensor_indices(graph: TfliteGraph) -> set[int]:
     }
 
 
-def fold_shape_operators(data: bytes, shapes: Sequence[Shape], places: Sequence[int]) -> bytes:
-    """Give a TFLite model new tensor `shapes`, and constant-fold the operators at `places`.
+def fold_shape_operators(
+    data: bytes, shapes: Sequence[Shape], operator_indices: Sequence[int]
+) -> bytes:
+    """Give a TFLite model new tensor `shapes`, and constant-fold the listed operators.
 
     Raises:
         RuntimeError, ValueError: the sizes cannot be computed.
@@ -157,48 +156,58 @@ def fold_shape_operators(data: bytes, shapes: Sequence[Shape], places: Sequence[
         if before.data_bytes is None:
             tensor.shape = list(shape)
         tensor.shapeSignature = None
-    values = _evaluate_in_litert(tree, graph, places, shapes)
-    folded_places = set(places)
-    remaining_places = [
-        place for place in range(len(graph.operators)) if place not in folded_places
+    values = _evaluate_in_litert(tree, graph, operator_indices, shapes)
+    folded_operator_indices = set(operator_indices)
+    remaining_operator_indices = [
+        operator_index
+        for operator_index in range(len(graph.operators))
+        if operator_index not in folded_operator_indices
     ]
-    read = {index for place in remaining_places for index in graph.operators[place].inputs}
+    read = {
+        index
+        for operator_index in remaining_operator_indices
+        for index in graph.operators[operator_index].inputs
+    }
     for index, value in values.items():
         if index in read or index in graph.outputs:
             subgraph.tensors[index].shape = list(value.shape)
             subgraph.tensors[index].buffer = add_buffer(tree, value.tobytes())
-    subgraph.operators = [subgraph.operators[place] for place in remaining_places]
+    subgraph.operators = [
+        subgraph.operators[operator_index] for operator_index in remaining_operator_indices
+    ]
     return pack(tree)
 
 
 def _evaluate_in_litert(
-    tree: Any, graph: TfliteGraph, places: Sequence[int], shapes: Sequence[Shape]
+    tree: Any, graph: TfliteGraph, operator_indices: Sequence[int], shapes: Sequence[Shape]
 ) -> dict[int, NDArray[Any]]:
-    """Return the results of the operators at `places`, computed by LiteRT."""
+    """Return the results of the operators at `operator_indices`, computed by LiteRT."""
     values: dict[int, NDArray[Any]] = {}
     rest: list[int] = []
-    for place in places:
-        operator = graph.operators[place]
+    for operator_index in operator_indices:
+        operator = graph.operators[operator_index]
         if operator.name in _SHAPE_QUERIES:
             index = operator.outputs[0]
             values[index] = _shape_operator_result(operator, graph.tensors[index], shapes)
         else:
-            rest.append(place)
+            rest.append(operator_index)
     if not rest:
         return values
     part, numbers = _extract_submodel(tree, graph, rest, values)
     interpreter = litert.open_interpreter(pack(part), litert.FAST_KERNELS)
     with suppress_output():
         interpreter.invoke()
-        outputs = {index for place in rest for index in graph.operators[place].outputs}
+        outputs = {
+            index for operator_index in rest for index in graph.operators[operator_index].outputs
+        }
         computed = {index: interpreter.get_tensor(numbers[index]) for index in outputs}
     return values | {index: np.array(value) for index, value in computed.items()}
 
 
 def _extract_submodel(
-    tree: Any, graph: TfliteGraph, places: Sequence[int], values: dict[int, NDArray[Any]]
+    tree: Any, graph: TfliteGraph, operator_indices: Sequence[int], values: dict[int, NDArray[Any]]
 ) -> tuple[Any, dict[int, int]]:
-    """Return a model of only the operators at `places`, and the new indices of their tensors."""
+    """Return a model of only these operators, and the new indices of their tensors."""
     from ai_edge_litert import schema_py_generated as schema
 
     part = schema.ModelT()
@@ -211,9 +220,9 @@ def _extract_submodel(
     subgraph.operators = []
     subgraph.inputs = []
     numbers = {_LEFT_OUT: _LEFT_OUT}
-    for place in places:
-        operator = graph.operators[place]
-        operator_copy = copy(tree.subgraphs[0].operators[place])
+    for operator_index in operator_indices:
+        operator = graph.operators[operator_index]
+        operator_copy = copy(tree.subgraphs[0].operators[operator_index])
         for index in (*operator.inputs, *operator.outputs):
             if index in numbers:
                 continue
@@ -231,7 +240,11 @@ def _extract_submodel(
         operator_copy.inputs = [numbers[index] for index in operator.inputs]
         operator_copy.outputs = [numbers[index] for index in operator.outputs]
         subgraph.operators.append(operator_copy)
-    written = [index for place in places for index in graph.operators[place].outputs]
+    written = [
+        index
+        for operator_index in operator_indices
+        for index in graph.operators[operator_index].outputs
+    ]
     subgraph.outputs = [numbers[index] for index in written]
     return part, numbers
 

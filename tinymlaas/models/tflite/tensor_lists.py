@@ -7,8 +7,6 @@ microcontroller has. The result is what the converter writes for a fixed batch.
 The file has neither the lengths of its lists nor the shapes of their items. So LiteRT first runs a
 trial model for each loop. It ends with that loop, whose lists hold only their latest item, so no
 list is allocated before its size has been checked.
-
-A *place* is an operator's index in its subgraph.
 """
 
 from __future__ import annotations
@@ -102,10 +100,10 @@ def _refusal(reason: str, change: str = _UNROLL) -> UnsupportedModel:
 
 
 def _find_readers(graph: TfliteGraph, tensor: int, kind: str) -> tuple[int, ...]:
-    """Return the places of the list operators of `kind`, such as "Stack", that read `tensor`."""
+    """Return the indices of the list operators of `kind`, such as "Stack", that read `tensor`."""
     return tuple(
-        place
-        for place, operator in enumerate(graph.operators)
+        operator_index
+        for operator_index, operator in enumerate(graph.operators)
         if operator.name == _PREFIX + kind and operator.inputs[0] == tensor
     )
 
@@ -113,8 +111,12 @@ def _find_readers(graph: TfliteGraph, tensor: int, kind: str) -> tuple[int, ...]
 def _find_lists(model: TfliteModel) -> Iterator[_LoopList]:
     """Yield the lists of the main graph's loops; refuse one that is not just read or filled."""
     main = model.graphs[0]
-    writers = {x: place for place, operator in enumerate(main.operators) for x in operator.outputs}
-    for place, loop in enumerate(main.operators):
+    writers = {
+        x: operator_index
+        for operator_index, operator in enumerate(main.operators)
+        for x in operator.outputs
+    }
+    for operator_index, loop in enumerate(main.operators):
         for position, x in enumerate(loop.inputs if loop.name == "WHILE" else ()):
             if main.tensors[x].type != _LIST:
                 continue
@@ -125,10 +127,10 @@ def _find_lists(model: TfliteModel) -> Iterator[_LoopList]:
             written = [body.operators[writer].outputs[0] for writer in writes]
             if source == _PREFIX + "Reserve" and written == [after]:
                 stacks = _find_readers(main, loop.outputs[position], "Stack")
-                yield _LoopList(place, position, writers[x], (), writes[0], stacks)
+                yield _LoopList(operator_index, position, writers[x], (), writes[0], stacks)
             elif source == _PREFIX + "FromTensor" and before == after:
                 reads = _find_readers(body, before, "GetItem")
-                yield _LoopList(place, position, writers[x], reads, None, ())
+                yield _LoopList(operator_index, position, writers[x], reads, None, ())
             else:
                 raise _refusal(_OTHER_USE)
 
@@ -142,13 +144,16 @@ def _require_no_other_use(model: TfliteModel, lists: Sequence[_LoopList]) -> Non
     for tensor_list in lists:
         body = main.operators[tensor_list.loop].subgraphs[1]
         list_operators.update(
-            (0, place) for place in (tensor_list.loop, tensor_list.source, *tensor_list.stacks)
+            (0, operator_index)
+            for operator_index in (tensor_list.loop, tensor_list.source, *tensor_list.stacks)
         )
-        list_operators.update((body, place) for place in (*tensor_list.reads, tensor_list.write))
+        list_operators.update(
+            (body, operator_index) for operator_index in (*tensor_list.reads, tensor_list.write)
+        )
     for number, graph in enumerate(model.graphs):
-        for place, operator in enumerate(graph.operators):
+        for operator_index, operator in enumerate(graph.operators):
             types = {graph.tensors[x].type for x in (*operator.inputs, *operator.outputs) if x >= 0}
-            if _LIST in types and (number, place) not in list_operators:
+            if _LIST in types and (number, operator_index) not in list_operators:
                 raise _refusal(_OTHER_USE)
 
 
@@ -203,7 +208,7 @@ class _Rewriter:
         self._editors = [
             Appender(self._tree, graph, prefix="tensor list") for graph in self._tree.subgraphs
         ]
-        # By subgraph and place. They are put in at the end, since loops may share a body.
+        # By subgraph and operator index. They are put in at the end, since loops may share a body.
         self._replacements: dict[tuple[int, int], list[Any]] = {}
 
     def rewrite(
@@ -247,23 +252,25 @@ class _Rewriter:
         self._pass_to_loop(tensor_list, rows, main.tensors[rows].type, main.tensors[rows].shape)
         number = main.operators[tensor_list.loop].subgraphs[1]
         body = self._editors[number]
-        for place in tensor_list.reads:
-            read = self._graphs[number].operators[place]
+        for operator_index in tensor_list.reads:
+            read = self._graphs[number].operators[operator_index]
             items, index = read.inputs[:2]
             gather = body.make_operator(
                 "GATHER", items, index, result=read.outputs[0], table="GatherOptions"
             )
-            self._replacements[number, place] = [gather]
+            self._replacements[number, operator_index] = [gather]
 
-    def _replace_write(self, tensor_list: _LoopList, place: int, shape: Shape | None) -> None:
-        """Replace the SetItem at `place` in the loop's body by a write to one row of a tensor.
+    def _replace_write(
+        self, tensor_list: _LoopList, operator_index: int, shape: Shape | None
+    ) -> None:
+        """Replace the SetItem at `operator_index` in the loop's body by a write to a tensor's row.
 
         `shape` is (length, item shape). It is None in a trial, where the tensor holds only the
         latest item.
         """
         number = self._graphs[0].operators[tensor_list.loop].subgraphs[1]
         body = self._editors[number]
-        write = self._graphs[number].operators[place]
+        write = self._graphs[number].operators[operator_index]
         (before, index, item) = write.inputs
         (after,) = write.outputs
         dtype = self._graphs[number].tensors[item].type
@@ -294,23 +301,25 @@ class _Rewriter:
                 ),
                 body.make_operator("DYNAMIC_UPDATE_SLICE", before, row, start, result=after),
             ]
-        self._replacements[number, place] = operators
+        self._replacements[number, operator_index] = operators
 
     def _replace_stacks(self, tensor_list: _LoopList, shape: Shape) -> None:
         """Replace each Stack by a RESHAPE, since the loop's result is a tensor already."""
         main = self._editors[0]
         operators = self._graphs[0].operators
-        for place in tensor_list.stacks:
-            rows = operators[place].inputs[0]
-            stacked = operators[place].outputs[0]
-            self._replacements[0, place] = [_make_reshape(main, rows, shape, stacked)]
+        for operator_index in tensor_list.stacks:
+            rows = operators[operator_index].inputs[0]
+            stacked = operators[operator_index].outputs[0]
+            self._replacements[0, operator_index] = [_make_reshape(main, rows, shape, stacked)]
 
     def _end_after_loop(self, lists: Sequence[_LoopList]) -> None:
         """Drop all that follows the loop of `lists`, and output their lengths and latest items."""
         main = self._editors[0]
         operators = self._graphs[0].operators
         loop = lists[0].loop
-        self._replacements |= {(0, place): [] for place in range(loop + 1, len(operators))}
+        self._replacements |= {
+            (0, operator_index): [] for operator_index in range(loop + 1, len(operators))
+        }
         lengths = sorted({operators[tensor_list.source].inputs[1] for tensor_list in lists})
         main.graph.outputs = [
             *lengths,
@@ -324,8 +333,8 @@ class _Rewriter:
         for number, editor in enumerate(self._editors):
             editor.graph.operators = [
                 new
-                for place, old in enumerate(editor.graph.operators or ())
-                for new in self._replacements.get((number, place), [old])
+                for operator_index, old in enumerate(editor.graph.operators or ())
+                for new in self._replacements.get((number, operator_index), [old])
             ]
             for index, tensor in enumerate(editor.graph.tensors or ()):
                 if tensor.type == TensorType.VARIANT:  # nothing uses it any more

@@ -3,8 +3,7 @@
 These are the kernels that a TFLM module has on the device, compiled for the host. Its integer
 kernels give the same bits on every machine.
 
-TFLM is TensorFlow Lite for Microcontrollers. Its *arena* is the one block of memory in which it
-places all tensors and its own records.
+TFLM's *arena* is the one block of memory in which it places all tensors and its own records.
 """
 
 from __future__ import annotations

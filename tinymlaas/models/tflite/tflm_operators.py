@@ -1,6 +1,6 @@
 """The TFLite operators that TFLM supports, with the ``Add…`` method that registers each of them.
 
-TFLM is TensorFlow Lite for Microcontrollers. The methods are those of its C++ operator resolver.
+The methods are those of its C++ operator resolver.
 """
 
 from __future__ import annotations

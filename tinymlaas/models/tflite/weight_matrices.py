@@ -3,8 +3,7 @@
 A layer may get *factors*, one for each input feature. Its input is then multiplied by them, and its
 weights are divided by them, which leaves the product the same.
 
-`tree` is the whole file, unpacked into editable objects. `graph` is a read-only view of one
-subgraph.
+`graph` is a read-only view of one subgraph.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Computes the tables of TFLM's audio micro front end, rounding exactly as its C code does.
 
 TFLM computes them in float32, TensorFlow's operator partly in float64. A few weights of the filters
-differ by 1 between the two, and so do some features. TFLM is TensorFlow Lite Micro.
+differ by 1 between the two, and so do some features.
 """
 
 from __future__ import annotations

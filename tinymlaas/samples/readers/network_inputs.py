@@ -75,12 +75,12 @@ class RecordedCalls:
     """A file, cut into a module's calls.
 
     Attributes:
-        given: The inputs of all calls, and the labels of those in `calls`.
+        all_calls: The inputs of all calls, and the labels of those in `calls`.
         calls: The numbers of the calls that are samples.
         overlap: In how many of these samples each stretch of the recording is.
     """
 
-    given: Samples
+    all_calls: Samples
     calls: Array
     overlap: int
 
@@ -157,7 +157,7 @@ def collect_inputs(
         UsageError: see `read_calls`.
     """
     recorded = read_calls(file, name, module, classes, sensor)
-    recording = recorded.given
+    recording = recorded.all_calls
     calls = recorded.calls
     # Keep every `step`-th call, so that the float32 inputs are not too many or too large.
     sample_bytes = sum(4 * spec.size for spec in module.unstreamed().inputs)
@@ -248,7 +248,7 @@ def play_hops(
 ) -> Iterator[tuple[list[Array], Sequence[Array]]]:
     """Yield the network's inputs and outputs at each hop, with its state fed back."""
     # `given` are the inputs that the caller feeds. `state` pairs the others with their outputs.
-    fed_inputs = stream.given
+    fed_inputs = stream.input_positions
     window = stream.window
     inputs = [
         np.zeros(spec.shape, np.float32 if spec.quantization else spec.dtype.value)

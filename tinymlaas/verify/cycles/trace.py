@@ -2,7 +2,7 @@
 
 A plugin in the simulator reads what to trace from ``trace.in``, and writes how often each
 instruction ran to ``trace.out``. ``tracer.h`` describes the two files. A *step* is one part of an
-inference that a module runs piece by piece. A symbol's `place` is its range of addresses.
+inference that a module runs piece by piece.
 """
 
 from __future__ import annotations
@@ -70,10 +70,12 @@ class Trace:
         names = {layer.function for layer in tracing.layers}
         symbols = self.listing.symbols
         # A module that runs other weights is called through a static function in its header.
-        static = next((s.place for s in symbols if s.name == function and s.local), None)
+        static = next((s.address_range for s in symbols if s.name == function and s.local), None)
         self._entry = (static or self.listing.function_addresses(function)).start
         # The name of each layer's function, by its address.
-        self._layers = {s.place.start: s.name for s in symbols if s.function and s.name in names}
+        self._layers = {
+            s.address_range.start: s.name for s in symbols if s.function and s.name in names
+        }
         # The plugin begins a new part at this function as at a layer's, which separates the steps.
         step_function = f"{function.removesuffix('_invoke')}_run_step"
         find = self.listing.function_addresses
@@ -185,7 +187,7 @@ class Trace:
             owner = symbol.name
             while owner and owner not in functions:
                 owner = owner.rpartition("_")[0]
-            sizes[owner] += len(symbol.place)
+            sizes[owner] += len(symbol.address_range)
         return sizes
 
 

@@ -1,8 +1,7 @@
 """Interprets the operations of an Ethos-U NPU command stream, one after the other.
 
 Registers have Arm's names. IFM and IFM2 are the input feature maps, and OFM is the output one. OPA
-and OPB are the two operands of an elementwise operation. ``op.bits(register, first, count)`` reads
-a field of a register.
+and OPB are the two operands of an elementwise operation.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 A *region* is a buffer that the driver passes, such as the weights or the arena. A feature map
 consists of up to four rectangular *tiles*, each with its own base address. In the format NHCWB16
 its channels are stored in *bricks* of 16. IFM and IFM2 are the input feature maps, and OFM is the
-output one. ``op.bits(register, first, count)`` reads a field of a register.
+output one.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """The NPU's output unit: scaling with its ways to round, zero point, limits and lookup tables.
 
 A register ``<name>_SCALE`` has its multiplier in bits 0-31 and its shift in bits 32-37. On a U85,
-bits 38-42 move the first of two roundings (`early`), and bits 45-47 are the rounding mode.
-OFM is the output feature map. ``op.bits(register, first, count)`` reads a field of a register.
+bits 38-42 move the first of two roundings (`early`), and bits 45-47 are the rounding mode. OFM is
+the output feature map.
 """
 
 from __future__ import annotations

@@ -7,8 +7,8 @@ is one position in the kernel. Incomplete groups are padded with zeros.
 To undo that, the functions `_u55_weight_order` and `_u85_weight_order` list where each weight of a
 stream belongs in the order OHWI: output channel, kernel row, kernel column, input channel.
 
-IFM and OFM are the input and output feature maps. ``op.bits(register, first, count)`` reads a field
-of a register. The sizes of blocks and groups in this file are fixed by the hardware.
+IFM and OFM are the input and output feature maps. The sizes of blocks and groups in this file are
+fixed by the hardware.
 """
 
 from __future__ import annotations

@@ -21,15 +21,17 @@ _MARGIN_SHARE = 16
 
 @dataclass(frozen=True)
 class FreeFlash:
-    """What is known to be free: the range that the user has `given`, or what `firmware` leaves."""
+    """What is known to be free: the `user_range`, or what `firmware` leaves."""
 
-    given: range | None = None
+    user_range: range | None = None
     firmware: FirmwareLayout | None = None
 
     def describe(self) -> str:
         """Say where an image will go, and what is assumed."""
-        if self.given is not None:
-            return f"erased sectors between {self.given.start:#x} and {self.given.stop:#x}"
+        if self.user_range is not None:
+            return (
+                f"erased sectors between {self.user_range.start:#x} and {self.user_range.stop:#x}"
+            )
         if self.firmware is not None:
             return (
                 f"the erased sectors just behind the sections of {self.firmware.name}, assuming "
@@ -50,8 +52,8 @@ class FreeFlash:
         """
         flash = range(sectors[0].start, sectors[-1].stop)
         used = [sector for sector in sectors if sector not in erased]
-        if self.given is not None:
-            spans = [self.given]
+        if self.user_range is not None:
+            spans = [self.user_range]
         elif self.firmware is not None:
             spans = _spans_behind_firmware(self.firmware, sectors, erased)
         else:
@@ -59,7 +61,7 @@ class FreeFlash:
             near_data = (range(sector.start - margin, sector.stop + margin) for sector in used)
             spans = subtract([_below_top(flash)], near_data)
         runs = [run for span in spans for run in _erased_runs_within(span, sectors, erased)]
-        if self.given is None and self.firmware is not None:
+        if self.user_range is None and self.firmware is not None:
             # What follows other data may be that data's reserve.
             first = next((sector for sector in sectors if sector.start >= spans[0].start), None)
             runs = [run for run in runs if run[0] == first]
@@ -70,7 +72,9 @@ class FreeFlash:
                 f"{_bytes_of(run):,} are erased and safe to borrow: name unused sectors with "
                 "--flash-range, or leave --flash out to run from RAM"
             )
-        if self.given is None and self.firmware is None:  # the middle is farthest from any store
+        if (
+            self.user_range is None and self.firmware is None
+        ):  # the middle is farthest from any store
             centred_start = run[0].start + (_bytes_of(run) - size) // 2
             run = [sector for sector in run if sector.stop > centred_start]
         return [sector for sector in run if sector.start < run[0].start + size]

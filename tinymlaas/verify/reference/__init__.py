@@ -6,4 +6,7 @@
 `rounding_tolerance` measures how far rounding alone moves an output, `float64` computes the outputs
 almost without rounding, and `budget` says how many inputs a module is run on. What reads a model
 runs in the sandbox, called through `jobs`.
+
+A tensor is *traced* while each of its elements is a known multiple of one input element, plus a
+constant.
 """

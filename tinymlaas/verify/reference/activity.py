@@ -2,8 +2,6 @@
 
 A wrong weight shows only while its channel is active, and a wrong clamp only while it saturates.
 The logits show how near a class is to winning, where its score is still rounded to 0.
-
-A tensor's *place* is the index of the operator that computes it, and the index of that output.
 """
 
 from __future__ import annotations
@@ -15,7 +13,7 @@ import numpy as np
 
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.reference import Place
+from tinymlaas.models.reference import TensorId
 from tinymlaas.verify.reference.decisions import SIGMOID, SOFTMAX, guess_scores_output
 
 # The limits on what is observed: tensors, their elements together, and the channels of each.
@@ -30,23 +28,23 @@ class WatchedTensors:
     """The intermediate tensors that the search for test inputs observes.
 
     Attributes:
-        places: Where those tensors are in the model.
+        tensor_ids: Where those tensors are in the model.
         logits: Which of them holds the logits, if any.
         channel_axis: The channel axis of tensors with more than two axes.
     """
 
-    places: tuple[Place, ...] = ()
+    tensor_ids: tuple[TensorId, ...] = ()
     logits: int | None = None
     channel_axis: int = -1
 
     @staticmethod
     def choose(
-        summary: ModelSummary, places: Sequence[Place], tensors: Sequence[Array]
+        summary: ModelSummary, tensor_ids: Sequence[TensorId], tensors: Sequence[Array]
     ) -> WatchedTensors:
-        """Choose which of a model's tensors (`places`) to observe; `tensors` are example values."""
+        """Choose which of the `tensor_ids` to observe; `tensors` are example values."""
         numeric = [
-            (place, tensor.size)
-            for place, tensor in zip(places, tensors, strict=True)
+            (tensor_id, tensor.size)
+            for tensor_id, tensor in zip(tensor_ids, tensors, strict=True)
             if tensor.size
             and (tensor.dtype.kind == "f" or tensor.dtype.name in ("int8", "uint8", "int16"))
         ]
@@ -59,19 +57,23 @@ class WatchedTensors:
         classes = summary.outputs[guess_scores_output(summary)].size
         # The logits are the last tensor with one value a class before the last softmax or sigmoid.
         logits = [
-            place for place, size in numeric if place[0] < last_squashing_layer and size == classes
+            tensor_id
+            for tensor_id, size in numeric
+            if tensor_id[0] < last_squashing_layer and size == classes
         ][-1:]
         stride = max(len(numeric) // _MAX_TENSORS, sum(n for _, n in numeric) // _MAX_ELEMENTS) + 1
-        sampled_places = [place for place, size in numeric[::stride] if size <= _MAX_ELEMENTS]
+        sampled_tensor_ids = [
+            tensor_id for tensor_id, size in numeric[::stride] if size <= _MAX_ELEMENTS
+        ]
         axis = 1 if summary.format is ModelFormat.ONNX else -1
-        return WatchedTensors((*logits, *sampled_places), 0 if logits else None, axis)
+        return WatchedTensors((*logits, *sampled_tensor_ids), 0 if logits else None, axis)
 
     def only_logits(self) -> WatchedTensors:
         """Return a copy that observes only the logits, which is cheap enough for long sequences."""
         return (
             WatchedTensors()
             if self.logits is None
-            else WatchedTensors((self.places[self.logits],), 0)
+            else WatchedTensors((self.tensor_ids[self.logits],), 0)
         )
 
     def measure_activity(self, tensors: Sequence[Array]) -> Array:

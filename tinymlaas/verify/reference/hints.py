@@ -3,8 +3,7 @@
 A scaler says where a feature lies, a comparison where it matters, a quantiser how far it reaches,
 and a table which indices exist. `onnx_hints` and `tflite_hints` tell a `Tracer` their operators.
 
-Here an element's *place* is its index when all inputs are flattened and joined. A tensor is
-*traced* while each of its elements is a known multiple of one input element, plus a constant.
+Here an element's *flat index* is its index when all inputs are flattened and joined.
 """
 
 from __future__ import annotations
@@ -65,13 +64,13 @@ class Hints:
 
 @dataclass(frozen=True)
 class AffineTensor:
-    """A tensor whose elements are `gain` × the input's element at `places` + `offset`.
+    """A tensor whose elements are `gain` × the input's element at `flat_indices` + `offset`.
 
     If it is not `shaped`, the tensor holds some of these elements, in an unknown order.
-    An element whose `gain` is NaN is computed in another way, and its place means nothing.
+    An element whose `gain` is NaN is computed in another way, and its flat index means nothing.
     """
 
-    places: Array
+    flat_indices: Array
     gain: Array
     offset: Array
     shaped: bool = True
@@ -85,7 +84,7 @@ class AffineTensor:
         """Return this traced tensor after a reshape, transpose or slice, given as `move`."""
         if not self.shaped:
             return self
-        return AffineTensor(move(self.places), move(self.gain), move(self.offset))
+        return AffineTensor(move(self.flat_indices), move(self.gain), move(self.offset))
 
     @property
     def traced_mask(self) -> Array:
@@ -113,13 +112,15 @@ class Tracer:
         self._elements_left = _MAX_TRACED
         start = 0
         for spec, name in zip(specs, names, strict=True):
-            places = np.arange(start, start + spec.size).reshape(spec.shape)
-            self._record(name, AffineTensor(places, np.ones(spec.shape), np.zeros(spec.shape)))
+            flat_indices = np.arange(start, start + spec.size).reshape(spec.shape)
+            self._record(
+                name, AffineTensor(flat_indices, np.ones(spec.shape), np.zeros(spec.shape))
+            )
             start += spec.size
 
     def _record(self, name: Name, tensor: AffineTensor) -> None:
-        self._elements_left -= tensor.places.size
-        if self._elements_left >= 0 and tensor.places.size:
+        self._elements_left -= tensor.flat_indices.size
+        if self._elements_left >= 0 and tensor.flat_indices.size:
             self.traced[name] = tensor
 
     def rearrange(self, result: Name, source: Name, move: Callable[[Array], Array] | None) -> None:
@@ -132,7 +133,11 @@ class Tracer:
         if (tensor := self.traced.get(source)) is None:
             return
         # The split's axis is the one in which the first result's shape differs.
-        axis = int(np.argmax(np.not_equal(tensor.places.shape, shapes[0]))) if tensor.shaped else 0
+        axis = (
+            int(np.argmax(np.not_equal(tensor.flat_indices.shape, shapes[0])))
+            if tensor.shaped
+            else 0
+        )
         ends = np.cumsum([shape[axis] for shape in shapes]).tolist()
         for result, start, end in zip(results, [0, *ends], ends, strict=False):
             self.rearrange(result, source, itemgetter((*[slice(None)] * axis, slice(start, end))))
@@ -140,7 +145,7 @@ class Tracer:
     def trace_cast(self, result: Name, source: Name, *, real: bool) -> None:
         """Trace a type conversion of the tensor `source`; `real` means a cast to floats."""
         if (tensor := self.traced.get(source)) is not None:
-            self.hints.real[tensor.places[tensor.traced_mask]] |= real
+            self.hints.real[tensor.flat_indices[tensor.traced_mask]] |= real
             self.traced[result] = tensor
 
     def trace_concat(
@@ -157,10 +162,10 @@ class Tracer:
         shaped_parts = [part for part in parts if part is not None and part.shaped]
         if len(shaped_parts) == len(parts):
             fields = zip(
-                *((part.places, part.gain, part.offset) for part in shaped_parts), strict=True
+                *((part.flat_indices, part.gain, part.offset) for part in shaped_parts), strict=True
             )
-            places, gain, offset = (np.concatenate(arrays, axis) for arrays in fields)
-            self._record(result, AffineTensor(places, gain, offset))
+            flat_indices, gain, offset = (np.concatenate(arrays, axis) for arrays in fields)
+            self._record(result, AffineTensor(flat_indices, gain, offset))
 
     def arithmetic(self, kind: str, result: Name, source: Name, value: Array, first: bool) -> None:
         """Trace an Add, Sub, Mul or Div of `source` and the constant `value`.
@@ -179,13 +184,13 @@ class Tracer:
         tensor = self._get_if_alignable(source, gain, offset)
         if tensor is None:
             return
-        changed = (tensor.places, tensor.gain * gain, tensor.offset * gain + offset)
+        changed = (tensor.flat_indices, tensor.gain * gain, tensor.offset * gain + offset)
         if np.broadcast(*changed).size > self._elements_left:
             return
-        places, gains, offsets = np.broadcast_arrays(*changed)
-        scaled = AffineTensor(places, gains, offsets, tensor.shaped)
+        flat_indices, gains, offsets = np.broadcast_arrays(*changed)
+        scaled = AffineTensor(flat_indices, gains, offsets, tensor.shaped)
         self._record(result, scaled)
-        self._record_centre_and_spread(places, scaled.inputs_for(0.0), 1 / np.abs(gains))
+        self._record_centre_and_spread(flat_indices, scaled.inputs_for(0.0), 1 / np.abs(gains))
 
     def _get_if_alignable(self, source: Name, *constants: Array | float) -> AffineTensor | None:
         """Return a traced tensor, unless per-element constants cannot be aligned with it."""
@@ -194,10 +199,10 @@ class Tracer:
             return tensor
         return None
 
-    def _record_centre_and_spread(self, places: Array, centre: Array, spread: Array) -> None:
+    def _record_centre_and_spread(self, flat_indices: Array, centre: Array, spread: Array) -> None:
         usable = (np.abs(centre) < _MAX_VALUE) & (spread < _MAX_VALUE) & (spread > 1 / _MAX_VALUE)
-        self.hints.centre[places[usable]] = centre[usable]
-        self.hints.spread[places[usable]] = spread[usable]
+        self.hints.centre[flat_indices[usable]] = centre[usable]
+        self.hints.spread[flat_indices[usable]] = spread[usable]
 
     def set_range(self, source: Name, low: float, high: float, *, index: bool = False) -> None:
         """Bound the model's inputs by the range that `source` is quantised to or must index."""
@@ -208,24 +213,29 @@ class Tracer:
         ends = (tensor.inputs_for(low), tensor.inputs_for(high))
         lower, upper = np.minimum(*ends), np.maximum(*ends)
         usable = (np.abs(lower) < _MAX_VALUE) & (np.abs(upper) < _MAX_VALUE)
-        places = tensor.places[usable]
-        np.fmax.at(hints.low, places, lower[usable])
-        np.fmin.at(hints.high, places, upper[usable])
-        hints.index[places] |= index
+        flat_indices = tensor.flat_indices[usable]
+        np.fmax.at(hints.low, flat_indices, lower[usable])
+        np.fmin.at(hints.high, flat_indices, upper[usable])
+        hints.index[flat_indices] |= index
 
     def record_comparison(self, source: Name, values: Array) -> None:
         """Record the input values at which a comparison of `source` with `values` flips."""
         tensor = self._get_if_alignable(source, values)
-        if tensor is not None and np.broadcast(tensor.places, values).size <= self._elements_left:
-            places, thresholds = np.broadcast_arrays(tensor.places, tensor.inputs_for(values))
-            self.record_thresholds(places.ravel(), thresholds.ravel())
+        if (
+            tensor is not None
+            and np.broadcast(tensor.flat_indices, values).size <= self._elements_left
+        ):
+            flat_indices, thresholds = np.broadcast_arrays(
+                tensor.flat_indices, tensor.inputs_for(values)
+            )
+            self.record_thresholds(flat_indices.ravel(), thresholds.ravel())
 
-    def record_thresholds(self, places: Array, values: Array) -> None:
-        """Record that the model compares its input elements at `places` with these `values`."""
+    def record_thresholds(self, flat_indices: Array, values: Array) -> None:
+        """Record that the model compares its input elements at `flat_indices` with `values`."""
         usable = np.abs(values) < _MAX_VALUE
-        self._elements_left -= places.size
+        self._elements_left -= flat_indices.size
         if usable.any():
-            self.hints.thresholds.append((places[usable], values[usable]))
+            self.hints.thresholds.append((flat_indices[usable], values[usable]))
 
     def trace_dense(self, source: Name, weights: Array, bias: Array | float) -> None:
         """Estimate typical inputs from the first dense layer, which may have a scaler folded in."""
@@ -233,13 +243,17 @@ class Tracer:
         hints = self.hints
         if tensor is None or hints.middle is not None or not tensor.shaped:
             return
-        if weights.ndim != 2 or len(weights) != tensor.places.size or weights.size > _MAX_SOLVED:
+        if (
+            weights.ndim != 2
+            or len(weights) != tensor.flat_indices.size
+            or weights.size > _MAX_SOLVED
+        ):
             return
-        places = tensor.places.ravel()
+        flat_indices = tensor.flat_indices.ravel()
         # Find by least squares the inputs at which the layer's outputs are nearest to 0. Each input
         # is scaled by the size of its weights (`widths`), whose inverse is taken as its spread.
         slopes = tensor.gain.reshape(-1, 1) * weights
-        start = hints.centre[places]
+        start = hints.centre[flat_indices]
         at_start = start @ slopes + tensor.offset.ravel() @ weights + np.ravel(bias)
         widths = np.sqrt((slopes**2).mean(axis=1) * len(slopes))
         if not (np.isfinite(at_start).all() and np.isfinite(widths).all()):
@@ -249,6 +263,6 @@ class Tracer:
         centre = hints.centre.copy()
         spread = hints.spread.copy()
         # Rounded, as linear algebra libraries differ in their last digits.
-        centre[places] = np.float32(start + np.round(steps, 1) / widths)
-        spread[places] = np.float32(1 / widths)
+        centre[flat_indices] = np.float32(start + np.round(steps, 1) / widths)
+        spread[flat_indices] = np.float32(1 / widths)
         hints.middle = centre, spread

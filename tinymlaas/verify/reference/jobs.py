@@ -3,7 +3,7 @@
 A *reference* is an interpreter that runs the model on this machine. Modules must match the first
 one, and a second one cross-checks it on a few samples (see `runners`). The *golden* inputs ship in
 the module. The *watch* is the set of intermediate tensors that guides the search for inputs, and a
-tensor's *place* is the index of its operator and of that operator's output.
+tensor's *tensor id* is the index of its operator and of that operator's output.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.coverage import MAX_WATCHED_CLASSES
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import QUANTIZED_STEPS, QUANTIZED_TOLERANCE, float_tolerances
-from tinymlaas.models.reference import Place, Reference, list_places
+from tinymlaas.models.reference import Reference, TensorId, list_tensor_ids
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.module.golden_vectors import stack
 from tinymlaas.verify.reference import budget
@@ -134,12 +134,12 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         vectors = runner.run_checked(golden)
         return replace(vectors, remark=vectors.remark or _ONLY_USUAL_INPUTS)
     watch = runner.choose_watch(golden[0])
-    search = InputSearch(summary, generator, runner.open_fastest(watch.places).run, watch)
+    search = InputSearch(summary, generator, runner.open_fastest(watch.tensor_ids).run, watch)
     selection = search.choose(replace_golden=not summary.stateful)
     samples = [*selection.golden, *selection.further]
     searched = search.calls
     if summary.stateful:
-        fast_reference = runner.open_fastest(watch.only_logits().places)
+        fast_reference = runner.open_fastest(watch.only_logits().tensor_ids)
         episodes = SequenceSearch(summary, generator, fast_reference.run)
         calls = episodes.choose(budget.extra_count(summary) - len(selection.further))
         # The first episode shows faults best. It ships with the golden inputs, for self-tests.
@@ -180,7 +180,7 @@ def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> G
         runner = _ReferenceRunner(unstreamed, generator, windows[0], effort, sequence=True)
         watch = runner.choose_watch(windows[0]).only_logits()
         search = InputSearch(
-            unstreamed.summary, generator, runner.open_fastest(watch.places).run, watch
+            unstreamed.summary, generator, runner.open_fastest(watch.tensor_ids).run, watch
         )
         windows[:0] = search.choose_stream_windows()
     typical_windows = (generator.to_sample(generator.generate_typical_input()) for _ in count())
@@ -193,7 +193,7 @@ def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> G
     watch = runner.choose_watch(samples[0]).only_logits() if stream.state else WatchedTensors()
     if watch.logits is not None:  # a detector's state averages independent inputs away
         episodes = SequenceSearch(
-            files.summary, hop_generator, runner.open_fastest(watch.places).run
+            files.summary, hop_generator, runner.open_fastest(watch.tensor_ids).run
         )
         first = budget.GOLDEN_SAMPLES
         episode = episodes.choose(min(budget.EPISODE_CALLS, len(samples) - first))
@@ -241,7 +241,7 @@ def rank_samples(files: ModelFiles, samples: list[Sample], count: int) -> list[i
     generator = InputGenerator(files.summary, find_input_hints(files))
     runner = _ReferenceRunner(files, generator, samples[0], Effort.BOTH, sequence=True)
     watch = runner.choose_watch(samples[0])
-    search = InputSearch(files.summary, generator, runner.open_fastest(watch.places).run, watch)
+    search = InputSearch(files.summary, generator, runner.open_fastest(watch.tensor_ids).run, watch)
     return search.rank_samples(samples, count)
 
 
@@ -323,7 +323,7 @@ class _ReferenceRunner:
         if self.openers[0] == self._runners.open_second and not _can_open(self.openers[0]):
             del self.openers[0]
 
-    def open_fastest(self, keep: Sequence[Place] = ()) -> Reference:
+    def open_fastest(self, keep: Sequence[TensorId] = ()) -> Reference:
         """Return the fastest reference runtime, for trying many candidate test inputs."""
         if self._both and not self._only_exact_reference_runs:
             try:
@@ -351,12 +351,12 @@ class _ReferenceRunner:
         summary = self._files.summary
         if not self._both or summary.trees is not None:
             return WatchedTensors()
-        places = list_places(self._files.static, summary.format)[-_MAX_WATCHABLE:]
+        tensor_ids = list_tensor_ids(self._files.static, summary.format)[-_MAX_WATCHABLE:]
         try:
-            tensors = self.open_fastest(places).run(sample)[len(summary.outputs) :]
+            tensors = self.open_fastest(tensor_ids).run(sample)[len(summary.outputs) :]
         except (Rejection, ValueError):  # for example a sequence of tensors
             return WatchedTensors()
-        return WatchedTensors.choose(summary, places, tensors)
+        return WatchedTensors.choose(summary, tensor_ids, tensors)
 
     def _run_with_inner_tensors(
         self, samples: Sequence[Sample]
@@ -365,20 +365,20 @@ class _ReferenceRunner:
         summary = self._files.summary
         if not self._both or summary.stream or self.openers[0] != self._runners.open_second:
             return None
-        places, sample_numbers = plan_inner_tensors(self._files, len(samples))
+        tensor_ids, sample_numbers = plan_inner_tensors(self._files, len(samples))
         outputs = []
         inner_arrays = []
         count = len(summary.outputs)
         recorded_numbers = set(sample_numbers)
         try:
-            reference = self.openers[0](keep=places)
+            reference = self.openers[0](keep=tensor_ids)
             for number, sample in enumerate(samples):
                 tensors = self._run_sample(reference, sample)
                 outputs.append(tensors[:count])
                 inner_arrays += [tensors[count:]] * (number in recorded_numbers)
         except Rejection:
             return None
-        inner = InnerTensors(tuple(places), tuple(sample_numbers), tuple(stack(inner_arrays)))
+        inner = InnerTensors(tuple(tensor_ids), tuple(sample_numbers), tuple(stack(inner_arrays)))
         return ReferenceOutputs(reference.name, list(stack(outputs)), reference.exact), inner
 
     def _run_sample(self, reference: Reference, sample: Sample) -> list[Array]:

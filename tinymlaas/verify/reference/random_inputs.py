@@ -1,8 +1,8 @@
 """Generates random test inputs for a model, in the ranges that its first operators suggest.
 
-An input is drawn as a *point*: one row of real numbers for all elements of all input tensors.
-An element's *place* is its index in that row. A *sample* is a point as valid, typed tensors. An
-element is *discrete* if it is an index, a count or a flag; it is drawn uniformly from its values.
+An input is drawn as a *point*: one row of real numbers for all elements of all input tensors. A
+*sample* is a point as valid, typed tensors. An element is *discrete* if it is an index, a count or
+a flag; it is drawn uniformly from its values.
 """
 
 from __future__ import annotations
@@ -65,9 +65,9 @@ class InputGenerator:
         self._min_valid, self._max_valid = (
             self._expand(side) for side in zip(*limits, strict=True)
         )
-        # Parallel arrays: the model compares the element at each place with that value.
-        self._threshold_places = np.concatenate(
-            [np.zeros(0, int), *(places for places, _ in hints.thresholds)]
+        # Parallel arrays: the model compares the element at each flat index with that value.
+        self._threshold_flat_indices = np.concatenate(
+            [np.zeros(0, int), *(flat_indices for flat_indices, _ in hints.thresholds)]
         )
         self._threshold_values = np.concatenate(
             [np.zeros(0), *(thresholds for _, thresholds in hints.thresholds)]
@@ -77,7 +77,7 @@ class InputGenerator:
         is_count = self._expand([spec.dtype in _WIDE_INTEGERS for spec in summary.inputs])
         is_quantised = self._is_integer & ~is_count & ~hints.index
         is_count &= ~hints.real & ~hints.index
-        is_count[self._threshold_places] = False
+        is_count[self._threshold_flat_indices] = False
         self._min_valid[is_count] = 0
         self._max_valid[is_count] = INDEX_LIMIT - 1
         self._min_valid[hints.index] = np.fmax(self._min_valid, np.ceil(hints.low))[hints.index]
@@ -100,15 +100,15 @@ class InputGenerator:
         size = self._has_range.size
         spread = np.where(ranged, (self._high - self._low) / 4, hints.spread)
         distributions = [(np.where(ranged, (self._low + self._high) / 2, hints.centre), spread)]
-        if self._threshold_places.size:
+        if self._threshold_flat_indices.size:
             # An element that is compared with thresholds probably has their mean and deviation.
-            threshold_counts = np.bincount(self._threshold_places, minlength=size)
-            mean = np.bincount(self._threshold_places, self._threshold_values, size) / np.maximum(
-                threshold_counts, 1
-            )
+            threshold_counts = np.bincount(self._threshold_flat_indices, minlength=size)
+            mean = np.bincount(
+                self._threshold_flat_indices, self._threshold_values, size
+            ) / np.maximum(threshold_counts, 1)
             squares = np.bincount(
-                self._threshold_places,
-                (self._threshold_values - mean[self._threshold_places]) ** 2,
+                self._threshold_flat_indices,
+                (self._threshold_values - mean[self._threshold_flat_indices]) ** 2,
                 size,
             )
             threshold_spread = np.maximum(
@@ -183,9 +183,9 @@ class InputGenerator:
         # Half of the inputs get a common offset. The pattern's gain is from 1/4 to 4.
         level = random.randint(2) * random.standard_normal()
         point = centre + spread * (level + 2.0 ** random.randint(-2, 3) * pattern)
-        if self._threshold_places.size and random.randint(2):
-            picks = random.randint(self._threshold_places.size, size=point.size)
-            point[self._threshold_places[picks]] = self._threshold_values[picks]
+        if self._threshold_flat_indices.size and random.randint(2):
+            picks = random.randint(self._threshold_flat_indices.size, size=point.size)
+            point[self._threshold_flat_indices[picks]] = self._threshold_values[picks]
         if (front_end := self._summary.front_end) is not None:
             point[: front_end.input.size] = make_signals(front_end, random, 1).ravel()
         return self._randomise_discrete_elements(point)
@@ -227,8 +227,8 @@ class InputGenerator:
             return 3 * random.standard_normal(prod(shape)) * (random.rand(prod(shape)) < 0.15)
         # Otherwise each axis is cut into blocks of one random level each, with a little noise.
         blocks = [min(n, random.choice((1, 2, 4, 16, n))) for n in shape]
-        places = np.ix_(*(np.arange(n) * k // n for n, k in zip(shape, blocks, strict=True)))
-        coarse = np.asarray(random.standard_normal(blocks)[places]).ravel()
+        flat_indices = np.ix_(*(np.arange(n) * k // n for n, k in zip(shape, blocks, strict=True)))
+        coarse = np.asarray(random.standard_normal(blocks)[flat_indices]).ravel()
         return np.asarray(coarse + random.standard_normal(coarse.size) / 4)
 
     def generate_extreme_inputs(self) -> Iterator[Array]:
@@ -273,8 +273,8 @@ class InputGenerator:
     def _complete_input(self, partial: PartialInput) -> Array:
         """Return a typical random point with the elements that `partial` fixes."""
         point = self.generate_typical_input()
-        (places, values) = partial
-        point[places] = values
+        (flat_indices, values) = partial
+        point[flat_indices] = values
         return point
 
     def perturb(
@@ -282,9 +282,9 @@ class InputGenerator:
     ) -> tuple[Sample, Sample]:
         """Perturb a test input in two opposite directions, by about the size of rounding errors.
 
-        Floats move by up to `ulps` last places; with `steps`, quantised values move by one step.
-        Indices stay, and so do values that a model compares as they are.
-        With `outwards`, all values of one input move away from 0, and all of the other towards it.
+        Floats move by up to `ulps` units in the last place; with `steps`, quantised values move by
+        one step. Indices stay, and so do values that a model compares as they are. With `outwards`,
+        all values of one input move away from 0, and all of the other towards it.
         """
         point = flatten_sample(sample)
         epsilon = self._expand([_machine_epsilon(spec) for spec in self._summary.inputs])
@@ -294,7 +294,9 @@ class InputGenerator:
             distances = np.where(self._has_range, step, distances)
         distances[self._discrete] = 0
         distances[
-            self._threshold_places[point[self._threshold_places] == self._threshold_values]
+            self._threshold_flat_indices[
+                point[self._threshold_flat_indices] == self._threshold_values
+            ]
         ] = 0
         change = distances * (
             np.sign(point) if outwards else self.random.choice((-1, 1), point.size)

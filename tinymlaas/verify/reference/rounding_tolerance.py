@@ -1,9 +1,9 @@
 """Measures how far rounding alone moves a model's outputs.
 
 Near a threshold, at a tie, or where large numbers cancel, two right implementations differ by more
-than any fixed tolerance. The reference shows such places itself: it gives other outputs when the
-last digits of the input change, or those before a dynamic-range layer. This is asked only where a
-module exceeds its tolerance, and the model in float64 does not give the module's outputs either.
+than any fixed tolerance. The reference shows such tensor ids itself: it gives other outputs when
+the last digits of the input change, or those before a dynamic-range layer. This is asked only where
+a module exceeds its tolerance, and the model in float64 does not give the module's outputs either.
 
 The *reference* is the interpreter that a compiled module is compared with. A *dynamic-range* layer
 rounds its float input to 8 bits. `files.static` is the model's file in its normalised form.
@@ -23,7 +23,7 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import WORST, is_discrete
-from tinymlaas.models.reference import Place, Reference, open_reference
+from tinymlaas.models.reference import Reference, TensorId, open_reference
 from tinymlaas.module.golden_vectors import stack
 from tinymlaas.quantise.rounded_inputs import add_input_rounding
 from tinymlaas.verify.reference.front_ends import to_network_inputs
@@ -41,7 +41,7 @@ from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.sample_errors import max_differences
 
 _PERTURBATIONS = 4  # random changes that are tried for each sample
-_ULPS = 4  # the largest change of a float input, in units in the last place
+_ULPS = 4  # the largest change of a float input, in units in the last tensor id
 # A margin is the factor between the measured change of an output and the error that is allowed.
 _QUANTISED_MARGIN = 2.0
 _SUM_MARGIN = 6.0  # a plain loop over a short sum errs more than the vector lanes of a reference
@@ -147,13 +147,13 @@ def _find_near_ties(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
         return [False] * len(samples)
     summary = files.summary
     samples = to_network_inputs(summary.front_end, samples)
-    places = [place for place, _, _ in choices]
-    reference: Reference = open_reference(files.static, summary.format, summary.dtype, places)
+    tensor_ids = [tensor_id for tensor_id, _, _ in choices]
+    reference: Reference = open_reference(files.static, summary.format, summary.dtype, tensor_ids)
     tie = _TIE_WITH_INT8_WEIGHTS if summary.int8_weights else _TIE
     tied = []
     for sample in samples:
         scores = reference.run(sample)[len(summary.outputs) :]
-        # Each choice is a place, an axis and a sign.
+        # Each choice is a tensor id, an axis and a sign.
         tied.append(any(_is_tie(s, *c[1:], tie) for s, c in zip(scores, choices, strict=True)))
     return tied
 
@@ -166,7 +166,7 @@ def _is_tie(scores: Array, axis: int, sign: int, tie: float) -> bool:
     return bool((first - second <= tie * np.abs(scores).max(axis)).any())
 
 
-def _argmax_argmin_inputs(files: ModelFiles) -> list[tuple[Place, int, int]]:
+def _argmax_argmin_inputs(files: ModelFiles) -> list[tuple[TensorId, int, int]]:
     """Find the tensors that an ArgMax (sign 1) or ArgMin (sign -1) reads, with its axis."""
     if files.summary.format is ModelFormat.TFLITE:
         from tinymlaas.models.tflite.model import constant_bytes, read_tflite
@@ -191,11 +191,10 @@ def _argmax_argmin_inputs(files: ModelFiles) -> list[tuple[Place, int, int]]:
             for node in nodes
             if node.input
         ]
-    # A tensor's place is the index of the operator that computes it, and that of the output.
-    places = {name: (n, k) for n, names in enumerate(results) for k, name in enumerate(names)}
+    tensor_ids = {name: (n, k) for n, names in enumerate(results) for k, name in enumerate(names)}
     signs = {"ArgMax": 1, "ARG_MAX": 1, "ArgMin": -1, "ARG_MIN": -1}
     return [
-        (places[name], axis, signs[kind])
+        (tensor_ids[name], axis, signs[kind])
         for kind, name, axis in readers
-        if kind in signs and name in places
+        if kind in signs and name in tensor_ids
     ]

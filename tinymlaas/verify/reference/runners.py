@@ -27,8 +27,8 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.reference import (
     OnnxReference,
-    Place,
     Reference,
+    TensorId,
     TfliteReference,
     TflmReference,
     open_exact_reference,
@@ -102,17 +102,17 @@ class RuntimeFactory:
         if not self.as_given:
             self._model = files.static
 
-    def open_standard(self, *, fast: bool = False, keep: Sequence[Place] = ()) -> Reference:
+    def open_standard(self, *, fast: bool = False, keep: Sequence[TensorId] = ()) -> Reference:
         """Open the model in onnxruntime or LiteRT. LiteRT's `fast` kernels may round otherwise.
 
-        With tensors to `keep` it runs the static file, since places refer to that.
+        With tensors to `keep` it runs the static file, since tensor ids refer to that.
         """
         model = self._static if keep else self._model
         if self._onnx:
             return self._wrap_model(OnnxReference(model, keep))
         return self._wrap_model(TfliteReference(model, keep, like=self._summary, fast=fast))
 
-    def open_second(self, *, keep: Sequence[Place] = ()) -> Reference:
+    def open_second(self, *, keep: Sequence[TensorId] = ()) -> Reference:
         """Open the model in the second reference: ONNX's own evaluator, or TFLM.
 
         For an integer model, our interpreter stands in for TFLM where that is not installed.
@@ -130,7 +130,7 @@ class RuntimeFactory:
             raise UnsupportedModel("tflite-micro is not installed")
         return self._wrap_model(TflmReference(self._static, keep))  # it needs declared shapes
 
-    def _open_exact(self, keep: Sequence[Place]) -> Reference:
+    def _open_exact(self, keep: Sequence[TensorId]) -> Reference:
         """Open a bit-exact reference; one for mixed models may leave some operators to LiteRT."""
         try:
             return open_exact_reference(self._static, keep)
@@ -242,7 +242,7 @@ class _NumPyReference:
     """A reference runtime written in NumPy, whose outputs are cast to the model's types.
 
     Some operators loop over elements in Python. So its calls are counted, and it gives up at the
-    same place on every machine, which a time limit would not.
+    same tensor id on every machine, which a time limit would not.
     """
 
     exact = False

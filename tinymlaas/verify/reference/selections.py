@@ -16,7 +16,7 @@ from tinymlaas.contract.models.classes import SELECTING_OPERATORS, TFLITE_DETECT
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import FLOAT32_TOLERANCE
-from tinymlaas.models.reference import Place, open_reference
+from tinymlaas.models.reference import TensorId, open_reference
 from tinymlaas.verify.reference.front_ends import to_network_inputs
 from tinymlaas.verify.reference.random_inputs import Sample
 from tinymlaas.verify.reference.runners import ModelFiles
@@ -57,19 +57,21 @@ def find_selection(files: ModelFiles, samples: Sequence[Sample]) -> Selection | 
     """Return the selection for `samples`; None unless the model makes a single list."""
     summary = files.summary
     operators, model_outputs = _list_operators(files)
-    places = {x: (n, k) for n, op in enumerate(operators) for k, x in enumerate(op.outputs)}
+    tensor_ids = {x: (n, k) for n, op in enumerate(operators) for k, x in enumerate(op.outputs)}
     choices = [op for op in operators if op.name in (*SELECTING_OPERATORS, *_ARG_MAX)]
     selection = next((op for op in reversed(choices) if op.name not in _ARG_MAX), None)
-    if selection is None or _find_scores(selection) not in places:
+    if selection is None or _find_scores(selection) not in tensor_ids:
         return None
     # The detection operator gives its scores third, and then their number.
     results = selection.outputs[2:] or selection.outputs[:1]
     if selection.name == _SUPPRESSION:  # inspection has padded its list: see `onnx.suppression`
         for _ in range(_PADDING_NODES):
             results = next(op.outputs for op in operators if results[0] in op.inputs)
-    rivals = [x for x in map(_find_scores, choices) if x in places]
-    kept_places: list[Place] = [places[x] for x in (_find_scores(selection), *results, *rivals)]
-    reference = open_reference(files.static, summary.format, summary.dtype, kept_places)
+    rivals = [x for x in map(_find_scores, choices) if x in tensor_ids]
+    kept_tensor_ids: list[TensorId] = [
+        tensor_ids[x] for x in (_find_scores(selection), *results, *rivals)
+    ]
+    reference = open_reference(files.static, summary.format, summary.dtype, kept_tensor_ids)
     score_lists = []
     contested_lists = []
     for sample in to_network_inputs(summary.front_end, samples):

@@ -12,7 +12,7 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_limits import has_huge_values, has_singular_operators
-from tinymlaas.models.reference import list_places
+from tinymlaas.models.reference import list_tensor_ids
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
@@ -49,9 +49,9 @@ def find_singularities(files: ModelFiles, samples: Sequence[Sequence[Array]]) ->
         UnsupportedModel: the reference cannot run the model, or show its tensors.
     """
     operators = _list_operators(files)
-    places = list_places(files.static, files.summary.format)
-    names = [operators[layer].outputs[output] for layer, output in places]
-    runtime = RuntimeFactory(files, samples[0]).open_standard(keep=places)
+    tensor_ids = list_tensor_ids(files.static, files.summary.format)
+    names = [operators[layer].outputs[output] for layer, output in tensor_ids]
+    runtime = RuntimeFactory(files, samples[0]).open_standard(keep=tensor_ids)
     ratings = []
     for sample in samples:
         tensors = dict(zip(names, runtime.run(sample)[len(files.summary.outputs) :], strict=True))

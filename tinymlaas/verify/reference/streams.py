@@ -2,9 +2,8 @@
 
 Nothing here knows how a module streams, so agreeing with it proves that streaming changes nothing.
 
-A *hop* is the new time steps of one call. `Stream.given` lists the model's inputs that the caller
-supplies, and `Stream.shown` the outputs that it gets. `Stream.state` pairs each other input with
-the output that feeds it.
+A *hop* is the new time steps of one call. `Stream.state` pairs each other input with the output
+that feeds it.
 """
 
 from __future__ import annotations
@@ -50,7 +49,7 @@ class StreamReference:
         """Slide the window by one hop of `inputs`, run the whole model, and feed its state back."""
         stream = self._stream
         window = self._stream.window
-        for position, new in zip(stream.given, inputs, strict=True):
+        for position, new in zip(stream.input_positions, inputs, strict=True):
             slides = window is not None and position in window.inputs
             if window is not None and slides:
                 joined = np.concatenate([self._inputs[position], new], window.axis)
@@ -89,7 +88,7 @@ class StreamReference:
             return False
         inputs = [np.full_like(x, 0.7) if x.dtype.kind == "f" else x for x in self._inputs]
         inputs_with_zero_state = [
-            x if position in self._stream.given else np.zeros_like(x)
+            x if position in self._stream.input_positions else np.zeros_like(x)
             for position, x in enumerate(inputs)
         ]
         if (np.abs(self._model.run(inputs_with_zero_state)[computed]) >= self._limit).any():
@@ -118,7 +117,7 @@ def split_into_hops(samples: Iterable[Sequence[Array]], stream: Stream) -> Itera
                 assert window is not None  # noqa: S101 - for the type checker
                 steps = range(hop * window.hop, (hop + 1) * window.hop)
                 inputs[position] = sample[position].take(steps, window.axis)
-            yield [inputs[number] for number in stream.given]
+            yield [inputs[number] for number in stream.input_positions]
 
 
 def _zero_point_tensor(spec: TensorSpec) -> Array:

@@ -1,7 +1,6 @@
 """Infers likely input ranges for test inputs from the first operators of a TFLite model.
 
-A tensor is *traced* while each of its elements is a known multiple of one input element, plus a
-constant. This file tells a `Tracer` what each operator does to such tensors.
+This file tells a `Tracer` what each operator does to traced tensors.
 """
 
 from __future__ import annotations

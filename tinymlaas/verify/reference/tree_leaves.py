@@ -81,7 +81,7 @@ def trace_trees(
         n: _choose_values(tracer, row, n, feature_branches, is_integral)
         for n, feature_branches in branches.items()
     }
-    missing = {n for n in values if nan and not is_integral[row.places[n]]}
+    missing = {n for n in values if nan and not is_integral[row.flat_indices[n]]}
     search = _TreeSearch(trees, values, missing, row)
     hints.leaves += search.reach_leaves(max_inputs - len(hints.leaves))
     hints.all_leaves &= len(trees) == len(ensemble.trees) and search.reached_all_leaves
@@ -93,7 +93,7 @@ def _choose_values(
     tracer: Tracer, row: AffineTensor, feature: int, branches: Sequence[Branch], integer_mask: Array
 ) -> list[float]:
     """Return the nearest values on both sides of a feature's thresholds, and its sets' members."""
-    input_index = row.places[feature]
+    input_index = row.flat_indices[feature]
     gain = row.gain[feature]
     offset = row.offset[feature]
     # A branch tests either a threshold, or whether the feature is among its set of `members`.
@@ -330,4 +330,4 @@ class _TreeSearch:
             for n, bit in zip(features, bits, strict=True)
         ]
         selection = self._row.rearrange(lambda array: array[features])
-        return selection.places, selection.inputs_for(np.array(values))
+        return selection.flat_indices, selection.inputs_for(np.array(values))

@@ -319,7 +319,7 @@ def make_golden_run_job(archive: Archive, cache: Path) -> RunJob:
         inputs=inputs,
         outputs=outputs,
         samples=samples,
-        places=places,
+        run_targets=places,
         timeout=_TIMEOUT,
     )
 

@@ -1,7 +1,7 @@
 """Runs a module on a simulated machine, in QEMU or Unicorn, with semihosting for its data.
 
-A job's `places` are the machines that may run it, the most similar to the target first. `bench` is
-the folder in which the module is linked and run for one of them.
+A job's `run_targets` are the machines that may run it, the most similar to the target first.
+`bench` is the folder in which the module is linked and run for one of them.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def run_on_machine(job: RunJob) -> JobResult:
         RunFailed: the module crashed, reported an error or did not end in time.
         StackTooDeep: it needs more stack than the largest machine has.
     """
-    machines = [p.where for p in job.places if isinstance(p.where, Machine)]
+    machines = [p.where for p in job.run_targets if isinstance(p.where, Machine)]
     for number, machine in enumerate(machines):
         bench = RunFolder.of(job, number)
         bench.write_inputs(job.samples, job.script)
@@ -100,8 +100,8 @@ def _link_for_machine(bench: RunFolder, machine: Machine) -> Path:
     )
 
 
-def _run_program(bench: RunFolder, place: int, machine: Machine) -> Trace | None:
-    """Link and run the module on `machine`, the job's place number `place`; return any trace."""
+def _run_program(bench: RunFolder, run_target: int, machine: Machine) -> Trace | None:
+    """Link and run the module on `machine`, the job's `run_target`; return any trace."""
     job = bench.job
     program = _link_for_machine(bench, machine)
     entry = f"{job.name}_invoke"
@@ -110,7 +110,9 @@ def _run_program(bench: RunFolder, place: int, machine: Machine) -> Trace | None
     if job.tracing:
         trace = Trace(job.tracing, program, job.target.core, entry, with_capstone=in_unicorn)
     if in_unicorn:
-        done = unicorn.run_program(bench, machine, program, job.places[place].counter or b"", trace)
+        done = unicorn.run_program(
+            bench, machine, program, job.run_targets[run_target].counter or b"", trace
+        )
     else:
         done = qemu.run_program(bench, machine, program, trace)
     if done.returncode != 0:

@@ -82,7 +82,7 @@ def _prepare_run(job: RunJob) -> tuple[RunFolder, list[str]]:
     if record_of(core).runner is None:
         return bench, [f"./{bench.link().name}"]
     command = [_runner_path(core), "-cpu", record_of(core).runner_cpu]
-    if counter := job.places[0].counter:
+    if counter := job.run_targets[0].counter:
         (bench.folder / "count.so").write_bytes(counter)
         command += ["-plugin", "./count.so"]
     return bench, [*command, bench.link(extra=["-static"]).name]
@@ -105,7 +105,7 @@ def run_on_host(job: RunJob) -> JobResult:
     """Link a module with the harness, and run it as a process; runs in the sandbox."""
     bench, command = _prepare_run(job)
     job_result = _run_harness(bench, command)
-    if not job.places[0].counter:
+    if not job.run_targets[0].counter:
         return job_result
     # The plugin writes the instruction count before and after each call. The second call is an
     # empty one, and its count is the overhead.

@@ -60,7 +60,9 @@ def run_in_simavr(job: RunJob) -> JobResult:
         CannotSimulate: no chip has enough memory.
         RunFailed: the module crashed, reported an error or did not end in time.
     """
-    chips = [place.where for place in job.places if isinstance(place.where, Chip)]
+    chips = [
+        run_target.where for run_target in job.run_targets if isinstance(run_target.where, Chip)
+    ]
     for number, chip in enumerate(chips):
         try:
             bench = RunFolder.of(job, number)

@@ -1,7 +1,6 @@
 """Keeps the objects of a vendor's kernel library in the store, for the pool's other workers.
 
-Compiling TFLM takes minutes, which every new machine would otherwise spend again. A pool is the
-group of workers that run one compiler.
+Compiling TFLM takes minutes, which every new machine would otherwise spend again.
 """
 
 from __future__ import annotations

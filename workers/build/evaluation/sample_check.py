@@ -1,8 +1,7 @@
 """Compares a finished module with the reference on the user's own samples.
 
 This is no part of a build: a module is the same whatever samples came with its order, and holds
-none of them. The reference is the interpreter that runs the original model. A module's front end
-computes features from a signal, for the network behind it.
+none of them. A module's front end computes features from a signal, for the network behind it.
 """
 
 from __future__ import annotations
@@ -206,7 +205,7 @@ def _holds_features(file: UserFile, archive: Archive) -> bool:
     # Try to read one sample for the network's own inputs: the features, and any further ones.
     inputs = [tensors.front_end.feeds, *tensors.inputs[1:]]
     if (stream := archive.manifest.stream) is not None:
-        inputs = [stream.inputs[position] for position in stream.given]
+        inputs = [stream.inputs[position] for position in stream.input_positions]
     try:
         read_samples(file, replace(tensors, inputs=inputs, front_end=None, sensor=None), 1)
     except Rejection:

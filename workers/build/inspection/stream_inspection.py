@@ -37,7 +37,9 @@ def add_stream_summary(inspection: InspectedModel, request: StreamRequest) -> In
         program = lower_with_placeholders(
             inspection.model, inspection.format, Switches()
         ) or _stub_program(summary)
-        analysis = analyse_streaming(program, summary.inputs, stream.given, request.hop, request)
+        analysis = analyse_streaming(
+            program, summary.inputs, stream.input_positions, request.hop, request
+        )
         # `share` is the part of the whole model's work that one hop needs.
         macs = round(summary.macs * analysis.share)
         stream = stream.model_copy(update={"window": analysis.window, "macs": macs})

@@ -1,7 +1,7 @@
 """Compares the tensors and state that inferences leave in a module's arena with the reference's.
 
 The arena is the module's working memory. `inner` holds the intermediate tensors of the reference
-interpreter for some samples; its `places` are pairs of a layer and the position of its output.
+interpreter for some samples; its `tensor_ids` are pairs of a layer and the position of its output.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ class ArenaView(Model):
         return len(list(self._pair_with(inner)))
 
     def _pair_with(self, inner: InnerTensors) -> Iterator[tuple[VisibleTensor, Array]]:
-        arrays = dict(zip(inner.places, inner.arrays, strict=True))
+        arrays = dict(zip(inner.tensor_ids, inner.arrays, strict=True))
         for tensor in self.tensors:
             if (reference_array := arrays.get((tensor.layer, tensor.output))) is not None:
                 yield tensor, reference_array

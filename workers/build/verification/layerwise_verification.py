@@ -1,8 +1,8 @@
 """Verifies the module of a mixed or quantised model in stretches; see `reference.stepwise`.
 
-A mixed model has both quantised and float layers. A stretch is the part of a model between two
-quantised tensors that the module shows. The reference restarts from each, so that errors do not
-accumulate. A rounding is "hidden" if the module does not show its result.
+A stretch is the part of a model between two quantised tensors that the module shows. The reference
+restarts from each, so that errors do not accumulate. A rounding is "hidden" if the module does not
+show its result.
 
 A second build keeps the tensors between the layers, and must give the same outputs. It runs on the
 host if the board is too small, or for a quantised ONNX model from 50 million MACs. If such a large

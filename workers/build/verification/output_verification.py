@@ -1,9 +1,9 @@
 """Compares a module's outputs with the reference runtime's, and reports the test coverage.
 
-Golden vectors are the first few test inputs with their expected outputs, which a module stores.
-A stretch is a part of the model between two quantised tensors, which is compared by itself. A mixed
-model has both quantised and float layers. The export check says whether the model file was compared
-with the framework's model that it was exported from.
+Golden vectors are the first few test inputs with their expected outputs, which a module stores. A
+stretch is a part of the model between two quantised tensors, which is compared by itself. The
+export check says whether the model file was compared with the framework's model that it was
+exported from.
 """
 
 from __future__ import annotations

@@ -340,7 +340,7 @@ def _validate_reference(
             needed=golden_vectors.needed,
             remark=golden_vectors.remark,
             searched=golden_vectors.searched,
-            inner_places=golden_vectors.inner.places,
+            inner_places=golden_vectors.inner.tensor_ids,
             inner_samples=golden_vectors.inner.samples,
         )
     except ValidationError:
@@ -435,7 +435,7 @@ def _load_cached_reference(key: keys.Key, summary: ModelSummary, store: ObjectSt
     members = len(specs) + 1
     bound = _max_samples(summary) * sum(spec.nbytes for spec in specs)
     if summary.format is ModelFormat.TFLITE:
-        members = members + inner_tensors.MAX_PLACES
+        members = members + inner_tensors.MAX_TENSOR_IDS
         bound = bound + inner_tensors.MAX_BYTES
     bound += members * _OVERHEAD_BYTES
     object_info = store.head(key)

@@ -1,8 +1,7 @@
 """Compares a module's outputs with the reference's, each sample against its own range.
 
-The reference is the interpreter that runs the original model. `golden` are the test vectors that
-the module stores; their outputs help to find the typical range. `bounds` has each output's
-tolerance, as a share of its range.
+`golden` are the test vectors that the module stores; their outputs help to find the typical range.
+`bounds` has each output's tolerance, as a share of its range.
 """
 
 from __future__ import annotations

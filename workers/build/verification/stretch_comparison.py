@@ -1,10 +1,9 @@
 """Verifies a module in stretches, where no single tolerance suits all of its layers.
 
 A stretch is the part of a model between two quantised tensors. The reference restarts from the
-module's values at each, so that errors do not accumulate; see `layerwise_verification`. A mixed
-model has both quantised and float layers. `golden` are the test vectors that a module stores, and
-their `proven` outputs, if set, are the module's own. A result is `whole` if the module has shown
-every rounding.
+module's values at each, so that errors do not accumulate; see `layerwise_verification`. `golden`
+are the test vectors that a module stores, and their `proven` outputs, if set, are the module's own.
+A result is `whole` if the module has shown every rounding.
 """
 
 from __future__ import annotations

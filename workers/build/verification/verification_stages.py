@@ -1,8 +1,8 @@
 """Runs the stages of a build that verify its module: link, reference, run and compare.
 
-The reference is the interpreter that runs the original model. A candidate is one way to compile
-that model. An `unlinked` module stays source code for a library that only the user has; stand-ins
-are our substitutes for that library. `evidence` is the outcome so far.
+A candidate is one way to compile that model. An `unlinked` module stays source code for a library
+that only the user has; stand-ins are our substitutes for that library. `evidence` is the outcome so
+far.
 """
 
 from __future__ import annotations

@@ -4,7 +4,6 @@ The engine runs every layer as the same six nested loops (`Loops`), with the cou
 jumps of that layer's table entry. It has parallel multipliers, its lanes, which compute one group
 of output channels at a time. A word of memory has one byte for each lane, and in a buffer every
 `run` bytes start a new word. A scale is the bias, multiplier and shifts that turn a sum into int8.
-`places` always maps a buffer to its address in bytes.
 """
 
 from __future__ import annotations
@@ -102,12 +101,12 @@ class Tables:
 
 def build_tables(layers: Sequence[EngineLayer], lanes: int) -> Tables:
     """Build the layer table and memory contents for an FPGA engine with `lanes` multipliers."""
-    places, words = _allocate_buffers(layers, lanes)
+    addresses, words = _allocate_buffers(layers, lanes)
     rows = []
     weights = list[Array]()
     scales = list[RequantParams]()
     for layer in layers:
-        rows.append(_make_row(layer, lanes, places, sum(map(len, weights)), len(scales)))
+        rows.append(_make_row(layer, lanes, addresses, sum(map(len, weights)), len(scales)))
         if layer.kind not in (EngineOperation.LOAD, EngineOperation.SEND):
             weights.append(_pack_weight_words(layer.weights, lanes))
             scales += layer.scales
@@ -208,12 +207,12 @@ def _make_cursor(start: int, steps: Loops, counts: Loops) -> AddressCounter:
 
 
 def _make_row(
-    layer: EngineLayer, lanes: int, places: dict[EngineBuffer, int], weight: int, scale: int
+    layer: EngineLayer, lanes: int, addresses: dict[EngineBuffer, int], weight: int, scale: int
 ) -> LayerRow:
     """Return a layer's table entry; `weight` and `scale` are the addresses of its first ones."""
     rows, columns, channels = layer.output
     active_lanes = 1 if layer.kind in _ONE_LANE_KINDS else min(lanes, channels)
-    window, start, steps = _read_pattern(layer, lanes, places)
+    window, start, steps = _read_pattern(layer, lanes, addresses)
     counts = (*window, -(-channels // active_lanes), columns, rows)
     taps = prod(window)
     group_step = taps if len(layer.weights) > 1 else 0  # one row of weights serves all channels
@@ -239,18 +238,18 @@ def _make_row(
         # A group takes `taps` cycles to compute, and one cycle for each result to requantise.
         pause=max(active_lanes - taps, 0),
         scale=scale,
-        target=places[layer.target] if layer.target else 0,
+        target=addresses[layer.target] if layer.target else 0,
         run=layer.target.run if layer.target else 1,
     )
 
 
 def _read_pattern(
-    layer: EngineLayer, lanes: int, places: dict[EngineBuffer, int]
+    layer: EngineLayer, lanes: int, addresses: dict[EngineBuffer, int]
 ) -> tuple[Loops, int, Loops]:
     """Return how an FPGA layer reads its input: window loop counts, start address and strides."""
     buffer = layer.source.buffer
     (_, height, width, depth) = layer.weights.shape
-    start = places[buffer]
+    start = addresses[buffer]
     if layer.kind is EngineOperation.LOAD:
         return (1, 1, 1), 0, (0,) * 6
     if layer.flat:
@@ -270,7 +269,7 @@ def _read_pattern(
     window_strides = layer.dilation[1] * column_stride, layer.dilation[0] * row_stride
     if layer.other:
         # An ADD: the window's second row is the same element of the other input.
-        window_strides = 0, places[layer.other.buffer] - places[buffer]
+        window_strides = 0, addresses[layer.other.buffer] - addresses[buffer]
     steps = (
         channel_stride,
         *window_strides,

@@ -1,7 +1,6 @@
 """Generates the inner loops of GPU convolutions, pools and reductions, one thread per output.
 
-`k` is the kernel builder and `x` the input. `place` holds the coordinates of a thread's output
-element, which for an image are batch, row, column and channel.
+`k` is the kernel builder and `x` the input.
 """
 
 from __future__ import annotations
@@ -26,29 +25,32 @@ from tinymlaas.workers.compilers.gpu.kernel import Expr, GpuKernel, GpuTensor, o
 def loop_over_window(
     k: GpuKernel,
     layer: Convolution | ConvolutionF32 | PoolLayer | PoolF32Layer,
-    place: Sequence[Expr],
+    coordinates: Sequence[Expr],
     size: Sequence[int],
     dilation: Sequence[int] = (1, 1),
 ) -> Iterator[tuple[Expr, Expr]]:
-    """Loop over the sliding window of the output at `place`, in a GPU kernel.
+    """Loop over the sliding window of the output at `coordinates`, in a GPU kernel.
 
     Yields the index of the filter tap, and the offset of its input pixel. Padding is skipped.
     """
     _, height, width, depth = layer.input_shape
     with k.nested_loops(size) as taps:
         y, x = (
-            k.let(place[1 + n] * layer.stride[n] + taps[n] * dilation[n] - layer.padding[n])
+            k.let(coordinates[1 + n] * layer.stride[n] + taps[n] * dilation[n] - layer.padding[n])
             for n in (0, 1)
         )
         with k.if_block(y >= 0, y < height, x >= 0, x < width):
-            yield taps[0] * size[1] + taps[1], k.let(((place[0] * height + y) * width + x) * depth)
+            yield (
+                taps[0] * size[1] + taps[1],
+                k.let(((coordinates[0] * height + y) * width + x) * depth),
+            )
 
 
 def emit_convolution_loops(
     k: GpuKernel,
     layer: Convolution | ConvolutionF32,
     x: GpuTensor,
-    place: Sequence[Expr],
+    coordinates: Sequence[Expr],
     zero: int = 0,
 ) -> Expr:
     """Generate the GPU loops that accumulate one convolution output; return the accumulator.
@@ -58,9 +60,9 @@ def emit_convolution_loops(
     """
     _, rows, columns, depth = layer.weights.shape
     weights = k.constant(layer.weights)
-    channel = place[3]
+    channel = coordinates[3]
     total = k.declare(0.0 if x.dtype.kind == "f" else 0)
-    with loop_over_window(k, layer, place, (rows, columns), layer.dilation) as (tap, pixel):
+    with loop_over_window(k, layer, coordinates, (rows, columns), layer.dilation) as (tap, pixel):
         if isinstance(layer, DepthwiseLayer | DepthwiseF32Layer):
             input_channel = tirx.truncdiv(channel, depth // layer.input_shape[3])
             total.value += (x[pixel + input_channel] - zero) * weights[tap * depth + channel]
@@ -79,11 +81,11 @@ def emit_pool(
     k: GpuKernel, layer: PoolLayer | PoolF32Layer, x: GpuTensor, item: Expr
 ) -> tuple[Expr, Expr]:
     """Generate the GPU loops over a pooling window; return its maximum or sum, and pixel count."""
-    place = k.unravel_index(item, layer.output_shape)
+    coordinates = k.unravel_index(item, layer.output_shape)
     total = k.declare(0.0 if x.dtype.kind == "f" else 0)
     pixels = k.declare(0)
-    with loop_over_window(k, layer, place, layer.window) as (_, pixel):
-        value = k.let(x[pixel + place[3]])
+    with loop_over_window(k, layer, coordinates, layer.window) as (_, pixel):
+        value = k.let(x[pixel + coordinates[3]])
         if layer.kind == "max":
             # The first pixel starts the maximum.
             with k.if_block(tirx.any(pixels.value < 1, value > total.value)):
@@ -101,8 +103,10 @@ def emit_sum(
     # `kept` and `reduced` list the axes that remain and that are summed, as (count, stride).
     output_shape, counts = ([count for count, _ in axes] for axes in (layer.kept, layer.reduced))
     item = k.set_thread_count(prod(output_shape))
-    place = k.unravel_index(item, output_shape)
+    coordinates = k.unravel_index(item, output_shape)
     total = k.declare(0.0 if x.dtype.kind == "f" else 0)
     with k.nested_loops(counts) as inner:
-        total.value += x[offset([*place, *inner], [s for _, s in (*layer.kept, *layer.reduced)])]
+        total.value += x[
+            offset([*coordinates, *inner], [s for _, s in (*layer.kept, *layer.reduced)])
+        ]
     return item, total.value, prod(counts)

@@ -112,7 +112,7 @@ def test_state_in_the_arena_equals_the_references(
             reference = make_reference(files).head(100)
             assert not planted_faults.Check(job, files, module).find_fault(reference)
         states += sum(
-            (t.layer, t.output) in reference.inner.places for t in module.compiled.visible
+            (t.layer, t.output) in reference.inner.tensor_ids for t in module.compiled.visible
         )
     assert states
 

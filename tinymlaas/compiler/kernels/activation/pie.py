@@ -1,9 +1,7 @@
 """Lookup tables of int8 on the ESP32-S3's vector unit, which loads one entry an instruction.
 
 PIE is Espressif's name for that unit. Its instructions begin with ``ee.``, and q0 to q7 are its
-registers of 16 bytes. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to
-`free_bytes` do not enlarge the arena, the module's working memory, and `max_bytes` is the hard
-limit. An *updatable* module can be given retrained weights later, so its C must not depend on them.
+registers of 16 bytes.
 """
 
 from __future__ import annotations

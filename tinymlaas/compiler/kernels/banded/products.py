@@ -2,11 +2,6 @@
 
 In a banded matrix, each row is zero outside one run of columns, its *band*. Only the bands are
 stored. A *tap* is one weight of a band.
-
-A *folded* layer has its input's zero point included in the bias. It is *narrow* if its sums and
-shifts are small enough for the short form of requantisation. A *far* constant stays in an AVR's
-flash, instead of being copied to RAM; `traits.flash` is set only on AVR. MVE is Helium, Arm's
-vector extension.
 """
 
 from __future__ import annotations

@@ -3,8 +3,7 @@
 Each layer keeps only the rows that its window spans, in a ring. Nothing is computed twice.
 
 A *ring* is a circular buffer of rows. `g` is a layer's geometry: the sizes of its images and of its
-window. A *tap* is one position of that window. A *far* constant stays in an AVR's flash, instead of
-being copied to RAM; `traits.flash` is set only on AVR.
+window.
 """
 
 from __future__ import annotations

@@ -2,9 +2,6 @@
 
 A strip is a few rows of an image. The tensors within the chain are never stored whole, which saves
 RAM. A tick is one time step of the schedule; `timetable` explains it.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*packer* is a function that arranges a layer's trained values as the arrays that a kernel reads.
 """
 
 from __future__ import annotations

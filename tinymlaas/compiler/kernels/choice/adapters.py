@@ -1,9 +1,7 @@
 """Adapts functions that write kernels to the `Writer` signature, which `table` expects.
 
 A `Writer` takes a layer, the name of its C function and the context. It returns the kernel, or None
-if the layer is unsuited. A *specialised* kernel has its layer's shapes as constants. An *updatable*
-module can be given retrained weights later, so its C must not depend on them. A *packer* is a
-function that arranges a layer's trained values as the arrays that a kernel reads.
+if the layer is unsuited. A *specialised* kernel has its layer's shapes as constants.
 """
 
 from __future__ import annotations

@@ -4,9 +4,6 @@ A row's band is the run of columns outside which its weights are zero.
 
 A band is summed by a simple loop, while a full matrix has tiles or vectors. So the faster a core's
 dense kernels are, the narrower the bands must be.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. MVE is
-Helium, Arm's vector extension.
 """
 
 from __future__ import annotations

@@ -4,9 +4,7 @@ A condition that only one kernel has belongs in that kernel's writer.
 
 A layer is summed *pairwise* if partial sums are added in a tree, for precision. One that is
 `in_order` must add its terms one by one, as TFLite does. `MAX_TAPS` is the most products that a
-soft-float kernel adds as integers before it rounds. A *tap* is one input of a weighted sum, or its
-weight. An *updatable* module can be given retrained weights later, so its C must not depend on
-them.
+soft-float kernel adds as integers before it rounds.
 
 The writers have further conditions on weights, biases and scales. ``docs/kernels.md`` lists them
 all, with what one odd channel costs.

@@ -5,8 +5,7 @@ They differ only in which families they ask for, and with which scratch budget.
 Scratch is the temporary RAM of a kernel. Unless a budget is `final`, a larger one may follow.
 
 The *tier* of a kernel is its class of speed. A *writer* is the function that generates a kernel's
-C. `masked` wraps one so that it sees no trained values. An *updatable* module can be given
-retrained weights later, so its C must not depend on them.
+C. `masked` wraps one so that it sees no trained values.
 """
 
 from __future__ import annotations

@@ -5,8 +5,7 @@ in the model, such as a time step of an LSTM. A product *leaves* its loop if it 
 turns at once, before the loop. A *tile* is the rows that a fast kernel computes together.
 
 `isa.pie` and `isa.p4_pie` are the vector units of the ESP32-S3 and of the ESP32-P4. The bare
-numbers in comparisons below are the fewest MACs, or results, at which a fast kernel pays. MVE is
-Helium, Arm's vector extension.
+numbers in comparisons below are the fewest MACs, or results, at which a fast kernel pays.
 
 Three choices are made here, each against a layer's smaller generic kernel. A *fast* kernel is
 tuned for the core's instructions, including those of the two vector units. The *SIMD* kernels are

@@ -1,8 +1,4 @@
-"""Chooses how much room an updatable module has for trees or support vectors.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*packer* is a function that arranges a layer's trained values as the arrays that a kernel reads.
-"""
+"""Chooses how much room an updatable module has for trees or support vectors."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Writes the kernels that compare their input with stored points: SVMs and distances.
 
-The *capacity* is the bytes that are reserved for the support vectors of later models. An
-*updatable* module can be given retrained weights later, so its C must not depend on them. In such a
+The *capacity* is the bytes that are reserved for the support vectors of later models. In such a
 module, a *masked* layer has C expressions in place of its trained numbers; `unmasked` returns the
 real one.
 """

@@ -5,9 +5,7 @@
   objective ``flash``, and when the table would be too large.
 * `tree_block` is the table of an updatable module, whose code takes any trees that fit.
 
-A *vote* is the weight that a leaf adds to a score. An *updatable* module can be given retrained
-weights later, so its C must not depend on them. A *far* constant stays in an AVR's flash, instead
-of being copied to RAM; `traits.flash` is set only on AVR.
+A *vote* is the weight that a leaf adds to a score.
 """
 
 from __future__ import annotations

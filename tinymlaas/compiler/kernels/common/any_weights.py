@@ -6,10 +6,6 @@ flag. The kernel checks that flag first, and then calls a slower, general routin
 
 A packer is the function that arranges a layer's trained values for a kernel. Its array ``numbers``
 holds the input's and the output's zero point, the activation's two bounds, and that flag.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*folded* layer has its input's zero point included in the bias. MVE is Helium, Arm's vector
-extension.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """Writes calls of the CMSIS-NN API, so that Arm's own sources can take the place of ours.
 
 A layer's constants are named by suffixes: ``w`` weights, ``b`` biases, ``m`` multipliers and ``s``
-shifts. An *updatable* module can be given retrained weights later, so its C must not depend on
-them.
+shifts.
 """
 
 from __future__ import annotations

@@ -1,8 +1,6 @@
 """The C text of one layer (`KernelCode`), and the pieces that it is written with.
 
-Such constants of an updatable module as were trained lie in one replaceable *block*. An *updatable*
-module can be given retrained weights later, so its C must not depend on them. A *packer* is a
-function that arranges a layer's trained values as the arrays that a kernel reads.
+Such constants of an updatable module as were trained lie in one replaceable *block*.
 """
 
 from __future__ import annotations

@@ -3,9 +3,7 @@
 A *folded* layer has its input's zero point added into the bias. It is *narrow* if its sums and
 shifts allow the short requantisation. It *saturates* if its activation's bounds are those of int8.
 
-`self.folded` is a `StandIn` in an updatable module: a placeholder that hides the trained values. An
-*updatable* module can be given retrained weights later, so its C must not depend on them. MVE is
-Helium, Arm's vector extension.
+`self.folded` is a `StandIn` in an updatable module: a placeholder that hides the trained values.
 """
 
 from __future__ import annotations

@@ -5,9 +5,6 @@ that do not suit that.
 
 A layer's scaling is `short` if it follows the rule of int8 layers, as TFLite does for a bias of
 int32. Otherwise its multipliers have 15 bits, and are applied to a sum of 64 bits.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*packer* is a function that arranges a layer's trained values as the arrays that a kernel reads.
 """
 
 from __future__ import annotations

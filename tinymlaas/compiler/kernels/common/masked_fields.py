@@ -2,9 +2,6 @@
 
 That code gets a layer whose trained numbers are C expressions, which read the module's constants,
 and whose trained arrays have only a shape and a type. So no value can end up in the C.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*packer* is a function that arranges a layer's trained values as the arrays that a kernel reads.
 """
 
 from __future__ import annotations

@@ -3,9 +3,7 @@
 If `KernelContext.updatable` is true, a kernel must get every trained value through a packer, and
 its C must not depend on those values. Other kernels are not chosen.
 
-A *fixed* constant depends only on the model's architecture, so no update changes it. An *updatable*
-module can be given retrained weights later, so its C must not depend on them. A *packer* is a
-function that arranges a layer's trained values as the arrays that a kernel reads.
+A *fixed* constant depends only on the model's architecture, so no update changes it.
 """
 
 from __future__ import annotations

@@ -7,11 +7,6 @@ extreme scales take a third form, which sums in assembly and rescales in C.
 The dual MAC adds two products of int16 in one instruction. Two weights are stored in one int16, so
 its sums are 2^8 times too large. A weight of −128 may *wrap* there, and then needs a *correction*
 at run time; see `packers.weight_pairs`.
-
-A *tap* is one input of a weighted sum, or its weight. An *updatable* module can be given retrained
-weights later, so its C must not depend on them. A *folded* layer has its input's zero point
-included in the bias. It is *narrow* if its sums and shifts are small enough for the short form of
-requantisation.
 """
 
 from __future__ import annotations

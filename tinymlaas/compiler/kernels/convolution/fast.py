@@ -6,13 +6,6 @@ Arm's dual MAC, ``vectors`` for Helium, ``halves`` for cores without fast signed
 for those with many registers, and ``packed``, with two pixels in a word, for RV32.
 With `in_segment`, the layer is the part of `segments.py`: Helium then reads its windows in place,
 and the dual MAC's quads share their columns.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*folded* layer has its input's zero point included in the bias. It is *narrow* if its sums and
-shifts are small enough for the short form of requantisation. `store` packs a layer's weights as C
-constants. `finish` adds to an updatable module's kernel a slower fallback, for weights that do not
-suit it. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes` do
-not enlarge the arena, the module's working memory, and `max_bytes` is the hard limit.
 """
 
 from __future__ import annotations

@@ -6,9 +6,7 @@ in a tree, which loses less precision in a long sum.
 
 An *indirect* product reads them through a pointer to each pixel. A layer that is `in_order` must
 add its terms one by one, as TFLite does. `traits.scalar_arm` is a Cortex-M with an FPU but without
-vectors of floats. An *updatable* module can be given retrained weights later, so its C must not
-depend on them. `traits.tiled` says that loops may be tiled and unrolled; it is off if the objective
-is flash.
+vectors of floats.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Convolutions of int8 and int16, plain and transposed, as calls of the kernel library.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them.
-"""
+"""Convolutions of int8 and int16, plain and transposed, as calls of the kernel library."""
 
 from __future__ import annotations
 

@@ -5,9 +5,7 @@ groups share one C function, which gets their constants as arguments.
 
 A *tile* is a rectangle of output pixels, and its *patch* the input pixels that it reads. `inner`
 writes the kernel of one plain convolution, given the layer, a name and the most scratch bytes; it
-returns None if none fits. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to
-`free_bytes` do not enlarge the arena, the module's working memory, and `max_bytes` is the hard
-limit.
+returns None if none fits.
 """
 
 from __future__ import annotations

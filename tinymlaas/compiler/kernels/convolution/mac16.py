@@ -4,13 +4,7 @@ The unit takes 16-bit operands, so both are widened into scratch: the inputs of 
 once, and then one channel's weights at a time. Weights stay int8 in flash, read once a tile.
 Masking is the cheapest way to widen a word of four bytes. It gives x + 128 and 256 × w.
 
-A *column* is the window of one pixel in scratch. A *tap* is one input of a weighted sum, or its
-weight. An *updatable* module can be given retrained weights later, so its C must not depend on
-them. A *folded* layer has its input's zero point included in the bias. `store` packs a layer's
-weights as C constants. `finish` adds to an updatable module's kernel a slower fallback, for weights
-that do not suit it. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to
-`free_bytes` do not enlarge the arena, the module's working memory, and `max_bytes` is the hard
-limit.
+A *column* is the window of one pixel in scratch.
 """
 
 from __future__ import annotations

@@ -4,9 +4,7 @@ Windows are copied into columns as for the ESP32-S3. Here each lane sums one out
 instruction multiplies one input with its 16 weights, and loads later weights straight from flash.
 
 A *column* is one pixel's window in scratch, and a *tile* the pixels that are computed at a time.
-QACC is the accumulator that has a sum for each lane. A *tap* is one input of a weighted sum, or its
-weight. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes` do
-not enlarge the arena, the module's working memory, and `max_bytes` is the hard limit.
+QACC is the accumulator that has a sum for each lane.
 """
 
 from __future__ import annotations

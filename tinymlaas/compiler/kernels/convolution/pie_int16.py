@@ -4,7 +4,7 @@ Each window is split into its high and its low bytes, and both pass through the 
 int8. So the weights are read from flash as they are, and a sum may have more than 32 bits.
 
 A *tile* is the pixels that are computed at a time. The scratch has their sums, and then their
-windows. A *tap* is one input of a weighted sum, or its weight.
+windows.
 """
 
 from __future__ import annotations

@@ -14,9 +14,6 @@ dilation, only every `period`-th window of a track shares inputs, so a track has
 A segment holds every `dilation`-th *slice* of the input, and a window begins `advance` slices after
 the one before. A slice is the taps of a window at one place along the track. For windows of several
 rows this is MEC (Cho and Brand, "Memory-efficient Convolution for Deep Neural Network", 2017).
-
-The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes` do not
-enlarge the arena, the module's working memory, and `max_bytes` is the hard limit.
 """
 
 from __future__ import annotations

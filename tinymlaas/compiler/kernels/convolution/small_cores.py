@@ -1,9 +1,6 @@
 """Compact int8 kernels for 8- and 16-bit cores; on AVR the weights stay in flash.
 
-A *filter* is one output channel's weights, with its bias and scale. A *tap* is one input of a
-weighted sum, or its weight. An *updatable* module can be given retrained weights later, so its C
-must not depend on them. A *far* constant stays in an AVR's flash, instead of being copied to RAM;
-`traits.flash` is set only on AVR.
+A *filter* is one output channel's weights, with its bias and scale.
 """
 
 from __future__ import annotations

@@ -3,11 +3,6 @@
 Tiles follow one another in row-major order, each for all channels at once. If the last tile of a
 layer with a window would be short, it begins earlier and computes some pixels twice. Pointwise
 layers work in place, since a tile's columns hold all its inputs. So they end in single pixels.
-
-A `draft` is the `KernelBuilder` of a layer, which writes its constants and its requantisation. A
-*tap* is one input of a weighted sum, or its weight. A *folded* layer has its input's zero point
-included in the bias. An *updatable* module can be given retrained weights later, so its C must not
-depend on them. MVE is Helium, Arm's vector extension.
 """
 
 from __future__ import annotations

@@ -5,10 +5,7 @@ p of both axes are further channels of a convolution with a smaller window, whos
 copied to their places. Phases with one tap fewer have a convolution of their own. It all works on
 small tiles. A step is one value of i: it gives an output for each phase.
 
-A *tap* is one position of the window. A *tile* is a rectangle of steps, and its *patch* the input
-pixels that it reads. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to
-`free_bytes` do not enlarge the arena, the module's working memory, and `max_bytes` is the hard
-limit.
+A *tile* is a rectangle of steps, and its *patch* the input pixels that it reads.
 """
 
 from __future__ import annotations

@@ -2,12 +2,6 @@
 
 The input is copied into a plane with its padding, so that no kernel knows about borders; int8
 becomes int16 on the way. Float sums keep the order of TFLite's reference kernels.
-
-A *tap* is one input of a weighted sum, or its weight. An *updatable* module can be given retrained
-weights later, so its C must not depend on them. A *folded* layer has its input's zero point
-included in the bias. It is *narrow* if its sums and shifts are small enough for the short form of
-requantisation. `store` packs a layer's weights as C constants. `finish` adds to an updatable
-module's kernel a slower fallback, for weights that do not suit it.
 """
 
 from __future__ import annotations

@@ -4,11 +4,7 @@ A module has a kernel for each tier of processor, and they all read the same wei
 sixteen channels, in which four taps of each channel follow each other.
 
 A *tier* is one level of SIMD support, such as AVX2 or AVX-512 VNNI. A *quad* is four adjacent taps,
-and the *plane* the padded copy of the input in scratch. A *tap* is one input of a weighted sum, or
-its weight. A *folded* layer has its input's zero point included in the bias. `store` packs a
-layer's weights as C constants. `finish` adds to an updatable module's kernel a slower fallback, for
-weights that do not suit it. An *updatable* module can be given retrained weights later, so its C
-must not depend on them.
+and the *plane* the padded copy of the input in scratch.
 """
 
 from __future__ import annotations

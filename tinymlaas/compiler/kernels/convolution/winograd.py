@@ -4,11 +4,7 @@ With twice the usual matrix G all numbers are integers, and the result is exactl
 accumulator. Nine int8 weights become sixteen int16. A tile of 2×2 results is computed from 4×4
 inputs, with 16 multiplications instead of 36. The kernel works on four tiles at a time.
 
-The dual MAC is the instruction of Arm's DSP extension that adds two products of int16. An
-*updatable* module can be given retrained weights later, so its C must not depend on them. A
-*folded* layer has its input's zero point included in the bias. `store` packs a layer's weights as C
-constants. `finish` adds to an updatable module's kernel a slower fallback, for weights that do not
-suit it.
+The dual MAC is the instruction of Arm's DSP extension that adds two products of int16.
 """
 
 from __future__ import annotations

@@ -1,13 +1,8 @@
 """The fast int8 dense kernel for Arm's DSP instructions: eight channels share each input load.
 
-A *tap* is one input. Two weights are stored in one int16, so the sums are 2^8 times too large. A
-weight of −128 may *wrap* there, and then needs a *correction* at run time. If a layer has no
-one-step `scale` for such sums, its rows are summed in *parts*. `packers.weight_pairs` has details.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*folded* layer has its input's zero point included in the bias. It is *uniform* if all its channels
-have the same multiplier and shift. `store` packs a layer's weights as C constants. `finish` adds to
-an updatable module's kernel a slower fallback, for weights that do not suit it.
+Two weights are stored in one int16, so the sums are 2^8 times too large. A weight of −128 may
+*wrap* there, and then needs a *correction* at run time. If a layer has no one-step `scale` for such
+sums, its rows are summed in *parts*. `packers.weight_pairs` has details.
 """
 
 from __future__ import annotations

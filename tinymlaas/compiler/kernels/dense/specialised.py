@@ -1,10 +1,4 @@
-"""FULLY_CONNECTED: four output channels share each load of the input.
-
-A `draft` is the `KernelBuilder` of a layer, which writes its constants and its requantisation. A
-*tap* is one input of a weighted sum, or its weight. A *folded* layer has its input's zero point
-included in the bias. It is *uniform* if all its channels have the same multiplier and shift. MVE is
-Helium, Arm's vector extension.
-"""
+"""FULLY_CONNECTED: four output channels share each load of the input."""
 
 from __future__ import annotations
 

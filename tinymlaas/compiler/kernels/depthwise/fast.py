@@ -1,11 +1,6 @@
 """3×3 DEPTHWISE_CONV_2D for the dual MAC, with a channel's weights in registers.
 
-The dual MAC is Arm's instruction that adds two products of int16. Each channel is first copied into
-a *plane*: its padded image in scratch, as int16. An *updatable* module can be given retrained
-weights later, so its C must not depend on them. A *folded* layer has its input's zero point
-included in the bias. `store` packs a layer's weights as C constants. `finish` adds to an updatable
-module's kernel a slower fallback, for weights that do not suit it. `context.decline` records for
-the user why a layer is unsuited, and returns None.
+Each channel is first copied into a *plane*: its padded image in scratch, as int16.
 """
 
 from __future__ import annotations

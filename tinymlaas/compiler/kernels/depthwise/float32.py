@@ -2,7 +2,6 @@
 
 `traits.vfp` is set on a core with Arm's FPU. `traits.multiply_add` names the multiply-add that is
 written in assembly, if any. A kernel's `width` is the number of channels that it computes together.
-`traits.tiled` says that loops may be tiled and unrolled; it is off if the objective is flash.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Depthwise convolutions of int8 and int16 as calls of the kernel library.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them.
-"""
+"""Depthwise convolutions of int8 and int16 as calls of the kernel library."""
 
 from __future__ import annotations
 

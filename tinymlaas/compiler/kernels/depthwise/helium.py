@@ -6,11 +6,6 @@ rows, of which the next band keeps those that it needs too.
 
 A plane is the padded image of one channel, in scratch. A tap is one weight of the window. A `sweep`
 is the layer as the kernel passes over it: as it is, or with height and width exchanged.
-
-A *folded* layer has its input's zero point included in the bias. `store` packs a layer's weights as
-C constants. `finish` adds to an updatable module's kernel a slower fallback, for weights that do
-not suit it. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes`
-do not enlarge the arena, the module's working memory, and `max_bytes` is the hard limit.
 """
 
 from __future__ import annotations

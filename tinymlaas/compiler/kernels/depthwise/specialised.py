@@ -13,9 +13,7 @@ neighbouring outputs read the same words.
 
 On ARMv6-M, where only unsigned bytes load in one instruction, the plane holds x + 128.
 
-A *tap* is one position of the window. The dual MAC is the DSP instruction that adds two products of
-int16. A `draft` is the `KernelBuilder` of a layer, which writes its constants and its
-requantisation. MVE is Helium, Arm's vector extension.
+The dual MAC is the DSP instruction that adds two products of int16.
 """
 
 from __future__ import annotations

@@ -1,9 +1,6 @@
 """Describes an int8 or int16 depthwise layer for the fast kernels, optionally transposed.
 
-A `StandIn` is the folded layer of such a module, whose numbers are read at run time. An *updatable*
-module can be given retrained weights later, so its C must not depend on them. A *folded* layer has
-its input's zero point included in the bias. It is *narrow* if its sums and shifts are small enough
-for the short form of requantisation.
+A `StandIn` is the folded layer of such a module, whose numbers are read at run time.
 """
 
 from __future__ import annotations

@@ -4,14 +4,11 @@ A kernel walks along each line of the image, with one channel or, on Helium, wit
 is loaded once, and added to the sums of all outputs that see it. So no scratch is needed, and a
 result may overwrite the input at its place.
 
-A *tap* is one weight of the window. A *turn* is one iteration of the walk: it takes as many new
-inputs as the stride, and finishes one output.
+A *turn* is one iteration of the walk: it takes as many new inputs as the stride, and finishes one
+output.
 
 A `sweep` is the layer as the kernel sees it; it is `turned`, that is transposed, if its taps lie in
-a column. A *folded* layer has its input's zero point included in the bias. `store` packs a layer's
-weights as C constants. `finish` adds to an updatable module's kernel a slower fallback, for weights
-that do not suit it. An *updatable* module can be given retrained weights later, so its C must not
-depend on them.
+a column.
 """
 
 from __future__ import annotations

@@ -3,14 +3,8 @@
 Neighbouring outputs of a row share each load of a weight and of an input. For the dual MAC the
 plane is of int16, and a channel's weights are first spread into the pairs that meet its words.
 
-The plane is the padded image of one channel, in scratch. The dual MAC is Arm's instruction that
-adds two products of int16. A `sweep` is the layer as the kernel passes over it: as it is, or with
-height and width exchanged.
-
-A *folded* layer has its input's zero point included in the bias. `store` packs a layer's weights as
-C constants. `finish` adds to an updatable module's kernel a slower fallback, for weights that do
-not suit it. An *updatable* module can be given retrained weights later, so its C must not depend on
-them.
+The plane is the padded image of one channel, in scratch. A `sweep` is the layer as the kernel
+passes over it: as it is, or with height and width exchanged.
 """
 
 from __future__ import annotations

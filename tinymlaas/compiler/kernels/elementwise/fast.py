@@ -3,10 +3,7 @@
 A sum or a difference of int8 becomes one weighted sum, if factors are found that give TFLite's
 result for all inputs. That sum is ``(first * x + second * y + offset) >> shift``.
 
-The True that is passed to `requant` selects its short form, which only shifts right. An *updatable*
-module can be given retrained weights later, so its C must not depend on them. A *packer* is a
-function that arranges a layer's trained values as the arrays that a kernel reads. MVE is Helium,
-Arm's vector extension.
+The True that is passed to `requant` selects its short form, which only shifts right.
 """
 
 from __future__ import annotations

@@ -4,9 +4,7 @@ For each of its elements, the result is a pair of straight lines in the other op
 (`packers.int8_lines`). So the kernels walk down the columns that share such an element.
 
 The *fixed* operand is the one that repeats. A kernel's *numbers* are the constants from which it
-derives the lines; `LINES` names them. PIE is the ESP32-S3's vector unit. An *updatable* module can
-be given retrained weights later, so its C must not depend on them. MVE is Helium, Arm's vector
-extension.
+derives the lines; `LINES` names them. PIE is the ESP32-S3's vector unit.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """ADD of two int8 tensors, for every core, with all of TFLite's arithmetic as constants.
 
-The True that is passed to `requant` selects its short form, which only shifts right. MVE is Helium,
-Arm's vector extension.
+The True that is passed to `requant` selects its short form, which only shifts right.
 """
 
 from __future__ import annotations

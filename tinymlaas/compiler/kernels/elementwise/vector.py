@@ -1,8 +1,7 @@
 """The SIMD kernel of an int8 ADD.
 
 If factors are found that give TFLite's result for all inputs, the ADD is one *weighted sum*:
-``(first * x + second * y + offset) >> shift``. An *updatable* module can be given retrained weights
-later, so its C must not depend on them.
+``(first * x + second * y + offset) >> shift``.
 """
 
 from __future__ import annotations

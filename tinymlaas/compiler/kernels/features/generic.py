@@ -4,8 +4,7 @@ A front end computes a network's input features from raw samples. Its `Plan` hol
 that. A *conversion* turns a computed feature into the type and scale of the network's input.
 
 A *frame* is the samples from which one set of features is computed. A feature's *unit* is the real
-value of one of its raw steps. An *updatable* module can be given retrained weights later, so its C
-must not depend on them.
+value of one of its raw steps.
 """
 
 from __future__ import annotations

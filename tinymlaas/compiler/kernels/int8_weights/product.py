@@ -3,9 +3,7 @@
 The C scales the input vector by its largest magnitude and rounds it to 16 bits. It accumulates in
 integers, and scales the sums back to floats.
 
-A *tile* is the rows and taps of weights that are read at once. A *tap* is one input of a weighted
-sum, or its weight. `traits.tiled` says that loops may be tiled and unrolled; it is off if the
-objective is flash.
+A *tile* is the rows and taps of weights that are read at once.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""BATCH_MATMUL as plain loops; with an FPU, a tile of results stays in registers.
-
-`traits.tiled` says that loops may be tiled and unrolled; it is off if the objective is flash.
-"""
+"""BATCH_MATMUL as plain loops; with an FPU, a tile of results stays in registers."""
 
 from __future__ import annotations
 

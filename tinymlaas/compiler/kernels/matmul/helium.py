@@ -3,8 +3,7 @@
 Σ (x − zx)(y − zy) is Σ x y, less zy Σ x for the row and zx Σ (y − zy) for the column. Four columns
 at a time go to scratch, and all rows are read where they lie.
 
-Here zx and zy are the operands' zero points. The *depth* is the number of products in one sum. An
-*updatable* module can be given retrained weights later, so its C must not depend on them.
+Here zx and zy are the operands' zero points. The *depth* is the number of products in one sum.
 """
 
 from __future__ import annotations

@@ -4,9 +4,7 @@ Both operands have a zero point, so they are copied to scratch as int16, without
 of the second stay there while the rows of the first pass in tiles.
 
 The *depth* is the number of products in one sum, and a *tile* the rows that are in scratch
-together. The *budget* limits a kernel's scratch, which is its temporary RAM. Up to `free_bytes` do
-not enlarge the arena, the module's working memory, and `max_bytes` is the hard limit. An
-*updatable* module can be given retrained weights later, so its C must not depend on them.
+together.
 """
 
 from __future__ import annotations

@@ -5,9 +5,7 @@ are not copied.
 
 The *depth* is the number of products in one sum, and `width` is the depth padded to whole
 instructions. A *tile* is the results whose sums are in registers together. `layer.factor` is the
-output's multiplier and its shift, which is negative if it is to the right. An *updatable* module
-can be given retrained weights later, so its C must not depend on them. MVE is Helium, Arm's vector
-extension.
+output's multiplier and its shift, which is negative if it is to the right.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Fast kernels that move data: elements that lie apart, and on some cores whole rows too.
 
 A layer copies *regions*. Each is nested loops with counts and strides, which `merge` simplifies.
-Their last loop is a *row*. MVE is Helium, Arm's vector extension.
+Their last loop is a *row*.
 """
 
 from __future__ import annotations

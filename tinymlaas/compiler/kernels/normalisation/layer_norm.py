@@ -5,7 +5,7 @@ It also decides where such a fused kernel is faster than one kernel for each ste
 A fused layer keeps the quantised steps that it replaces, such as `difference` and `product`. A
 *weighted sum* is an ADD or SUB in the exact form ``(first * x + second * y + offset) >> shift``.
 `isa.pie` is the ESP32-S3's vector unit. The True that is passed to `requant` selects its short
-form. An *updatable* module can be given retrained weights later, so its C must not depend on them.
+form.
 """
 
 from __future__ import annotations

@@ -4,9 +4,7 @@ An average of c values multiplies their sum by floor(2^n / c) + 1, and rounds ha
 factor is a little too large, so that halves in fact go away from zero, as in TFLM. No other
 quotient changes as long as the largest sum is below 2^n / 2c.
 
-A *tap* is one input of a window. The True that is passed to `requant` selects its short form. An
-*updatable* module can be given retrained weights later, so its C must not depend on them. MVE is
-Helium, Arm's vector extension.
+The True that is passed to `requant` selects its short form.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""Pools of int8 and int16 as calls of the kernel library.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them.
-"""
+"""Pools of int8 and int16 as calls of the kernel library."""
 
 from __future__ import annotations
 

@@ -1,8 +1,6 @@
 """AVERAGE_POOL_2D and MAX_POOL_2D for every core, with the window as a constant.
 
 The average rounds halves away from zero, as TFLM does: (sum ± count / 2) / count, truncated.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations

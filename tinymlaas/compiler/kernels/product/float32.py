@@ -4,10 +4,6 @@ A tile of results stays in registers while the weights pass in the order in whic
 Every sum runs over rows, columns and channels, and gets its bias last, as in TFLite's reference
 kernels: a dynamic-range layer behind it rounds by the last bit. Only a long weighted mean is summed
 pairwise, and a sliding window runs over channels before columns.
-
-A *tap* is one input of a weighted sum, or its weight. An *updatable* module can be given retrained
-weights later, so its C must not depend on them. `traits.tiled` says that loops may be tiled and
-unrolled; it is off if the objective is flash.
 """
 
 from __future__ import annotations

@@ -8,10 +8,7 @@ ARMv6-M loads a signed byte in two instructions, an unsigned one in one. So its 
 as w + 128, and Σ w × x = Σ (w + 128) × x − 128 × Σ x. The last sum is computed once for each pixel.
 Columns hold x + 128 for the same reason; the difference that this makes is part of the biases.
 
-A *column* is the inputs of one pixel, in scratch. A `draft` is the `KernelBuilder` of a layer,
-which writes its constants and its requantisation. A *tap* is one input of a weighted sum, or its
-weight. A *folded* layer has its input's zero point included in the bias. It is *uniform* if all its
-channels have the same multiplier and shift.
+A *column* is the inputs of one pixel, in scratch.
 """
 
 from __future__ import annotations

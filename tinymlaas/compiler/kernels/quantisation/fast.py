@@ -1,7 +1,6 @@
 """QUANTIZE of floats to int8 with Helium.
 
-Helium is Arm's vector extension. The kernel suits the scales within `USUAL_SCALES`. An *updatable*
-module can be given retrained weights later, so its C must not depend on them.
+Helium is Arm's vector extension. The kernel suits the scales within `USUAL_SCALES`.
 """
 
 from __future__ import annotations

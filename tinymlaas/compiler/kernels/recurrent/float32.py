@@ -7,9 +7,7 @@ A matrix is *rounded* if its weights are int8 and its inputs are rounded to 16 b
 product function of its own. The *curves* are the gates' activations, logistic and tanh.
 
 `traits.scalar_arm` is a Cortex-M with an FPU but without vectors of floats. A *block* is the
-`width` rows of a matrix that are computed together. An *updatable* module can be given retrained
-weights later, so its C must not depend on them. `traits.tiled` says that loops may be tiled and
-unrolled; it is off if the objective is flash.
+`width` rows of a matrix that are computed together.
 """
 
 from __future__ import annotations

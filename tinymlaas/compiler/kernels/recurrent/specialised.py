@@ -8,8 +8,7 @@ for Arm's dual MAC, where a weight of −128 may *wrap* and must then be *correc
 `packers.weight_pairs`. The form ``vectors`` is for Helium, and the other two are for plain C.
 
 In the form ``unsigned``, weights and inputs have 128 added, for cores that load signed bytes
-slowly. An *updatable* module can be given retrained weights later, so its C must not depend on
-them. A *tap* is one input of a weighted sum, or its weight.
+slowly.
 """
 
 from __future__ import annotations

@@ -1,8 +1,7 @@
 """MEAN and SUM over adjacent axes on the ESP32-S3's vector unit, a vector of results at a time.
 
-The input is seen as three axes: [outer, terms, results], of which the second is summed.
-The sums of int8 are also rescaled by the unit, and those of int16 by scalar code.
-`context.decline` records for the user why a layer is unsuited, and returns None.
+The input is seen as three axes: [outer, terms, results], of which the second is summed. The sums of
+int8 are also rescaled by the unit, and those of int16 by scalar code.
 """
 
 from __future__ import annotations

@@ -5,10 +5,7 @@ interpolates between two such lines, where all elements have the same weights.
 
 A *line* is a row that has been interpolated so, for the `tile` output pixels that are computed at a
 time. `layer.rows` and `layer.columns` have, for each output row or column, its two neighbours in
-the input and the weight of the second. The *budget* limits a kernel's scratch, which is its
-temporary RAM. Up to `free_bytes` do not enlarge the arena, the module's working memory, and
-`max_bytes` is the hard limit. `context.decline` records for the user why a layer is unsuited, and
-returns None.
+the input and the weight of the second.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Writes the integer kernels of support vector machines, and of distances to stored points.
 
-They are for cores without an FPU. An *updatable* module can be given retrained weights later, so
-its C must not depend on them.
+They are for cores without an FPU.
 """
 
 from __future__ import annotations

@@ -4,8 +4,7 @@ They are for cores without an FPU. Products are added in fixed point, and only t
 float. `packers.soft_float` explains how the weights are stored for that.
 
 A *run* is the adjacent inputs of a window that one call multiplies. At most `MAX_TAPS` products are
-added as integers before their sum is rounded. A *tap* is one input of a weighted sum, or its
-weight.
+added as integers before their sum is rounded.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Rewrites of If, Loop and Scan: chooses branches and unrolls loops at compile time.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is.
-"""
+"""Rewrites of If, Loop and Scan: chooses branches and unrolls loops at compile time."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""Decompositions of operators that work element by element.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is. With `rewriter.for_tflite`, the graph is to become TFLite
-operators, usually to be quantised.
-"""
+"""Decompositions of operators that work element by element."""
 
 from __future__ import annotations
 

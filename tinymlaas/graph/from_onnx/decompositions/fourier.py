@@ -1,8 +1,4 @@
-"""Rewrites the ONNX operators DFT and STFT as multiplications by a constant matrix.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is.
-"""
+"""Rewrites the ONNX operators DFT and STFT as multiplications by a constant matrix."""
 
 from __future__ import annotations
 

@@ -1,9 +1,4 @@
-"""Decompositions of ONNX's layer, instance, group, batch and Lp normalisations.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is. With `rewriter.for_tflite`, the graph is to become TFLite
-operators, usually to be quantised.
-"""
+"""Decompositions of ONNX's layer, instance, group, batch and Lp normalisations."""
 
 from __future__ import annotations
 

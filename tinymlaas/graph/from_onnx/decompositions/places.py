@@ -1,9 +1,4 @@
-"""Rewrites ONNX operators that read or write at given indices in terms of Gather.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is. With `rewriter.for_tflite`, the graph is to become TFLite
-operators, usually to be quantised.
-"""
+"""Rewrites ONNX operators that read or write at given indices in terms of Gather."""
 
 from __future__ import annotations
 

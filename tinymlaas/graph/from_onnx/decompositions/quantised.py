@@ -1,9 +1,6 @@
 """Rewrites ONNX's dynamic and blocked quantisation operators, which have no integer kernel.
 
 In *blocked* quantisation, each run of ``block_size`` elements along one axis has its own scale.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is.
 """
 
 from __future__ import annotations

@@ -1,8 +1,4 @@
-"""Decompositions of reductions and of LogSoftmax.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is.
-"""
+"""Decompositions of reductions and of LogSoftmax."""
 
 from __future__ import annotations
 

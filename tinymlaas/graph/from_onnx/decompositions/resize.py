@@ -1,9 +1,6 @@
 """Rewrite of Resize: resamples each axis by gathering neighbours with constant weights.
 
 A *tap* is one input element that contributes to an output element.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is.
 """
 
 from __future__ import annotations

@@ -2,10 +2,6 @@
 
 Along one axis, a point is interpolated from a few indices, its *taps*. Its *neighbours* are the
 pixels at all combinations of its taps, and a neighbour's weight is the product of its taps'.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is. With `rewriter.for_tflite`, the graph is to become TFLite
-operators, usually to be quantised.
 """
 
 from __future__ import annotations

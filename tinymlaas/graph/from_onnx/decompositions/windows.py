@@ -1,10 +1,7 @@
 """Decompositions of operators with sliding windows: convolutions, pools, LRN and Col2Im.
 
-A *tap* is one element of a window. An array of `taps` gives, for one spatial axis, the input index
-that each tap reads at each output position. Gathering by it makes the windows an axis of their own.
-
-`rewriter` builds the new ONNX graph, in which a tensor is known by its name. A rewrite that adds
-nothing leaves its node as it is.
+An array of `taps` gives, for one spatial axis, the input index that each tap reads at each output
+position. Gathering by it makes the windows an axis of their own.
 """
 
 from __future__ import annotations

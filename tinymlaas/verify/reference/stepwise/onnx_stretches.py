@@ -20,7 +20,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import names_read_by, runtime_inputs
 from tinymlaas.models.onnx.quantised import ROUNDING, STATIC_ROUNDING
-from tinymlaas.models.reference import OnnxReference, Place, Reference
+from tinymlaas.models.reference import OnnxReference, Reference, TensorId
 from tinymlaas.verify.layer_differences import from_tap_layout, to_tap_layout
 from tinymlaas.verify.reference.noisy_models import add_onnx_noise
 from tinymlaas.verify.reference.stepwise.rules import (
@@ -246,7 +246,7 @@ class _CutModel(OnnxReference):
     outputs. So `run` itself takes and returns only what the original model does.
     """
 
-    def __init__(self, data: bytes, output_count: int, keep: Sequence[Place] = ()) -> None:
+    def __init__(self, data: bytes, output_count: int, keep: Sequence[TensorId] = ()) -> None:
         super().__init__(data, keep)
         self._output_count = output_count
         self.fed: list[Array] = []

@@ -1,8 +1,7 @@
 """Searches for the tile sizes and unrolling of a loop nest with the lowest estimated cost.
 
 The search is exhaustive over tiles of at most two axes. A tile is a block of results that are
-computed together in registers. A guard is a test for padding. A border tile is one in which a guard
-can fail; any other is "free".
+computed together in registers. A border tile is one in which a guard can fail; any other is "free".
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Splits an axis into runs of tiles, so that inner loops need not test for padding.
 
-A point is one iteration of the axis, and a tile is several that are computed together. A guard is a
-test for padding. The `free` range holds the points at which no guard can fail.
+A point is one iteration of the axis, and a tile is several that are computed together. The `free`
+range holds the points at which no guard can fail.
 """
 
 from __future__ import annotations

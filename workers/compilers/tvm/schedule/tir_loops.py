@@ -2,8 +2,8 @@
 
 A tile is a block of results, its "points", that are computed together. A point maps each spatial
 loop variable to an expression, and `place` is a tile's first point. A "cell" is the buffer and the
-indices of one point's accumulator. A guard is a test for padding. A segment is a run of equal tiles
-along one axis, and is `free` if no guard can fail in it.
+indices of one point's accumulator. A segment is a run of equal tiles along one axis, and is `free`
+if no guard can fail in it.
 """
 
 from __future__ import annotations

@@ -247,7 +247,7 @@ class CaseRunner:
             units=("driver.c",),
             flags=(*self._flags, "-Iinclude", "-O0"),
             objects={f"{compiled.prefix}.o": compiled.object_file for compiled in batch},
-            given={},
+            supplied_objects={},
             two_abis=False,
             entries=(interface.entry,),
         )

@@ -5,8 +5,7 @@ and the vector registers other than q3. Its version 5.5 damages XACC and SAR, an
 save the rounding mode. So sums are rescaled in scalar code.
 
 QACC is the unit's accumulator with a sum for each lane, XACC the one for a whole dot product, and
-SAR its shift register. The instructions have several encodings, which are listed in `VERSIONS`. An
-*updatable* module can be given retrained weights later, so its C must not depend on them.
+SAR its shift register. The instructions have several encodings, which are listed in `VERSIONS`.
 """
 
 from __future__ import annotations

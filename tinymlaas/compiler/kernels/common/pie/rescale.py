@@ -6,8 +6,6 @@ lanes' accumulators (QACC). `packers.pie` explains the arithmetic, and lays out 
 
 In the assembly, a2 points to the sums, a3 to the constants of these eight channels, a4 to those of
 the whole layer, and a5 to the results. a9 and a10 hold the shifts 16 and 0.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them.
 """
 
 from __future__ import annotations

@@ -10,8 +10,7 @@ Of Helium's instructions, vqrdmulh rounds exactly as the first rounding does. vr
 upwards. Adding −1 to negative values first makes it exact for right shifts except 0.
 
 Here m is a channel's multiplier, and `right` its shift. A layer *saturates* if its activation's
-bounds are those of int8. A *folded* layer has its input's zero point included in the bias. It is
-*narrow* if its sums and shifts are small enough for the short form of requantisation.
+bounds are those of int8.
 """
 
 from __future__ import annotations

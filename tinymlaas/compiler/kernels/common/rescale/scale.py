@@ -1,8 +1,4 @@
-"""Writes the C of a requantisation by one multiplication, which `packers.scale` explains.
-
-An *updatable* module can be given retrained weights later, so its C must not depend on them. A
-*folded* layer has its input's zero point included in the bias.
-"""
+"""Writes the C of a requantisation by one multiplication, which `packers.scale` explains."""
 
 from __future__ import annotations
 
