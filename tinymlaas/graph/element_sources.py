@@ -200,6 +200,7 @@ def _multiply(operator: Operator, operands: Sequence[Array]) -> Array:
     x, y = np.broadcast_arrays(*operands)
     results = _compute(operator, operands)
     results["kind"][_is(x, _SCORE) & _is(y, _SCORE)] = Kind.SIGMOID
+    results[_equals(x, 0) | _equals(y, 0)] = np.zeros((), SOURCE)  # no layer has any part in it
     # A factor of 1, or a mask of 0 and 1, changes no meaning.
     return np.where(_is(y, Kind.ONES), x, np.where(_is(x, Kind.ONES), y, results))
 

@@ -154,10 +154,9 @@ def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, f
 
 
 def test_an_open_layout_gives_no_function_until_an_option_settles_it(cli, frame):
+    (cli.home / "cam.onnx").write_bytes(colour_detector(gain=0.1))  # all scores are near 0.5
     made = cli(*ORDER, "--meaning", "boxes")
-    assert "give --labels with one name for each class or --box-layout classes" in " ".join(
-        made.err.split()
-    )
+    assert "--box-layout classes or --box-layout objectness" in made.err
     assert b"cam_boxes" not in zipfile.ZipFile(cli.home / "cam-host.zip").read("include/cam.h")
     with pytest.raises(UsageError, match=r"gives no boxes.*box.layout"):
         tinymlaas.load(cli.home / "cam-host.zip").predict(np.zeros((3, 64, 64)), boxes=True)
