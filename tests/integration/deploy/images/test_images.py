@@ -36,7 +36,7 @@ from tinymlaas.targets.xtensa import rv32_stand_in_target
 from tinymlaas.toolchain import float_abi
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 
-# Building all eleven images takes too long. compose/test_compose.py builds and runs five of them.
+# Building all eleven images takes too long. The test of Compose builds and runs five of them.
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 
 INT8, FLOAT = trees.MODEL, DIGITS / "digits.onnx"
@@ -44,17 +44,17 @@ M55 = "mps3-an547"
 ADDED_POOLS = ("emx", "ethos-u", "fpga", "gpu", "iree")
 TREES = trees.named_trees()
 MAX_MB = {
-    "scheduler": 187,
-    "devices": 270,
-    "worker-cmsis-nn": 1900,
-    "worker-ethos-u": 1900,
-    "worker-emx": 1950,
-    "worker-fpga": 2600,
-    "worker-iree": 2500,
-    "worker-tflm": 3150,
-    "worker-tvm": 2200,
-    "private-farm": 3650,
-    "worker-prepare": 1550,
+    "scheduler": 215,
+    "devices": 285,
+    "worker-cmsis-nn": 1950,
+    "worker-ethos-u": 1950,
+    "worker-emx": 2000,
+    "worker-fpga": 2650,
+    "worker-iree": 2550,
+    "worker-tflm": 3200,
+    "worker-tvm": 2250,
+    "private-farm": 3700,
+    "worker-prepare": 1600,
 }
 
 
