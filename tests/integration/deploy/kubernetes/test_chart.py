@@ -283,9 +283,19 @@ def test_objects_have_the_labels_that_helm_recommends_and_selectors_none(chart, 
             assert spec["template"]["metadata"]["labels"]["app.kubernetes.io/instance"] == "blue"
 
 
-def test_a_new_version_of_the_chart_restarts_neither_rabbitmq_nor_seaweedfs(chart):
+def test_the_charts_version_is_not_in_the_pods_of_rabbitmq_and_seaweedfs(chart):
     for server in rendered(chart, "").of("StatefulSet"):
         assert not [key for key in HELM_LABELS if key in str(server["spec"])]
+
+
+def test_an_upgrade_restarts_no_server_if_the_sidecars_image_is_pinned():
+    pinning = (
+        (CHART.parents[1] / "docs" / "kubernetes.md").read_text().partition("\n### Upgrade\n")[2]
+    )
+    values = pinning.partition("```yaml\n")[2].partition("```")[0]
+    old, new = ([*rendered(CHART, f"{values}tag: '{tag}'").of("StatefulSet")] for tag in (1, 2))
+    assert len(old) == 2
+    assert [server["spec"] for server in old] == [server["spec"] for server in new]
 
 
 def pull_policies(overlay: Overlay) -> dict[str, set[str | None]]:

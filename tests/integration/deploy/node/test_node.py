@@ -153,8 +153,11 @@ class Jobs:
 
 
 @contextlib.contextmanager
-def no_request_fails(farm: Farm, *paths: str) -> Iterator[None]:
-    """Call the API for each of `paths` in turn, without ever repeating a failed request."""
+def no_request_fails(farm: Farm, *paths: str, store_restarts: bool = False) -> Iterator[None]:
+    """Call the API for each of `paths` in turn, without ever repeating a failed request.
+
+    If the `store_restarts`, the API may answer that it is unavailable.
+    """
     address, token, stop = farm.address, farm.token("acme"), threading.Event()
     answers: list[tuple[str, int, str]] = []
 
@@ -172,7 +175,7 @@ def no_request_fails(farm: Farm, *paths: str) -> Iterator[None]:
     failed = Counter(answer for answer in answers if answer[1] != 200)
     farm.say(f"{failed.total()} of {len(answers)} calls of the API failed meanwhile")
     assert answers
-    assert not failed
+    assert not [answer for answer in failed if not (store_restarts and answer[1] == 503)]
 
 
 def tvms_key(farm: Farm) -> str:
@@ -279,7 +282,7 @@ def upgrade(farm: Farm, current: Version) -> None:
     farm.use(current)
     jobs.submit("native", "tvm", "native")
     jobs.say_unfinished(f"upgrading from {RELEASED}")
-    with no_request_fails(farm, "/v1/jobs", "/v1/jobs/job_0"):
+    with no_request_fails(farm, "/v1/jobs", "/v1/jobs/job_0", store_restarts=True):
         farm.follow("Upgrade")
         jobs.submit("tvm", "native")  # while the pods are replaced
         farm.await_rollouts()
