@@ -13,7 +13,6 @@ import importlib.util
 import os
 import re
 import secrets
-import shlex
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -27,6 +26,12 @@ from tinymlaas.broker.urls import split_node_urls, strip_secrets
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.job.delivery import TENANT_QUEUES, tenant_queue_prefix
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
+from tinymlaas.farm.env_files import (
+    OPERATORS_ENV_FILE,
+    delete_env_files,
+    select_client_variables,
+    write_env_files,
+)
 from tinymlaas.farm.environment import (
     HTTP_HOST_VARIABLE,
     POOLS_VARIABLE,
@@ -38,7 +43,7 @@ from tinymlaas.farm.environment import (
 )
 from tinymlaas.farm.farm_process import FarmMember
 from tinymlaas.farm.path_variables import with_absolute_paths
-from tinymlaas.farm.private_servers import DIRECT, PrivateServers, run_private_servers, strip_aws
+from tinymlaas.farm.private_servers import PrivateServers, run_private_servers, strip_aws
 from tinymlaas.farm.private_tenants import (
     known_tenants,
     tenants_with_tokens,
@@ -54,13 +59,8 @@ from tinymlaas.farm.signals import Stop
 from tinymlaas.farm.supervision import Say, SupervisedProcess, Supervisor
 from tinymlaas.settings import valid_tenant
 from tinymlaas.signing.own_keyring import KEYRING_NAME, add_folder_keys
-from tinymlaas.storage import s3_options
-from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
-from tinymlaas.system import extras, files, tls
+from tinymlaas.system import extras, files
 from tinymlaas.system.secret_variables import (
-    AWS_SECRETS,
-    FILE_SUFFIX,
-    STORE_SECRETS,
     with_secrets,
 )
 from tinymlaas.web.api import tokens as api
@@ -69,8 +69,6 @@ from tinymlaas.web.status.access import TOKEN_VARIABLE
 from tinymlaas.workers.compilers import registry
 
 ENV_FILE = "env"
-OPERATORS_ENV_FILE = "operator.env"
-NO_AWS_SUFFIX = ".no-aws"
 METRICS_PREFIX = "TINYMLAAS_METRICS_"
 _POLL_SECONDS = 0.1
 _PATIENCE_SECONDS = 10.0  # between two reports of the processes that are not ready yet
@@ -78,27 +76,6 @@ _MAX_WORKERS = 64
 _DEFAULT_WORKERS = {PREPARE_POOL: 2}  # so that one is left for new models while one trains
 TOKEN_FILE = "status-token"  # noqa: S105 - a file's name
 _TOKEN_BYTES = 24
-# The variables that the environment files pass on to the farm's clients.
-_CLIENT_VARIABLES = (
-    settings.AMQP_VARIABLE,
-    settings.ENDPOINT_VARIABLE,
-    settings.BUCKET_VARIABLE,
-    settings.PREFIX_VARIABLE,
-    settings.TENANT_VARIABLE,
-    settings.KEYRING_VARIABLE,
-    api.TOKEN_VARIABLE,
-    settings.DEVICES_URL_VARIABLE,
-    MASTER_VARIABLE,
-    *s3_options.VARIABLES,
-    "AWS_ACCESS_KEY_ID",
-    "AWS_SECRET_ACCESS_KEY",
-    "AWS_SESSION_TOKEN",
-    "AWS_DEFAULT_REGION",
-    *DIRECT,
-    # Present only if the user has set them, and then empty, so that the values above count.
-    *(name + FILE_SUFFIX for name in (settings.AMQP_VARIABLE, *AWS_SECRETS, *STORE_SECRETS)),
-    tls.CA_VARIABLE,
-)
 
 
 @dataclass(frozen=True)
@@ -553,36 +530,13 @@ def _format_service_address(name: str, environment: Mapping[str, str]) -> str:
 def _temporary_env_file(
     path: Path, environment: Mapping[str, str], members: Sequence[FarmMember]
 ) -> Iterator[None]:
-    """Write an env file with the farm's client settings, and delete it when the context ends.
-
-    It is written atomically, and only its owner can read it. Beside it goes one that leaves AWS's
-    variables alone, for a client that also uses a bucket of its own.
-    """
-    values = {name: environment[name] for name in _CLIENT_VARIABLES if name in environment}
-    values.setdefault(settings.PREFIX_VARIABLE, "")
-    for name in (*STORE_SECRETS, s3_options.REGION_VARIABLE):  # empty, they undo an earlier file
-        values[name] = environment.get(name, "")
-    values[api.URL_VARIABLE] = members[0].url  # the scheduler's
+    """Write the env files with the farm's client settings; delete them when the context ends."""
+    addresses = {api.URL_VARIABLE: members[0].url}  # the scheduler's
     for member in members:
         name = re.sub(r"[^A-Z0-9]", "_", member.name.removeprefix("worker ").upper())
-        values[f"{METRICS_PREFIX}{name}"] = f"{member.url}/metrics"
-    contents = {path: values, path.with_name(path.name + NO_AWS_SUFFIX): _rename_aws(values)}
+        addresses[f"{METRICS_PREFIX}{name}"] = f"{member.url}/metrics"
     try:
-        for file, variables in contents.items():
-            lines = (f"export {name}={shlex.quote(value)}\n" for name, value in variables.items())
-            files.replace(file, "".join(lines).encode(), file.parent)
+        write_env_files(path, select_client_variables(environment) | addresses)
         yield
     finally:
-        for file in contents:
-            file.unlink(missing_ok=True)
-
-
-def _rename_aws(values: Mapping[str, str]) -> dict[str, str]:
-    """Return a client's variables with the store's login and region under our own names."""
-    variables = {name: value for name, value in values.items() if not name.startswith("AWS_")}
-    if not variables[STORE_SECRETS[0]]:
-        for our_name, aws_name in zip(STORE_SECRETS, AWS_SECRETS, strict=True):
-            variables[our_name] = values.get(aws_name, "")
-    if not variables[s3_options.REGION_VARIABLE]:
-        variables[s3_options.REGION_VARIABLE] = values.get("AWS_DEFAULT_REGION", "")
-    return variables
+        delete_env_files(path)
