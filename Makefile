@@ -4,6 +4,8 @@
 PYTHON_IN_VENV := .venv/bin/python
 # Runs a command on the project's own files: in the sandbox, or with a note if this machine has none.
 ON_OWN_FILES = $(PYTHON_IN_VENV) scripts/allow_sandbox.py
+# $(call option,VARIABLE,NAME) passes a variable on as --NAME, also if it is empty or has blanks.
+option = $(if $(filter undefined,$(origin $(1))),,--$(2)="$$$(1)")
 
 .DEFAULT_GOAL := help
 .PHONY: help setup laptop demo demo-farm motion words quick test test-full test-rest test-all durations coverage soak fuzz simulate lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel images compose clean
@@ -110,8 +112,11 @@ wheel: setup  ## build the wheel into out/, in the place of older ones, which an
 images:  ## build a farm's container images with Docker, Podman or Buildah: docs/container-images.md
 	@scripts/setup.sh containers && $(PYTHON_IN_VENV) -m deploy.build_images $(IMAGES)
 
-compose:  ## start a whole farm in containers, and build its images if they are missing; TENANTS= adds tenants
-	@scripts/setup.sh containers && $(PYTHON_IN_VENV) -m deploy.compose $(TENANTS:%=--tenant %)
+compose:  ## start a whole farm in containers, and build its images if they are missing; docs/compose.md has its variables
+	@scripts/setup.sh containers && $(PYTHON_IN_VENV) -m deploy.compose \
+		$(TENANTS:%=--tenant %) $(WITHOUT:%=--without %) $(RENEW:%=--renew %) \
+		$(call option,CLIENT_PORTS,client-ports) $(call option,NIGHTLY_GC,nightly-gc) \
+		$(call option,BACKUP,backup) $(call option,RESTORE,restore)
 
 clean:  ## remove caches and build output, keep .venv
 	@rm -rf out .cache .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis

@@ -6,7 +6,7 @@ import json
 import os
 import shutil
 import subprocess
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -90,14 +90,24 @@ def succeeds(command: Sequence[str | Path]) -> bool:
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
-def capture(command: Sequence[str | Path], folder: Path | None = None) -> str:
-    """Run `command` in `folder`, and return what it prints.
+def capture(
+    command: Sequence[str | Path],
+    folder: Path | None = None,
+    variables: Mapping[str, str] | None = None,
+) -> str:
+    """Run `command` in `folder`, with more environment `variables`, and return what it prints.
 
     Raises:
         Failure: it has failed; the message has its last line.
     """
     process = subprocess.run(
-        command, cwd=folder, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+        command,
+        cwd=folder,
+        env={**os.environ, **(variables or {})},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
     )
     if process.returncode:
         last_line = (process.stderr or process.stdout).strip().rpartition("\n")[2]

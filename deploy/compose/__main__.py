@@ -1,132 +1,165 @@
-"""Starts a whole farm with Compose, and prints its addresses and a first job: ``make compose``.
+"""Starts a whole farm with Compose, brings it up to date, or backs it up: ``make compose``.
 
 It builds images that are missing, and makes keys and passwords, which later runs keep.
+Each option is a variable of ``make compose``: docs/compose.md.
 """
 
 from __future__ import annotations
 
 import argparse
-import os
 import re
-import shlex
-import shutil
-import subprocess
+import signal
 import sys
 import time
 import urllib.request
-from collections.abc import Container, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
 from http.client import HTTPException
 from pathlib import Path
-from typing import Any
-
-import yaml
 
 from deploy.build_images import FARM_IMAGES, build_images
-from deploy.compose.state import FOLDER, OWNERS_SERVICE, ComposeState, write_state
-from deploy.engines import DOCKER, PODMAN, ContainerEngine, capture, find_engine, succeeds
+from deploy.compose import backup, logins, ownership, switches
+from deploy.compose.project import Compose, Service, display_path, find_compose
+from deploy.compose.replacement import remove_outdated
+from deploy.compose.state import (
+    FOLDER,
+    OWNERS_SERVICE,
+    TenantChanges,
+    provisional_state,
+    read_own_keys,
+    write_programs,
+    write_state,
+)
+from deploy.compose.summary import print_summary
+from deploy.engines import ContainerEngine
 from deploy.secrets import POOLS
 from tinymlaas.contract.errors import Failure, TinymlaasError, UsageError
 from tinymlaas.settings import valid_tenant
+from tinymlaas.system import files
 
+_STATE = FOLDER / "state"
 _START_SECONDS = 300
-_MIN_PODMAN_COMPOSE = (1, 5)
-_EXAMPLE = FOLDER.parent.parent / "examples" / "digits" / "digits_int8.tflite"
 _POOL_WORKERS = re.compile(r'^tinymlaas_pool_workers\{.*?pool="([^"]+)".*\} (\S+)$', re.MULTILINE)
 
 
-@dataclass(frozen=True)
-class Compose:
-    """The command that runs Compose files on an engine."""
-
-    engine: ContainerEngine
-    command: tuple[str, ...]
-
-    def up(self, *, recreate: bool) -> None:
-        """Start all services, and with `recreate` also replace those that run.
-
-        Raises:
-            Failure: Compose has failed.
-        """
-        capture([*self.command, "run", "--rm", "-T", OWNERS_SERVICE], FOLDER)
-        options = ["--detach", *(["--force-recreate"] if recreate else [])]
-        process = subprocess.run([*self.command, "up", *options], cwd=FOLDER, check=False)
-        # podman-compose reports success although a container could not start.
-        ours = f"--filter=label=com.docker.compose.project.working_dir={FOLDER}"
-        if process.returncode or self.engine.output("ps", "-aq", ours, "--filter=status=created"):
-            raise Failure(f"'{shlex.join(self.command)} up' failed; its reason is above")
-
-    def read_services(self) -> dict[str, dict[str, Any]]:
-        """Return the services, with the user's variables and ``compose.override.yaml``."""
-        return dict(yaml.safe_load(capture([*self.command, "config"], FOLDER))["services"])
-
-    def published_url(self, service: str, port: int) -> str:
-        """Return the address on this machine of a running service's port."""
-        address = capture([*self.command, "port", service, str(port)], FOLDER)
-        return f"http://127.0.0.1:{address.rpartition(':')[2]}"
-
-    def hint(self, arguments: str) -> str:
-        """Return a command line of Compose for the user."""
-        return f"(cd {_display(FOLDER)} && {shlex.join(self.command)} {arguments})"
-
-
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Start the farm, or bring a running one up to date; return the process's status."""
-    parser = argparse.ArgumentParser(prog="python -m deploy.compose", description=__doc__)
-    parser.add_argument(
-        "--tenant", action="append", default=[], metavar="NAME", help="besides the present ones"
-    )
-    options = parser.parse_args(arguments)
+    """Do what the options ask for; return the process's status."""
     try:
-        start_farm([valid_tenant(name, "--tenant") for name in options.tenant])
+        _run(_make_parser().parse_args(arguments))
     except TinymlaasError as error:
         for reason in error.reasons:
             print(f"error: {reason}", file=sys.stderr)
         return 2 if isinstance(error, UsageError) else 1
+    except OSError as error:
+        print(f"error: cannot use {error.filename or 'a file'}: {error.strerror}", file=sys.stderr)
+        return 1
     except KeyboardInterrupt:
         return 130
     return 0
 
 
-def start_farm(tenants: Sequence[str]) -> None:
-    """Start the farm, wait until each pool has a worker, and print how to use it."""
-    engine = find_engine((DOCKER, PODMAN))
-    compose = _find_compose(engine)
-    state = write_state(FOLDER / "state", tenants)
+def _make_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser(prog="python -m deploy.compose", description=__doc__)
+    for option, purpose in (
+        ("--tenant", "add this tenant to the present ones"),
+        ("--without", "remove this tenant"),
+        ("--renew", "replace this tenant's credentials"),
+    ):
+        parser.add_argument(option, action="append", default=[], metavar="NAME", help=purpose)
+    parser.add_argument("--client-ports", metavar="on|off", help="publish RabbitMQ and S3")
+    parser.add_argument("--nightly-gc", metavar="AGE|off", help="remove older work every night")
+    parser.add_argument("--backup", metavar="FOLDER", help="only copy the farm into a new folder")
+    parser.add_argument("--restore", metavar="FOLDER", help="start the farm from a backup")
+    return parser
+
+
+def _run(options: argparse.Namespace) -> None:
+    changes = TenantChanges(
+        added=tuple(valid_tenant(name, "--tenant") for name in options.tenant),
+        removed=tuple(valid_tenant(name, "--without") for name in options.without),
+        renewed=tuple(valid_tenant(name, "--renew") for name in options.renew),
+    )
+    variables = switches.parse_switches(options.client_ports, options.nightly_gc)
+    backup_folder = _parse_folder(options.backup, "BACKUP")
+    restore_folder = _parse_folder(options.restore, "RESTORE")
+    if backup_folder and (restore_folder or variables or changes != TenantChanges()):
+        raise UsageError("BACKUP changes nothing in the farm: run the other options by themselves")
+    compose = find_compose()
+    with files.lock_folder(FOLDER):  # a nightly backup may meet an operator's command
+        if backup_folder:
+            back_up_farm(compose, backup_folder)
+        else:
+            start_farm(compose, changes, variables, restore_folder)
+
+
+def _parse_folder(text: str | None, variable: str) -> Path | None:
+    if text is not None and not text.strip():
+        raise UsageError(f"{variable} is empty: name a folder")
+    return None if text is None else Path(text).expanduser().absolute()
+
+
+def start_farm(
+    compose: Compose,
+    changes: TenantChanges,
+    variables: Mapping[str, str],
+    restore_folder: Path | None,
+) -> None:
+    """Start or update the farm, wait until each pool has a worker, and print how to use it."""
+    with provisional_state(_STATE):
+        if restore_folder:
+            backup.restore_files(restore_folder, _STATE)
+        write_programs(_STATE)
+        _provide_images(compose.engine, compose.read_services())
+        ownership.check_volumes(compose, _STATE)
+    _remove_leftovers(compose)
+    state = write_state(_STATE, changes)
+    switches.save_variables(FOLDER / ".env", variables)
+    preparation = compose.output("run", "--rm", "-T", OWNERS_SERVICE)
+    ownership.mark_volumes(compose, _STATE)
+    if restore_folder:
+        backup.restore_store(compose, _STATE, restore_folder)
     services = compose.read_services()
-    images = {name: services[name]["image"] for name in FARM_IMAGES if name in services}
-    if missing := {name: image for name, image in images.items() if not engine.has_image(image)}:
-        build_images(engine, missing)
-    # Compose notices no change in a mounted file, and podman-compose none in an image either.
-    image_ids = engine.output("image", "inspect", "--format={{.Id}}", *images.values())
-    version = state.checksum + image_ids
-    started = state.folder / "started"
-    compose.up(recreate=started.exists() and started.read_text(encoding="utf-8") != version)
-    started.write_text(version, encoding="utf-8")
-    url = compose.published_url("scheduler", 9100)
+    # The scheduler reads the tenants' usage and history from the store only when it starts.
+    remove_outdated(compose, services, state, forced=["scheduler"] if restore_folder else [])
+    logins.reload_logins(compose, changes.renewed)
+    compose.up()
+    url = f"http://127.0.0.1:{compose.published_port('scheduler', 9100)}"
+    logins.delete_broker_users(compose, state.removed_tenants)
     _await_pools(compose, url, {pool for pool in POOLS if f"worker-{pool}" in services})
-    _print_summary(compose, state, url, services)
+    print_summary(compose, state, url, services)
+    for warning in (*state.warnings, *re.findall("^warning: .*", preparation, re.MULTILINE)):
+        print(warning, file=sys.stderr)
 
 
-def _find_compose(engine: ContainerEngine) -> Compose:
-    if engine.name == PODMAN:
-        # Docker's Compose sends a seccomp profile's text, which Podman's API takes for a path.
-        if _podman_compose_version() < _MIN_PODMAN_COMPOSE:
-            raise UsageError(
-                "Podman needs podman-compose {}.{} or later here: ".format(*_MIN_PODMAN_COMPOSE)
-                + "pipx install podman-compose"
-            )
-        return Compose(engine, ("podman-compose",))
-    if not succeeds([DOCKER, "compose", "version"]):
-        raise UsageError("Docker needs its plugin compose here: install it")
-    return Compose(engine, (DOCKER, "compose"))
+def back_up_farm(compose: Compose, folder: Path) -> None:
+    """Copy the farm into the new `folder`. None of its containers is started or replaced."""
+    backup.check_new_folder(folder)
+    if not read_own_keys(_STATE):
+        raise UsageError(f"{display_path(_STATE)} has no keys: back up from the farm's own clone")
+    write_programs(_STATE)
+    if not ownership.read_volumes(compose):
+        raise UsageError("the farm's volumes are empty, so there is nothing to back up")
+    ownership.check_volumes(compose, _STATE)
+    _remove_leftovers(compose)
+    backup.back_up(compose, _STATE, folder)
 
 
-def _podman_compose_version() -> tuple[int, ...]:
-    """Return its major and minor version, or nothing if it is not installed."""
-    text = capture(["podman-compose", "version"]) if shutil.which("podman-compose") else ""
-    match = re.search(r"podman-composer? version:? +(\d+)\.(\d+)", text)
-    return tuple(map(int, match.groups())) if match else ()
+def _provide_images(engine: ContainerEngine, services: Mapping[str, Service]) -> None:
+    """Build or pull the images that are missing, while the farm still runs on its former ones."""
+    ours = {name: services[name]["image"] for name in FARM_IMAGES if name in services}
+    if missing := {name: image for name, image in ours.items() if not engine.has_image(image)}:
+        build_images(engine, missing)
+    for service in services.values():
+        may_pull = "build" not in service and service.get("pull_policy") != "never"
+        if may_pull and not engine.has_image(service["image"]):
+            print(f"Pulling {service['image']}", flush=True)
+            engine.output("pull", service["image"])
+
+
+def _remove_leftovers(compose: Compose) -> None:
+    """Remove the temporary containers of a run that was killed."""
+    if ids := [container.id for container in compose.containers() if container.is_temporary]:
+        compose.engine.succeeds("stop", *ids)
+        compose.engine.succeeds("rm", "--force", *ids)
 
 
 def _await_pools(compose: Compose, url: str, pools: set[str]) -> None:
@@ -153,35 +186,6 @@ def _pools_with_workers(url: str) -> set[str] | None:
     return {pool for pool, count in _POOL_WORKERS.findall(metrics) if float(count)}
 
 
-def _print_summary(
-    compose: Compose, state: ComposeState, url: str, services: Container[str]
-) -> None:
-    lines = ["", "The farm is ready.", f"  status page  {url}/  token: {state.status_token}"]
-    if "prometheus" in services:
-        lines.append(f"  Prometheus   {compose.published_url('prometheus', 9090)}/")
-    if "grafana" in services:
-        login = f"user: admin, password: {state.grafana_password}"
-        lines.append(f"  Grafana      {compose.published_url('grafana', 3000)}/  {login}")
-    paths = [_display(state.write_client_variables(tenant, url)) for tenant in state.api_tokens]
-    program = _display(Path(sys.executable).with_name("tinymlaas"))
-    lines += [
-        f"  HTTP API     {url}/v1  tokens: {', '.join(paths)}",
-        "",
-        "Send a first job:",
-        f"  . {paths[0]}",
-        f"  {program} compile {_display(_EXAMPLE)} --board nucleo-l4r5zi",
-        "",
-        "Stop the farm, and keep its data:",
-        f"  {compose.hint('down')}",
-    ]
-    print(*lines, sep="\n")
-
-
-def _display(path: Path) -> str:
-    """Return `path` as a word for the user's shell."""
-    inside = path.is_relative_to(Path.cwd())
-    return shlex.quote(os.path.relpath(path) if inside else str(path))
-
-
 if __name__ == "__main__":
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that temporary containers go
     sys.exit(main())

@@ -25,6 +25,24 @@ services:
     depends_on: [seaweedfs]
     networks: [farm]
 
+  # The clients' way to RabbitMQ and S3, which themselves stay without a way out of the machine.
+  # `make compose CLIENT_PORTS=on` gives it a replica.
+  gateway:
+    image: tinymlaas/scheduler
+    entrypoint: [python, /etc/relay/relay.py, "8333", /run/s3/socket, "5672", "rabbitmq:5672"]
+    user: "10002:10002"
+    read_only: true
+    deploy: {mode: replicated, replicas: "${GATEWAY_REPLICAS:-0}"}
+    ports: ["127.0.0.1:${AMQP_PORT:-5672}:5672", "127.0.0.1:${S3_PORT:-8333}:8333"]
+    volumes: ["./state/mounts/relay:/etc/relay:ro,z", "s3-socket:/run/s3:z"]
+    networks: [farm, published]
+
+  # `make compose NIGHTLY_GC=30d` gives it a replica. Of two values for an option, the last counts.
+  store-gc:
+    command: [--older-than, "${STORE_GC_AGE:-30d}"]
+    deploy: {mode: replicated, replicas: "${STORE_GC_REPLICAS:-0}"}
+    volumes: ["./state/mounts/nightly:/etc/nightly:ro,z"]
+
   prometheus:
     image: ${PROMETHEUS_IMAGE:-docker.io/prom/prometheus:v3.5.0}
     command:
@@ -44,6 +62,10 @@ services:
     environment:
       GF_ANALYTICS_REPORTING_ENABLED: "false"
       GF_ANALYTICS_CHECK_FOR_UPDATES: "false"
+      GF_PLUGINS_PREINSTALL_DISABLED: "true"  # or Grafana downloads plugins at each start
+      # Its notifications may need the engine's proxy.
+      no_proxy: prometheus
+      NO_PROXY: prometheus
     ports: ["127.0.0.1:${GRAFANA_PORT:-3000}:3000"]
     volumes:
       - grafana-data:/var/lib/grafana

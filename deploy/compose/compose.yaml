@@ -7,6 +7,10 @@ services:
   scheduler:
     image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
     entrypoint:
+    - sh
+    - -c
+    - export no_proxy="s3,$${no_proxy:-$$NO_PROXY}"; exec "$$@"
+    - sh
     - python
     - -m
     - tinymlaas.scheduler
@@ -48,7 +52,12 @@ services:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   worker-cmsis-nn:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-cmsis-nn:${TAG:-dev}
@@ -62,6 +71,8 @@ services:
     - --http-port
     - '9100'
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -89,6 +100,7 @@ services:
     - worker-cmsis-nn-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
+    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -99,7 +111,12 @@ services:
     - signer-cmsis-nn
     cap_drop:
     - ALL
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   signer-cmsis-nn:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-cmsis-nn:${TAG:-dev}
@@ -119,6 +136,8 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -128,13 +147,19 @@ services:
     - ./state/mounts/signing-key-cmsis-nn:/etc/tinymlaas/key:ro,z
     - worker-cmsis-nn-signer:/run/tinymlaas:z
     tmpfs:
+    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   worker-native:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tvm:${TAG:-dev}
@@ -148,6 +173,8 @@ services:
     - --http-port
     - '9100'
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -175,6 +202,7 @@ services:
     - worker-native-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
+    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -185,7 +213,12 @@ services:
     - signer-native
     cap_drop:
     - ALL
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   signer-native:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tvm:${TAG:-dev}
@@ -205,6 +238,8 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -214,13 +249,19 @@ services:
     - ./state/mounts/signing-key-native:/etc/tinymlaas/key:ro,z
     - worker-native-signer:/run/tinymlaas:z
     tmpfs:
+    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   worker-prepare:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-prepare:${TAG:-dev}
@@ -234,6 +275,8 @@ services:
     - --http-port
     - '9100'
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -261,6 +304,7 @@ services:
     - worker-prepare-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
+    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -274,7 +318,12 @@ services:
     - signer-prepare
     cap_drop:
     - ALL
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   signer-prepare:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-prepare:${TAG:-dev}
@@ -294,6 +343,8 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -303,13 +354,19 @@ services:
     - ./state/mounts/signing-key-prepare:/etc/tinymlaas/key:ro,z
     - worker-prepare-signer:/run/tinymlaas:z
     tmpfs:
+    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   worker-tflm:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tflm:${TAG:-dev}
@@ -323,6 +380,8 @@ services:
     - --http-port
     - '9100'
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -350,6 +409,7 @@ services:
     - worker-tflm-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
+    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -360,7 +420,12 @@ services:
     - signer-tflm
     cap_drop:
     - ALL
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   signer-tflm:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tflm:${TAG:-dev}
@@ -380,6 +445,8 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -389,13 +456,19 @@ services:
     - ./state/mounts/signing-key-tflm:/etc/tinymlaas/key:ro,z
     - worker-tflm-signer:/run/tinymlaas:z
     tmpfs:
+    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   worker-tvm:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tvm:${TAG:-dev}
@@ -409,6 +482,8 @@ services:
     - --http-port
     - '9100'
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       AWS_DEFAULT_REGION: us-east-1
       HOME: /tmp
       TINYMLAAS_HTTP_HOST: 0.0.0.0
@@ -436,6 +511,7 @@ services:
     - worker-tvm-signer:/run/tinymlaas:z
     tmpfs:
     - /tmp:exec,mode=1777,size=2147483648
+    - /var/cache:mode=755
     - /var/cache/tinymlaas:exec,mode=1777,size=1073741824
     networks:
     - farm
@@ -446,7 +522,12 @@ services:
     - signer-tvm
     cap_drop:
     - ALL
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   signer-tvm:
     image: ${REGISTRY:-localhost/tinymlaas}/worker-tvm:${TAG:-dev}
@@ -466,6 +547,8 @@ services:
     - --socket
     - /run/tinymlaas/signer/socket
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       HOME: /tmp
       TINYMLAAS_LOG_FORMAT: json
     user: 10001:10001
@@ -475,13 +558,19 @@ services:
     - ./state/mounts/signing-key-tvm:/etc/tinymlaas/key:ro,z
     - worker-tvm-signer:/run/tinymlaas:z
     tmpfs:
+    - /run:mode=755
     - /run/key:exec,mode=1777,size=1048576
     network_mode: none
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   volume-owners:
     image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
@@ -492,19 +581,31 @@ services:
     - |
       if [ -O /volumes/rabbitmq-data ]; then touch /volumes/rabbitmq-data/.keep; chown 999:999 /volumes/rabbitmq-data; fi
       if [ -O /volumes/seaweedfs-data ]; then touch /volumes/seaweedfs-data/.keep; chown 10002:10002 /volumes/seaweedfs-data; fi
+      python -m tinymlaas.system.durable_folder /volumes/seaweedfs-data 2>&1 ||
+        echo 'warning: the images are too old to keep jobs through a power cut: run make images'
     user: 0:0
     read_only: true
     cap_add:
     - CHOWN
+    - DAC_OVERRIDE
+    - FOWNER
     network_mode: none
     volumes:
     - rabbitmq-data:/volumes/rabbitmq-data
     - seaweedfs-data:/volumes/seaweedfs-data
     restart: 'no'
+    environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   rabbitmq:
     image: ${RABBITMQ_IMAGE:-docker.io/library/rabbitmq:4.2-management}
@@ -524,11 +625,19 @@ services:
     - farm
     stop_grace_period: 120s
     hostname: rabbitmq
+    environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
   seaweedfs:
     image: ${SEAWEEDFS_IMAGE:-docker.io/chrislusf/seaweedfs:4.48}
     entrypoint:
@@ -556,6 +665,8 @@ services:
     - -s3.autoCreateBucket=false
     - -s3.localSocket=/run/s3/socket
     environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
       HOME: /tmp
       WEED_MASTER_VOLUME_GROWTH_COPY_1: '1'
       GOMEMLIMIT: 700MiB
@@ -575,7 +686,67 @@ services:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
+  store-gc:
+    image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
+    entrypoint:
+    - python
+    - /etc/nightly/nightly.py
+    - ${STORE_GC_TIME:-03:17}
+    - python
+    - -m
+    - tinymlaas
+    command:
+    - store
+    - gc
+    - --older-than
+    - 30d
+    - --older-than
+    - ${STORE_GC_AGE:-30d}
+    environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
+      AWS_DEFAULT_REGION: us-east-1
+      HOME: /tmp
+      TINYMLAAS_HTTP_HOST: 0.0.0.0
+      TINYMLAAS_LOG_FORMAT: json
+      TINYMLAAS_LOG_LEVEL: ${LOG_LEVEL:-INFO}
+      TINYMLAAS_QUEUE_PREFIX: ''
+      TINYMLAAS_S3_BUCKET: tinymlaas
+      TINYMLAAS_S3_ENDPOINT: http://s3:8333
+    env_file:
+    - ./state/env/store-gc.env
+    user: 10001:10001
+    read_only: true
+    mem_limit: 2112m
+    tmpfs:
+    - /tmp:exec,mode=1777,size=67108864
+    networks:
+    - farm
+    stop_grace_period: 5s
+    depends_on:
+    - s3
+    deploy:
+      mode: replicated
+      replicas: ${STORE_GC_REPLICAS:-0}
+    volumes:
+    - ./state/mounts/nightly:/etc/nightly:ro,z
+    cap_drop:
+    - ALL
+    security_opt:
+    - no-new-privileges
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
+    pull_policy: never
   s3:
     image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
     entrypoint:
@@ -592,11 +763,56 @@ services:
     - seaweedfs
     networks:
     - farm
+    environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
+    pull_policy: never
+  gateway:
+    image: ${REGISTRY:-localhost/tinymlaas}/scheduler:${TAG:-dev}
+    entrypoint:
+    - python
+    - /etc/relay/relay.py
+    - '8333'
+    - /run/s3/socket
+    - '5672'
+    - rabbitmq:5672
+    user: 10002:10002
+    read_only: true
+    deploy:
+      mode: replicated
+      replicas: ${GATEWAY_REPLICAS:-0}
+    ports:
+    - 127.0.0.1:${AMQP_PORT:-5672}:5672
+    - 127.0.0.1:${S3_PORT:-8333}:8333
+    volumes:
+    - ./state/mounts/relay:/etc/relay:ro,z
+    - s3-socket:/run/s3:z
+    networks:
+    - farm
+    - published
+    environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
+    cap_drop:
+    - ALL
+    security_opt:
+    - no-new-privileges
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
     pull_policy: never
   prometheus:
     image: ${PROMETHEUS_IMAGE:-docker.io/prom/prometheus:v3.5.0}
@@ -613,18 +829,29 @@ services:
     - farm
     - published
     read_only: true
+    environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
   grafana:
     image: ${GRAFANA_IMAGE:-docker.io/grafana/grafana:12.1.1}
     env_file:
     - ./state/env/grafana.env
     environment:
+      no_proxy: prometheus
+      NO_PROXY: prometheus
       GF_ANALYTICS_REPORTING_ENABLED: 'false'
       GF_ANALYTICS_CHECK_FOR_UPDATES: 'false'
+      GF_PLUGINS_PREINSTALL_DISABLED: 'true'
     ports:
     - 127.0.0.1:${GRAFANA_PORT:-3000}:3000
     volumes:
@@ -638,7 +865,12 @@ services:
     - ALL
     security_opt:
     - no-new-privileges
-    restart: unless-stopped
+    restart: always
+    logging:
+      driver: json-file
+      options:
+        max-size: 20m
+        max-file: '3'
 networks:
   farm:
     internal: true

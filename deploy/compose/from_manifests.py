@@ -7,6 +7,7 @@
 | a ConfigMap or Secret | files below ``state/``, which are written as ``inputs.yaml`` says |
 | an emptyDir | a tmpfs, or a volume in memory if two services share it |
 | a volume claim with ``fsGroup`` | a volume, whose owner the service ``volume-owners`` sets |
+| a CronJob | a service that runs the command every night |
 """
 
 from __future__ import annotations
@@ -24,9 +25,10 @@ from deploy.build_images import LOCAL_REGISTRY, LOCAL_TAG
 from deploy.chart_data import read_yaml, unhashed
 from deploy.check import render
 from deploy.check.model import Object, Overlay, Pod, quantity
-from deploy.compose.state import COMPOSE_FILE, FOLDER, INPUTS_FILE, OWNERS_SERVICE
+from deploy.compose.state import COMPOSE_FILE, FOLDER, INPUTS_FILE, OWNERS_SERVICE, STORE_SERVICE
 from deploy.prometheus.rule import BlockDumper
 from tinymlaas.contract.errors import Failure
+from tinymlaas.farm.private_servers import DIRECT
 
 _HEAD = """\
 # Written by `python -m deploy.generate` from deploy/k8s/overlays/dev and additions.yaml.
@@ -34,6 +36,18 @@ _HEAD = """\
 """
 _OURS = "tinymlaas/"
 _SETTINGS = {"TINYMLAAS_S3_ENDPOINT": "http://s3:8333", "TINYMLAAS_LOG_LEVEL": "${LOG_LEVEL:-INFO}"}
+_GC_COMPONENT = render.K8S / "components" / "store-gc" / "gc.yaml"
+# The folders that everybody may write to in the images that mount a tmpfs there.
+_WRITABLE_IN_IMAGES = {"/tmp", "/var/lib/rabbitmq", "/var/log/rabbitmq"}  # noqa: S108
+# The scheduler may need the engine's proxy for webhooks and sign-in, so it keeps the engine's list
+# of exceptions. A variable in the Compose file would replace that list.
+_WITH_DIRECT_STORE = ("sh", "-c", 'export no_proxy="s3,$${no_proxy:-$$NO_PROXY}"; exec "$$@"', "sh")
+# This replaces the store's sidecar, which must keep running only because a pod's volume is root's.
+# The program itself always succeeds, but the images of 0.6.0 lack it.
+_MAKE_DURABLE = (
+    "python -m tinymlaas.system.durable_folder {path} 2>&1 ||\n"
+    "  echo 'warning: the images are too old to keep jobs through a power cut: run make images'\n"
+)
 _SANDBOX_OPTIONS = (
     "seccomp=./state/seccomp.json",
     # The engines' default profile forbids the sandbox's mounts.
@@ -76,7 +90,8 @@ def convert(objects: list[Object]) -> ComposeProject:
     Raises:
         Failure: a container has a field that Compose would silently go without.
     """
-    overlay = Overlay("dev", unhashed(objects))
+    gc_objects = yaml.safe_load_all(_GC_COMPONENT.read_text(encoding="utf-8"))
+    overlay = Overlay("dev", [*unhashed(objects), *gc_objects])
     project = ComposeProject(read_yaml(FOLDER / "additions.yaml"))
     additions = project.compose["services"]
     project.compose["services"] = {}
@@ -84,7 +99,11 @@ def convert(objects: list[Object]) -> ComposeProject:
         _PodConverter(overlay, pod, project).add_services()
     for name, addition in additions.items():
         _extend_service(project.compose["services"].setdefault(name, {}), addition)
+    scheduler = project.compose["services"]["scheduler"]
+    scheduler["entrypoint"] = [*_WITH_DIRECT_STORE, *scheduler["entrypoint"]]
     for service in project.compose["services"].values():
+        if service is not scheduler:
+            service["environment"] = dict.fromkeys(DIRECT, "*") | service.get("environment", {})
         _complete_service(service)
     project.config_maps["prometheus"] = {"prometheus.yml": _prometheus_settings(overlay)}
     return project
@@ -108,8 +127,21 @@ class _PodConverter:
             service["deploy"] = {"mode": "replicated", "replicas": self.pod.replicas}
         if self.pod.kind == "StatefulSet":
             service["hostname"] = name  # RabbitMQ finds its data by this name
+        elif self.pod.kind == "CronJob":
+            service["entrypoint"] = [*self._nightly_command(), *service["entrypoint"]]
+            service["depends_on"] = ["s3"]
         else:
             service["depends_on"] = ["rabbitmq", "s3", *self._add_sidecar()]
+
+    def _nightly_command(self) -> list[str]:
+        """Return the words that run a command at the time of the pod's CronJob."""
+        cron_job = self.overlay.get("CronJob", self.pod.name) or {}
+        minute, hour, *days = cron_job["spec"]["schedule"].split()
+        if days != ["*"] * 3:
+            raise Failure(f"{self.pod.owner}: deploy/compose/ converts only a daily schedule")
+        variable = f"{self.pod.name.upper().replace('-', '_')}_TIME"
+        time_of_day = f"${{{variable}:-{int(hour):02}:{int(minute):02}}}"
+        return ["python", "/etc/nightly/nightly.py", time_of_day]
 
     def _add_sidecar(self) -> list[str]:
         """Add the pod's sidecar, if it has one, and return its name."""
@@ -141,7 +173,7 @@ class _PodConverter:
             "security_opt": list(_SANDBOX_OPTIONS) if "seccompProfile" in security else None,
             "mem_limit": f"{int(memory) >> 20}m",
             "volumes": volumes,
-            "tmpfs": [f"{path}:exec,mode=1777,size={size}" for path, size in tmpfs_bytes.items()],
+            "tmpfs": list(_tmpfs_mounts(tmpfs_bytes)),
         }
         service = {key: value for key, value in service.items() if value}
         self.project.compose["services"][name] = service
@@ -198,6 +230,8 @@ class _PodConverter:
         # Docker gives an empty volume the owner that the folder has in the next image to mount it.
         change = f"touch {path}/.keep; chown {self._owner} {path}"
         owners["command"][0] += f"if [ -O {path} ]; then {change}; fi\n"
+        if self.pod.name == STORE_SERVICE:
+            owners["command"][0] += _MAKE_DURABLE.format(path=path)
         return name
 
     def _add_shared_volume(self, source: Object) -> str:
@@ -224,10 +258,24 @@ class _PodConverter:
         return "{runAsUser}:{runAsGroup}".format_map(self.pod.spec["securityContext"])
 
 
-def _owners_service() -> Object:
-    """Return a service that only changes the owners of volumes, since a new one is root's.
+def _tmpfs_mounts(sizes: Mapping[str, int]) -> Iterator[str]:
+    """Yield a writable tmpfs for each path, with its size in bytes.
 
-    `make compose` runs it first. Podman would not restart a server that depended on it.
+    Before 1.1.8, runc ignores ``mode=`` if the mount point exists, as it does from a container's
+    second start on (opencontainers/runc#3911). Podman refuses ``uid=``. So the parent folder is a
+    tmpfs too, in which the mount point is new at each start.
+    """
+    for path, size in sizes.items():
+        if path not in _WRITABLE_IN_IMAGES:
+            yield f"{Path(path).parent}:mode=755"
+        yield f"{path}:exec,mode=1777,size={size}"
+
+
+def _owners_service() -> Object:
+    """Return a service that gives new volumes their owners, and makes the store's durable.
+
+    `make compose` runs it first, and also reads and writes the volumes' marks with it.
+    Podman would not restart a server that depended on it.
     """
     return {
         "image": f"{_OURS}scheduler",
@@ -235,7 +283,7 @@ def _owners_service() -> Object:
         "command": [""],
         "user": "0:0",
         "read_only": True,
-        "cap_add": ["CHOWN"],
+        "cap_add": ["CHOWN", "DAC_OVERRIDE", "FOWNER"],
         "network_mode": "none",
         "volumes": [],
         "restart": "no",
@@ -253,7 +301,8 @@ def _complete_service(service: Object) -> None:
     """Add what all services have, as Pod Security `restricted` demands, and the image's origin."""
     service["cap_drop"] = ["ALL"]
     service["security_opt"] = ["no-new-privileges", *service.get("security_opt", ())]
-    service.setdefault("restart", "unless-stopped")
+    service.setdefault("restart", "always")  # at boot, Podman starts no container with another
+    service["logging"] = {"driver": "json-file", "options": {"max-size": "20m", "max-file": "3"}}
     image = service["image"]
     name = image.rpartition("/")[2].partition(":")[0]
     if image.startswith(_OURS):

@@ -70,6 +70,13 @@ secretVariables:
     AWS_SECRET_ACCESS_KEY:
     - worker-tvm
     - s3-secret-access-key
+  store-gc:
+    AWS_ACCESS_KEY_ID:
+    - operator
+    - s3-access-key-id
+    AWS_SECRET_ACCESS_KEY:
+    - operator
+    - s3-secret-access-key
 configMaps:
   policy:
     policy.toml: |

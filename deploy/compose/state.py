@@ -6,37 +6,78 @@ its own user, and sees only those that it mounts.
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 import json
+import os
 import secrets
-import shlex
-from collections.abc import Mapping, Sequence
+import shutil
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 import yaml
 
 from deploy import secrets as farm_secrets
+from tinymlaas import settings
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.farm import env_files
+from tinymlaas.farm.private_servers import DIRECT, strip_aws
+from tinymlaas.farm.private_tenants import unknown_tenant_warnings
 from tinymlaas.farm.roles import tenant_role
 from tinymlaas.sandbox.namespace_rights import CONTAINER_PROFILE
+from tinymlaas.signing import key_folder
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.own_keyring import KEYRING_NAME
 from tinymlaas.system import files
 
 FOLDER = Path(__file__).parent
 COMPOSE_FILE = FOLDER / "compose.yaml"
 INPUTS_FILE = FOLDER / "inputs.yaml"
 OWNERS_SERVICE = "volume-owners"
+BROKER_SERVICE = "rabbitmq"
+STORE_SERVICE = "seaweedfs"
+GATEWAY_SERVICE = "gateway"
+GC_SERVICE = "store-gc"
+AMQP_PORT = 5672
+S3_PORT = 8333
 FIRST_TENANT = "default"
+_SECRETS = "secrets"
+_GRAFANA_PASSWORD = "grafana-password"  # noqa: S105 - a file's name
+# All else in a state is derived from these.
+ORIGINALS = (_SECRETS, _GRAFANA_PASSWORD)
+_BROKER_HOST = f"{BROKER_SERVICE}:{AMQP_PORT}"
 _MOUNTS = "./state/mounts/"
 # The files of deploy/ that are copied into each mounted folder. A checkout's own may be private.
 _COPIES = {
     "relay": "compose/relay.py",
+    "nightly": "compose/nightly.py",
     "prometheus": "prometheus/rules/*.yaml",
     "grafana-dashboards": "grafana/dashboards/*.json",
     "grafana-providers": "grafana/provisioning/dashboards.yaml",
     "grafana-datasources": "grafana/provisioning/datasource.yaml",
 }
-_SALTED = "rabbitmq-definitions"  # differs in each run, although no password has changed
+_IDENTITIES = "seaweedfs-identities"
+# Running processes read these mounts again, so a change to them replaces no container.
+_RELOADED_MOUNTS = {"keyring", "rabbitmq-definitions", _IDENTITIES}
+_READABLE_FILE = 0o644
+_READABLE_FOLDER = 0o755
+
+
+@dataclass(frozen=True)
+class TenantChanges:
+    """The tenants to add, those to remove, and those that get new credentials."""
+
+    added: tuple[str, ...] = ()
+    removed: tuple[str, ...] = ()
+    renewed: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        """Raise UsageError if a tenant is both to be removed and to stay."""
+        for tenant in self.removed:
+            if tenant in (*self.added, *self.renewed):
+                raise UsageError(f"WITHOUT={tenant}: do not name it in TENANTS or RENEW too")
 
 
 @dataclass(frozen=True)
@@ -46,74 +87,233 @@ class ComposeState:
     folder: Path
     # The API token of each tenant.
     api_tokens: Mapping[str, str]
+    removed_tenants: tuple[str, ...]
     status_token: str
     grafana_password: str
-    # Changes whenever something that a container reads does.
-    checksum: str
+    # For each service, a checksum of the files that it reads only when it starts.
+    checksums: Mapping[str, str]
+    warnings: tuple[str, ...]
 
-    def write_client_variables(self, tenant: str, url: str) -> Path:
-        """Write the variables with which `tenant` uses the farm at `url`; return their file."""
-        variables = {
-            "TINYMLAAS_API_URL": url,
-            "TINYMLAAS_API_TOKEN": self.api_tokens[tenant],
-            "TINYMLAAS_KEYRING": str(self.folder / "secrets" / "keys" / "keyring.json"),
-        }
-        lines = (f"export {name}={shlex.quote(value)}\n" for name, value in variables.items())
-        path = self.folder / f"{tenant_role(tenant)}.env"
-        files.replace(path, "".join(lines).encode(), self.folder)
-        return path
+    def write_client_files(self, url: str, ports: Mapping[int, int]) -> list[Path]:
+        """Write the variables of each tenant and of the operator; return the tenants' files.
+
+        `url` is that of the HTTP API. `ports` has this machine's ports for `AMQP_PORT` and
+        `S3_PORT`, and is empty if they are not published.
+        """
+        environment = dict(os.environ)
+        strip_aws(environment)
+        common = {name: environment[name] for name in DIRECT}
+        common[settings.KEYRING_VARIABLE] = str(_keys_folder(self.folder) / KEYRING_NAME)
+
+        def write(path: Path, role: str, variables: Mapping[str, str]) -> Path:
+            logins = _login_variables(self.folder, role, ports) if ports else {}
+            values = env_files.select_client_variables({**common, **logins, **variables})
+            env_files.write_env_files(path, values | {settings.API_URL_VARIABLE: url})
+            return path
+
+        operators_file = self.folder / env_files.OPERATORS_ENV_FILE
+        if ports:
+            write(operators_file, farm_secrets.OPERATOR, {})
+        else:
+            env_files.delete_env_files(operators_file)
+        for tenant in self.removed_tenants:
+            env_files.delete_env_files(self._tenant_file(tenant))
+        return [
+            write(
+                self._tenant_file(tenant),
+                tenant_role(tenant),
+                {settings.TENANT_VARIABLE: tenant, settings.API_TOKEN_VARIABLE: token},
+            )
+            for tenant, token in self.api_tokens.items()
+        ]
+
+    def _tenant_file(self, tenant: str) -> Path:
+        return self.folder / f"{tenant_role(tenant)}.env"
 
 
-def write_state(folder: Path, tenants: Sequence[str]) -> ComposeState:
-    """Bring `folder` up to date. Its keys, passwords and tenants are kept, and `tenants` added.
+def read_own_keys(folder: Path) -> list[PublicKey]:
+    """Return the root key and the signing keys of the state in `folder`, also retired ones.
 
     Raises:
-        UsageError: the folder cannot be written, or a file in it is damaged.
+        StoreError: a key is damaged.
     """
+    keys = _keys_folder(folder)
+    root = key_folder.root_public_key(keys)
+    signing_keys = [signer.public_key for signer in key_folder.private_keys(keys)]
+    return [*([root] if root else []), *signing_keys]
+
+
+def has_store_logins(folder: Path) -> bool:
+    """Return whether SeaweedFS can start with the state in `folder`, and the operator log in."""
+    paths = (
+        _secret_path(folder, farm_secrets.OPERATOR),
+        folder / "mounts" / _IDENTITIES / "s3.json",
+    )
+    return all(path.is_file() for path in paths)
+
+
+def store_variables(folder: Path, role: str, port: int) -> dict[str, str]:
+    """Return the variables with which `role` uses the store on a `port` of this machine."""
+    secret = _read_secret(folder, role)
+    return {
+        settings.ENDPOINT_VARIABLE: f"http://127.0.0.1:{port}",
+        settings.BUCKET_VARIABLE: farm_secrets.SecretsSpec.bucket,
+        "AWS_ACCESS_KEY_ID": secret["s3-access-key-id"],
+        "AWS_SECRET_ACCESS_KEY": secret["s3-secret-access-key"],
+        "AWS_SESSION_TOKEN": "",
+        "AWS_DEFAULT_REGION": "us-east-1",
+    }
+
+
+@contextlib.contextmanager
+def provisional_state(folder: Path) -> Iterator[None]:
+    """If the context fails, delete the files that it has added to the state in `folder`."""
+
+    def list_paths() -> set[Path]:
+        return {folder, *folder.rglob("*")} if folder.is_dir() else set()
+
+    former_paths = list_paths()
     try:
+        yield
+    except BaseException:
+        for path in sorted(list_paths() - former_paths, reverse=True):
+            path.rmdir() if path.is_dir() else path.unlink()
+        raise
+
+
+def write_programs(folder: Path) -> None:
+    """Write what Compose needs before a farm has keys: the relay, and empty files of variables.
+
+    Raises:
+        UsageError: the folder cannot be written.
+    """
+    with _as_usage_error(folder):
+        files.make_private_folder(folder / "env")
+        folder.chmod(files.PRIVATE_FOLDER)  # Docker creates a lost folder again, readable by all
+        for name, service in _read_services().items():
+            if "env_file" in service:
+                files.create(folder / "env" / f"{name}.env", b"", folder)
+        _write_mounts(folder / "mounts", {"relay": _read_copies("relay")})
+
+
+def write_state(folder: Path, changes: TenantChanges | None = None) -> ComposeState:
+    """Bring `folder` up to date. Its keys, passwords and tenants are kept, but for the `changes`.
+
+    Raises:
+        UsageError: the folder cannot be written, a file in it is damaged, or no tenant is left.
+    """
+    changes = changes or TenantChanges()
+    services = _read_services()
+    with _as_usage_error(folder):
         files.make_private_folder(folder)
+        known_tenants = _read_known_tenants(folder)
         inputs = yaml.safe_load(INPUTS_FILE.read_text(encoding="utf-8"))
-        sources = _write_secrets(folder / "secrets", tenants) | inputs["configMaps"]
+        sources = _write_secrets(folder / _SECRETS, changes) | inputs["configMaps"]
+        api_tokens, removed_tenants = _parse_tenants(sources[farm_secrets.API_TOKENS])
+        _lock_out(sources[_IDENTITIES], removed_tenants)
         password = _grafana_password(folder)
         variables = {
             service: {name: sources[secret][key] for name, (secret, key) in references.items()}
             for service, references in inputs["secretVariables"].items()
         }
         variables["grafana"] = {"GF_SECURITY_ADMIN_PASSWORD": password}
-        mounts = {name: sources.get(name, {}) | _read_copies(name) for name in _mounted_names()}
+        mount_names = {name for service in services.values() for name in _mounted_names(service)}
+        mounts = {name: sources.get(name, {}) | _read_copies(name) for name in mount_names}
         _write_variables(folder / "env", variables)
         _write_mounts(folder / "mounts", mounts)
         profile = _seccomp_profile()
         files.replace(folder / "seccomp.json", profile.encode(), folder)
-    except OSError as error:
-        raise UsageError(f"cannot write into {folder}: {error.strerror or error}") from error
-    content = json.dumps([variables, {**mounts, _SALTED: None}, profile], sort_keys=True)
-    tokens = sources[farm_secrets.API_TOKENS]["tokens"].split(",")
+
+    def checksum(name: str) -> str:
+        content = [
+            variables.get(name),
+            {mount: mounts[mount] for mount in _mounted_names(services[name]) - _RELOADED_MOUNTS},
+            profile if any("seccomp" in text for text in services[name]["security_opt"]) else None,
+        ]
+        return hashlib.sha256(json.dumps(content, sort_keys=True).encode()).hexdigest()
+
     return ComposeState(
         folder=folder,
-        api_tokens=dict(token.split("=", 1) for token in tokens),
+        api_tokens=api_tokens,
+        removed_tenants=removed_tenants,
         status_token=sources[farm_secrets.STATUS]["token"],
         grafana_password=password,
-        checksum=hashlib.sha256(content.encode()).hexdigest(),
+        checksums={name: checksum(name) for name in services},
+        warnings=tuple(unknown_tenant_warnings(changes.removed, known_tenants)),
     )
 
 
-def _write_secrets(folder: Path, tenants: Sequence[str]) -> dict[str, dict[str, str]]:
+@contextlib.contextmanager
+def _as_usage_error(folder: Path) -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        raise UsageError(f"cannot write into {folder}: {error.strerror or error}") from error
+
+
+def _write_secrets(folder: Path, changes: TenantChanges) -> dict[str, dict[str, str]]:
     """Run `deploy.secrets`, and return the content of its Secrets and of the keyring, by name."""
-    if not tenants and not (folder / "secrets.yaml").exists():
-        tenants = [FIRST_TENANT]
+    is_new = not (folder / "passwords.json").exists()
     spec = farm_secrets.SecretsSpec(
         farm_secrets.POOLS,
-        tuple(tenants),
-        broker="amqp://rabbitmq:5672",
-        management="http://rabbitmq:15672",
+        tenants=changes.added or ((FIRST_TENANT,) if is_new else ()),
+        without=changes.removed,
+        renew=changes.renewed,
+        broker=f"amqp://{_BROKER_HOST}",
+        management=f"http://{BROKER_SERVICE}:15672",
     )
     objects = yaml.safe_load_all(farm_secrets.write(spec, folder).read_text(encoding="utf-8"))
     return {item["metadata"]["name"]: item.get("stringData") or item["data"] for item in objects}
 
 
+def _lock_out(identities_secret: dict[str, str], tenants: tuple[str, ...]) -> None:
+    """Give removed `tenants` an identity in SeaweedFS with no rights and a password nobody knows.
+
+    When SeaweedFS reads its file again, it keeps the identities that the file leaves out
+    (seaweedfs/seaweedfs#10096).
+    """
+    content = json.loads(identities_secret["s3.json"])
+    for role in map(tenant_role, tenants):
+        credentials = [{"accessKey": role, "secretKey": secrets.token_urlsafe(24)}]
+        content["identities"].append({"name": role, "credentials": credentials, "actions": []})
+    identities_secret["s3.json"] = json.dumps(content)
+
+
+def _keys_folder(folder: Path) -> Path:
+    return folder / _SECRETS / "keys"
+
+
+def _secret_path(folder: Path, name: str) -> Path:
+    return folder / _SECRETS / "store" / f"{name}.json"
+
+
+def _read_secret(folder: Path, name: str) -> dict[str, str]:
+    return dict(json.loads(_secret_path(folder, name).read_bytes()))
+
+
+def _read_known_tenants(folder: Path) -> list[str]:
+    """Return the tenants that the state has, or has had."""
+    try:
+        api_tokens, removed_tenants = _parse_tenants(_read_secret(folder, farm_secrets.API_TOKENS))
+    except (FileNotFoundError, ValueError):  # `deploy.secrets` is about to write that file anew
+        return []
+    return [*api_tokens, *removed_tenants]
+
+
+def _parse_tenants(secret: Mapping[str, str]) -> tuple[dict[str, str], tuple[str, ...]]:
+    """Return each tenant's token and the removed tenants, from the Secret ``api-tokens``."""
+    api_tokens = dict(pair.split("=", 1) for pair in secret["tokens"].split(","))
+    return api_tokens, tuple(filter(None, secret["removed"].split(",")))
+
+
+def _login_variables(folder: Path, role: str, ports: Mapping[int, int]) -> dict[str, str]:
+    url = _read_secret(folder, role)["amqp-url"]
+    amqp_url = url.replace(f"@{_BROKER_HOST}", f"@127.0.0.1:{ports[AMQP_PORT]}")
+    return store_variables(folder, role, ports[S3_PORT]) | {settings.AMQP_VARIABLE: amqp_url}
+
+
 def _grafana_password(folder: Path) -> str:
-    path = folder / "grafana-password"
+    path = folder / _GRAFANA_PASSWORD
     files.create(path, secrets.token_urlsafe(24).encode(), folder)
     return path.read_text(encoding="utf-8").strip()
 
@@ -125,9 +325,13 @@ def _seccomp_profile() -> str:
     return json.dumps(profile, indent=1)
 
 
-def _mounted_names() -> set[str]:
-    services = yaml.safe_load(COMPOSE_FILE.read_text(encoding="utf-8"))["services"].values()
-    sources = (mount.partition(":")[0] for service in services for mount in service["volumes"])
+def _read_services() -> dict[str, Any]:
+    return dict(yaml.safe_load(COMPOSE_FILE.read_text(encoding="utf-8"))["services"])
+
+
+def _mounted_names(service: Mapping[str, Any]) -> set[str]:
+    """Return the folders of ``mounts/`` that a service of the generated Compose file uses."""
+    sources = (mount.partition(":")[0] for mount in service["volumes"])
     return {Path(source).relative_to(_MOUNTS).parts[0] for source in sources if "/" in source}
 
 
@@ -146,11 +350,24 @@ def _write_variables(folder: Path, variables: Mapping[str, Mapping[str, str]]) -
 def _write_mounts(folder: Path, mounts: Mapping[str, Mapping[str, str]]) -> None:
     for name, content in mounts.items():
         mount = folder / name
-        mount.mkdir(parents=True, exist_ok=True)
-        mount.chmod(0o755)
-        for outdated in {path.name for path in mount.iterdir()} - {*content}:
-            (mount / outdated).unlink()
+        files.make_private_folder(mount)
+        mount.chmod(_READABLE_FOLDER)
+        for path in list(mount.iterdir()):
+            if path.is_dir():  # Docker puts a folder where a mounted file is missing
+                shutil.rmtree(path)
+            elif path.name not in content:
+                path.unlink()
         for file_name, text in content.items():
-            # In place: a running container keeps the file that it has mounted, and its label.
-            (mount / file_name).write_text(text, encoding="utf-8")
-            (mount / file_name).chmod(0o644)
+            _write_readable_file(mount / file_name, text.encode())
+
+
+def _write_readable_file(path: Path, content: bytes) -> None:
+    """Replace a mounted file in one step, since a running process may read it at any moment."""
+    if path.exists() and path.read_bytes() == content:
+        path.chmod(_READABLE_FILE)
+        return
+    # A file that is made in the mounted folder inherits that folder's SELinux label.
+    with files.temporary_file(path.parent, content) as new_file:
+        new_file.chmod(_READABLE_FILE)
+        new_file.replace(path)
+    files.sync_folder(path.parent)

@@ -7,6 +7,7 @@ import asyncio
 import json
 import os
 import stat
+import subprocess
 from functools import partial
 
 import pytest
@@ -57,10 +58,26 @@ def test_no_service_is_open_to_other_machines_or_pulls_an_image_of_ours():
         assert all(COMPOSE["networks"][network]["internal"] for network in networks)
         assert SERVICES[f"signer-{pool}"]["network_mode"] == "none"
     assert SERVICES["seaweedfs"]["network_mode"] == "none"
+    assert SERVICES["rabbitmq"]["networks"] == ["farm"]
+
+
+def test_every_service_starts_at_boot_and_has_a_limit_on_its_log():
+    for name, service in SERVICES.items():
+        assert service["restart"] == ("no" if name == state.OWNERS_SERVICE else "always")
+        assert service["logging"]["options"]["max-size"]
+
+
+@pytest.mark.parametrize("name", ["no_proxy", "NO_PROXY"])
+def test_scheduler_adds_its_store_to_the_engines_hosts_without_a_proxy(name):
+    wrapper = [word.replace("$$", "$") for word in SERVICES["scheduler"]["entrypoint"][:4]]
+    output = subprocess.check_output(
+        [*wrapper, "printenv", "no_proxy"], env={"PATH": os.defpath, name: ".example.com"}
+    )
+    assert output == b"s3,.example.com\n"
 
 
 def test_each_private_key_and_password_reaches_only_its_own_service(tmp_path):
-    written = state.write_state(tmp_path / "state", ["acme"])
+    written = state.write_state(tmp_path / "state", state.TenantChanges(added=("acme",)))
     contents = {name: readable_by(name, tmp_path) for name in SERVICES}
 
     def readers(secret: str) -> list[str]:
@@ -76,12 +93,13 @@ def test_each_private_key_and_password_reaches_only_its_own_service(tmp_path):
     for role in ("scheduler", *(f"worker-{pool}" for pool in POOLS)):
         assert readers(passwords[role]) == [role]
         assert readers(passwords[f"s3 {role}"]) == sorted([role, "seaweedfs"])
+    assert readers(passwords["s3 operator"]) == ["seaweedfs", "store-gc"]
     assert readers(written.api_tokens["acme"]) == ["scheduler"]
     assert readers(written.grafana_password) == ["grafana"]
 
 
 def test_grafana_gets_every_dashboard_where_its_provider_looks(tmp_path):
-    folder = state.write_state(tmp_path / "state", []).folder / "mounts"
+    folder = state.write_state(tmp_path / "state").folder / "mounts"
     targets = dict(mount.split(":")[1::-1] for mount in SERVICES["grafana"]["volumes"])
     providers = yaml.safe_load((folder / "grafana-providers" / "dashboards.yaml").read_text())
     dashboards = tmp_path / targets[providers["providers"][0]["options"]["path"]]
@@ -96,7 +114,7 @@ def test_grafana_gets_every_dashboard_where_its_provider_looks(tmp_path):
 def test_containers_can_read_their_files_and_other_users_none(tmp_path, umask):
     former_umask = os.umask(umask)
     try:
-        folder = state.write_state(tmp_path / "state", []).folder
+        folder = state.write_state(tmp_path / "state").folder
     finally:
         os.umask(former_umask)
     assert stat.S_IMODE(folder.stat().st_mode) == 0o700
@@ -104,20 +122,10 @@ def test_containers_can_read_their_files_and_other_users_none(tmp_path, umask):
         assert stat.S_IMODE(path.stat().st_mode) == (0o755 if path.is_dir() else 0o644)
 
 
-def test_a_second_run_keeps_everything_and_a_new_tenant_changes_the_checksum(tmp_path):
-    first = state.write_state(tmp_path, [])
-    assert list(first.api_tokens) == ["default"]
-    assert state.write_state(tmp_path, []) == first
-    with_lab = state.write_state(tmp_path, ["lab"])
-    assert with_lab.api_tokens["default"] == first.api_tokens["default"]
-    assert with_lab.checksum != first.checksum
-    assert state.write_state(tmp_path, []) == with_lab
-
-
 def test_a_state_that_cannot_be_written_is_one_line(tmp_path):
     (tmp_path / "state").touch()
     with pytest.raises(UsageError, match="cannot write into"):
-        state.write_state(tmp_path / "state", [])
+        state.write_state(tmp_path / "state")
 
 
 @pytest.mark.parametrize(

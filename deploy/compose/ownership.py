@@ -1,0 +1,132 @@
+"""Keeps a clone from starting a farm on volumes that belong to other keys.
+
+Each data volume has a *mark*: a file with the fingerprints of its farm's keys. The volume belongs
+to a `state` that has any one of these keys, so it stays with its farm when keys are rotated.
+The volumes of 0.6.0 have no mark. They belong to a `state` whose keys have signed work in them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from deploy.compose import state as state_folder
+from deploy.compose.project import Compose, display_path
+from deploy.compose.state import FOLDER, OWNERS_SERVICE
+from deploy.compose.store_access import LoginRefused, open_store
+from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.job.pool_messages import PoolDescription
+from tinymlaas.contract.wire import parse_stored
+from tinymlaas.signing import dsse
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.pool_descriptions import is_signed_by_pool
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectStore, ObjectUnusable
+
+_MARK = ".tinymlaas-keys"
+# These scripts run in the service `volume-owners`, which mounts the data volumes below /volumes.
+# The first prints a line for each volume with data: a word, the volume's name, and its mark.
+_READ_MARKS = f"""
+for path in /volumes/*; do
+  if ls "$path" | grep -qvx lost+found; then
+    echo volume "${{path##*/}}" $(cat "$path/{_MARK}" 2>/dev/null)
+  fi
+done
+"""
+_WRITE_MARKS = f"""
+for path in /volumes/*; do
+  echo "$@" >"$path/{_MARK}.new"
+  sync "$path/{_MARK}.new"
+  mv "$path/{_MARK}.new" "$path/{_MARK}"
+  sync "$path"
+done
+"""
+
+
+@dataclass(frozen=True)
+class Volume:
+    """A volume that holds data. It has no `fingerprints` if it has no mark."""
+
+    name: str
+    fingerprints: frozenset[str]
+
+
+def check_volumes(compose: Compose, folder: Path) -> None:
+    """Make sure that the volumes are empty, or belong to the state in `folder`.
+
+    Raises:
+        UsageError: they belong to other keys; the message says how to go on.
+        Failure: they cannot be read.
+    """
+    own_keys = state_folder.read_own_keys(folder)
+    fingerprints = {key.fingerprint for key in own_keys}
+    volumes = read_volumes(compose)
+    marks = [volume.fingerprints for volume in volumes if volume.fingerprints]
+    is_ours = all(mark & fingerprints for mark in marks)
+    if is_ours and len(marks) < len(volumes):
+        is_ours = bool(own_keys) and _may_adopt(compose, folder, own_keys)
+    if not is_ours:
+        raise UsageError(*_describe_refusal(compose, folder, has_keys=bool(own_keys)))
+
+
+def read_volumes(compose: Compose) -> list[Volume]:
+    """Return the volumes that hold data."""
+    output = compose.output("run", "--rm", "-T", OWNERS_SERVICE, _READ_MARKS)
+    rows = (line.split() for line in output.splitlines() if line.startswith("volume "))
+    return [Volume(name, frozenset(fingerprints)) for _, name, *fingerprints in rows]
+
+
+def mark_volumes(compose: Compose, folder: Path) -> None:
+    """Mark the volumes with the present keys of the state in `folder`."""
+    fingerprints = sorted(key.fingerprint for key in state_folder.read_own_keys(folder))
+    compose.output("run", "--rm", "-T", OWNERS_SERVICE, _WRITE_MARKS, "sh", *fingerprints)
+
+
+def has_signed_work(store: ObjectStore, own_keys: Sequence[PublicKey]) -> bool:
+    """Return whether one of `own_keys` has signed a pool's description or a module in `store`."""
+    for entry in store.list(keys.POOLS):
+        with contextlib.suppress(ObjectUnusable, ValidationError):
+            description = parse_stored(store.get(entry.key), PoolDescription)
+            if is_signed_by_pool(lambda _: own_keys, description):
+                return True
+    # With 0.6.0, a second clone could replace the descriptions with its own.
+    fingerprints = {key.fingerprint for key in own_keys}
+    for entry in store.list("modules/"):
+        with contextlib.suppress(ObjectUnusable, VerificationError):
+            is_named_as_ours = keys.signer_of(entry.key) in fingerprints
+            if is_named_as_ours and dsse.signed_by(store.get(entry.key), own_keys):
+                return True
+    return False
+
+
+def _may_adopt(compose: Compose, folder: Path, own_keys: Sequence[PublicKey]) -> bool:
+    print("The volumes have no mark: checking that these keys have signed their work", flush=True)
+    if not state_folder.has_store_logins(folder):
+        state_folder.write_state(folder)
+    try:
+        with open_store(compose, folder) as access:
+            is_empty = next(iter(access.store.list()), None) is None
+            return is_empty or has_signed_work(access.store, own_keys)
+    except LoginRefused:
+        return False
+
+
+def _describe_refusal(compose: Compose, folder: Path, *, has_keys: bool) -> Iterator[str]:
+    state = display_path(folder)
+    problem = "has other keys" if has_keys else "has no keys"
+    yield f"the volumes already hold a farm, and {state} {problem}; that farm was left as it is"
+    for other_folder in sorted({item.folder for item in compose.containers()} - {str(FOLDER), ""}):
+        yield f"that farm was started from {other_folder}: to change it, use that clone"
+    yield (
+        "to run a second farm, set COMPOSE_PROJECT_NAME and other ports in "
+        f"{display_path(FOLDER / '.env')}: docs/compose.md#run-a-second-farm"
+    )
+    yield (
+        f"if that farm's state was lost, put it back as {state}, or take it from a backup: "
+        "make compose RESTORE=FOLDER"
+    )
+    yield f"to delete that farm with all its jobs and modules: {compose.hint('down --volumes')}"

@@ -1,0 +1,211 @@
+"""What `make compose` decides without an engine: what to replace, adopt, restore and refuse.
+
+tests/integration/deploy/compose/ does all this to a running farm.
+"""
+
+import json
+import shutil
+import signal
+import subprocess
+import sys
+from datetime import UTC, datetime, timedelta
+
+import pytest
+import yaml
+
+from deploy.compose import backup, nightly, ownership, replacement, state, switches
+from deploy.compose.__main__ import main
+from deploy.compose.state import TenantChanges, read_own_keys, write_state
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.signing import dsse, key_folder, own_keyring
+from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
+
+SERVICES = yaml.safe_load(state.COMPOSE_FILE.read_text())["services"]
+URL = "http://127.0.0.1:9100"
+
+
+@pytest.fixture(scope="module")
+def first_state(tmp_path_factory):
+    return write_state(tmp_path_factory.mktemp("first") / "state", TenantChanges(("acme", "lab")))
+
+
+@pytest.fixture
+def folder(first_state, tmp_path):
+    """A copy of `first_state` that the test may change."""
+    return shutil.copytree(first_state.folder, tmp_path / "state")
+
+
+def changed_services(before: state.ComposeState, after: state.ComposeState) -> set[str]:
+    return {name for name, _ in before.checksums.items() ^ after.checksums.items()}
+
+
+def rotate_key(folder, pool: str) -> None:
+    key_path, now = folder / "secrets" / "keys", datetime.now(UTC)
+    own_keyring.rotate(key_path, pool_builder(pool), timedelta(days=30), None, now)
+
+
+def load_variables(path) -> dict[str, str]:
+    """Return the variables that a shell has after it has read the file `path`."""
+    output = subprocess.check_output(["sh", "-c", '. "$0" && env', path], env={}, text=True)
+    return dict(line.split("=", 1) for line in output.splitlines())
+
+
+def test_a_second_run_changes_no_service(first_state, folder):
+    second_state = write_state(folder)
+    assert second_state.api_tokens == first_state.api_tokens
+    assert changed_services(first_state, second_state) == set()
+
+
+@pytest.mark.parametrize(
+    "change", [{"added": ("new",)}, {"removed": ("lab",)}, {"renewed": ("lab",)}]
+)
+def test_a_change_of_tenants_replaces_only_the_scheduler(first_state, folder, change):
+    second_state = write_state(folder, TenantChanges(**change))
+    assert second_state.api_tokens["acme"] == first_state.api_tokens["acme"]
+    assert changed_services(first_state, second_state) == {"scheduler"}
+    assert list(replacement.plan_stops(SERVICES, {"scheduler"})) == [{"scheduler"}]
+
+
+def test_a_rotated_key_replaces_a_pools_worker_and_then_its_signer(first_state, folder):
+    rotate_key(folder, "tvm")
+    changed = changed_services(first_state, write_state(folder))
+    assert list(replacement.plan_stops(SERVICES, changed)) == [{"worker-tvm"}, {"signer-tvm"}]
+    former_keys = {key.fingerprint for key in read_own_keys(first_state.folder)}
+    assert former_keys < {key.fingerprint for key in read_own_keys(folder)}
+
+
+def test_workers_stop_before_the_store():
+    users, relay, store = replacement.plan_stops(SERVICES, {"seaweedfs"})
+    assert {"scheduler", "worker-tvm", "worker-prepare"} <= users
+    assert (relay, store) == ({"s3"}, {"seaweedfs"})
+
+
+def test_a_removed_tenant_keeps_a_useless_identity_and_loses_its_files(first_state, folder):
+    former_secret = state.store_variables(folder, "tenant-lab", 1)["AWS_SECRET_ACCESS_KEY"]
+    write_state(folder).write_client_files(URL, {})
+    second_state = write_state(folder, TenantChanges(removed=("lab", "typo")))
+    assert second_state.write_client_files(URL, {}) == [folder / "tenant-acme.env"]
+    assert not list(folder.glob("tenant-lab*"))
+    (warning,) = second_state.warnings
+    assert "typo" in warning
+    text = (folder / "mounts" / "seaweedfs-identities" / "s3.json").read_text()
+    (identity,) = (item for item in json.loads(text)["identities"] if item["name"] == "tenant-lab")
+    assert identity["actions"] == []
+    assert former_secret not in text
+
+
+def test_clients_get_the_broker_and_the_store_only_while_their_ports_are_published(folder):
+    written_state = write_state(folder)
+    written_state.write_client_files(URL, {state.AMQP_PORT: 1234, state.S3_PORT: 5678})
+    passwords = json.loads((folder / "secrets" / "passwords.json").read_text())
+    for role in ("tenant-lab", "operator"):
+        variables = load_variables(folder / f"{role}.env")
+        assert (
+            variables["TINYMLAAS_AMQP_URL"] == f"amqp://{role}:{passwords[role]}@127.0.0.1:1234/%2F"
+        )
+        assert variables["TINYMLAAS_S3_ENDPOINT"] == "http://127.0.0.1:5678"
+        assert variables["AWS_SECRET_ACCESS_KEY"] == passwords[f"s3 {role}"]
+    written_state.write_client_files(URL, {})
+    variables = load_variables(folder / "tenant-lab.env")
+    assert variables["TINYMLAAS_API_TOKEN"] == written_state.api_tokens["lab"]
+    assert not {"TINYMLAAS_AMQP_URL", "AWS_ACCESS_KEY_ID"} & {*variables}
+    assert not (folder / "operator.env").exists()
+
+
+def test_folders_that_docker_made_in_place_of_lost_files_are_replaced(tmp_path):
+    settings = tmp_path / "state" / "mounts" / "rabbitmq" / "rabbitmq.conf"
+    settings.mkdir(parents=True)
+    assert list(write_state(tmp_path / "state").api_tokens) == ["default"]
+    assert "load_definitions" in settings.read_text()
+
+
+def test_a_refused_start_leaves_no_state_behind(tmp_path):
+    with pytest.raises(UsageError), state.provisional_state(tmp_path / "state"):  # noqa: PT012
+        state.write_programs(tmp_path / "state")
+        raise UsageError("refused")
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_store_is_adopted_only_for_a_valid_signature_by_an_own_key(folder, tmp_path):
+    signer = key_folder.signing_key(folder / "secrets" / "keys", pool_builder("tvm")).signer
+    other_signer = key_folder.signing_key(tmp_path / "other").signer
+    rotate_key(folder, "tvm")
+    store = MemoryStore()
+    store.put_if_absent(keys.pool_description("tvm"), b"damaged")
+    for digest, module_signer, is_adopted in (("0", other_signer, False), ("1", signer, True)):
+        key = keys.module_envelope(digest * 64, signer.public_key.fingerprint)
+        store.put_if_absent(key, dsse.sign("text/plain", b"statement", module_signer))
+        assert ownership.has_signed_work(store, read_own_keys(folder)) is is_adopted
+
+
+@pytest.fixture
+def backup_folder(first_state, tmp_path):
+    shutil.copytree(first_state.folder / "secrets", tmp_path / "backup" / "state" / "secrets")
+    (tmp_path / "backup" / "store").mkdir()
+    (tmp_path / "backup" / "store" / "SHA256SUMS").touch()
+    return tmp_path / "backup"
+
+
+def test_a_restore_keeps_a_newer_state_of_the_same_farm(backup_folder, folder):
+    write_state(folder, TenantChanges(removed=("lab",)))
+    backup.restore_files(backup_folder, folder)
+    assert list(write_state(folder).api_tokens) == ["acme"]
+
+
+def test_a_restore_refuses_another_farms_state_and_an_unfinished_backup(backup_folder, tmp_path):
+    other_state = write_state(tmp_path / "other")
+    with pytest.raises(UsageError, match="keys of another farm"):
+        backup.restore_files(backup_folder, other_state.folder)
+    (backup_folder / "store" / "SHA256SUMS").unlink()
+    with pytest.raises(UsageError, match="not a complete backup"):
+        backup.restore_files(backup_folder, tmp_path / "new")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        (["--backup="], "BACKUP is empty"),
+        (["--backup=folder", "--tenant=lab"], "BACKUP changes nothing"),
+        (["--tenant=lab", "--without=lab"], "WITHOUT=lab"),
+        (["--client-ports=5672"], "write on or off"),
+        (["--nightly-gc=30"], "say the unit"),
+        (["--nightly-gc=30m"], "at least 1h"),
+    ],
+)
+def test_a_wrong_option_is_refused_before_anything_runs(monkeypatch, capsys, arguments, message):
+    monkeypatch.setenv("PATH", "")
+    assert main(arguments) == 2
+    assert message in capsys.readouterr().err
+
+
+def test_switches_keep_the_operators_other_variables(tmp_path):
+    path = tmp_path / ".env"
+    path.write_text("# ours\nexport GATEWAY_REPLICAS=0\nSCHEDULER_PORT=9200")
+    switches.save_variables(path, switches.parse_switches("ON", "2w"))
+    switches.save_variables(path, switches.parse_switches(None, "off"))
+    assert path.read_text().splitlines() == [
+        "# ours",
+        "SCHEDULER_PORT=9200",
+        "GATEWAY_REPLICAS=1",
+        "STORE_GC_AGE=2w",
+        "STORE_GC_REPLICAS=0",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("now", "start"),
+    [("2026-12-31 03:16:59", "2026-12-31 03:17"), ("2026-12-31 03:17:00", "2027-01-01 03:17")],
+)
+def test_the_nightly_command_runs_once_a_day(now, start):
+    moment = nightly.next_run("03:17", datetime.fromisoformat(f"{now}Z"))
+    assert moment == datetime.fromisoformat(f"{start}Z")
+
+
+def test_the_nightly_program_ends_on_sigterm():
+    command = [sys.executable, nightly.__file__, "03:17", "true"]
+    with subprocess.Popen(command, stdout=subprocess.PIPE) as process:
+        assert process.stdout.readline().startswith(b"next run at")
+        process.send_signal(signal.SIGTERM)
+        assert process.wait(30) == 0  # the default action, which process 1 lacks, would give -15
