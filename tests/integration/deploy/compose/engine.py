@@ -6,11 +6,12 @@ It shares no container, network or firewall rule with this machine, and has no r
 from __future__ import annotations
 
 import contextlib
+import json
 import os
+import re
 import subprocess
 import sys
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.deploy.node.node import network_of, wait_for
@@ -41,6 +42,7 @@ runtime = "runc"
 network_backend = "netavark"
 network_config_dir = "/var/lib/containers/networks"
 """
+_PODMAN_UNIT = Path("/lib/systemd/system/podman-restart.service")
 _DOCKERD = ("dockerd", "--config-file=daemon.json")
 
 
@@ -51,32 +53,79 @@ def write_storage_settings(folder: Path) -> dict[str, str]:
     return {"CONTAINERS_STORAGE_CONF": str(folder / "layers.conf"), "BUILDAH_ISOLATION": "chroot"}
 
 
-@dataclass(frozen=True)
 class EngineHost:
-    """The namespaces in which the engine `name` runs. `holder` is the process that made them."""
+    """A machine with the engine `name`. Its disk is `folder`, and outlasts a reboot."""
 
-    name: str
-    folder: Path
-    holder: int
-    # What goes before a command, so that it runs in the engine's memory cgroup.
-    in_group: tuple[str, ...]
+    def __init__(self, name: str, folder: Path, group: Path | None) -> None:
+        self.name = name
+        self.folder = folder
+        # The variables of the user's shell.
+        self.variables = _variables(name, folder)
+        self._group = group
+        self._power = contextlib.ExitStack()
+        self._holder = 0  # the process that has made the namespaces
 
-    def shell(self, script: str, cwd: Path | None = None, **variables: str) -> str:
-        """Run a user's commands there, and return what they print. All must succeed."""
-        pids = f"--pid=/proc/{self.holder}/ns/pid_for_children"
-        enter = ["nsenter", f"--target={self.holder}", "--net", "--mount", "--cgroup", pids]
+    def boot(self) -> None:
+        """Start the machine. The calling thread is in its network until `power_off`."""
+        unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
+        if self._group:
+            unshare.append("--cgroup")
+        script = ["bash", Path(__file__).with_name("engine.sh")]
+        # Leaving this context closes the script's standard input, and waits for its end.
+        holder = self._power.enter_context(
+            subprocess.Popen(
+                [*self._in_group, *unshare, *script, *(_DOCKERD if self.name == "docker" else ())],
+                cwd=self.folder,
+                env=_variables(self.name, self.folder),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+            )
+        )
+        assert holder.stdout is not None
+        assert holder.stdout.readline() == b"started\n"
+        self._holder = holder.pid
+        self._power.enter_context(network_of(holder.pid))
+        if self.name == "docker":
+            wait_for("Docker", lambda: self.run("docker info").returncode == 0, 120)
+        else:
+            self.shell(_read_podmans_boot_command())
+
+    def power_off(self) -> None:
+        """Kill all processes of the machine at once."""
+        self._power.close()
+
+    def run(self, script: str, cwd: Path | None = None) -> subprocess.CompletedProcess[str]:
+        """Run a user's commands on the machine."""
+        pids = f"--pid=/proc/{self._holder}/ns/pid_for_children"
+        enter = ["nsenter", f"--target={self._holder}", "--net", "--mount", "--cgroup", pids]
         enter.append(f"--wdns={cwd or self.folder}")
-        process = subprocess.run(
-            [*self.in_group, *enter, "bash", "-euo", "pipefail", "-c", script],
-            env={**_variables(self.name, self.folder), **variables},
+        return subprocess.run(
+            [*self._in_group, *enter, "bash", "-euo", "pipefail", "-c", script],
+            env=self.variables,
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
             check=False,
         )
-        said = f"{script}\n{process.stdout[-3000:]}\n{process.stderr[-3000:]}"
-        assert process.returncode == 0, said
+
+    def shell(self, script: str, cwd: Path | None = None) -> str:
+        """Run a user's commands, and return what they print. All must succeed."""
+        process = self.run(script, cwd)
+        output = f"{script}\n{process.stdout[-3000:]}\n{process.stderr[-3000:]}"
+        assert process.returncode == 0, output
         return process.stdout
+
+    def use_proxy(self, url: str) -> None:
+        """Name a company's proxy, as each engine's manual says, for the containers made later."""
+        proxies = {"default": {"httpProxy": url, "httpsProxy": url, "noProxy": ".example.com"}}
+        (self.folder / ".docker" / "config.json").write_text(json.dumps({"proxies": proxies}))
+        self.variables |= {"http_proxy": url, "https_proxy": url, "no_proxy": ".example.com"}
+
+    @property
+    def _in_group(self) -> tuple[str, ...]:
+        """What goes before a command, so that it runs in the engine's memory cgroup."""
+        script = 'echo $$ >"$0/cgroup.procs"; exec "$@"'
+        return ("sh", "-ec", script, str(self._group)) if self._group else ()
 
 
 @contextlib.contextmanager
@@ -92,31 +141,20 @@ def opened(name: str, folder: Path, images: Iterable[str]) -> Iterator[EngineHos
     plugins.mkdir(parents=True)
     (plugins / "docker-compose").symlink_to(TOOLS / "bin" / "docker-compose")
     with contextlib.ExitStack() as stack:
-        in_group: tuple[str, ...] = ()
-        unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
         if group := cgroup.make(_MAX_MEMORY_BYTES):
             stack.callback(_remove_groups, group)
-            in_group = ("sh", "-ec", 'echo $$ >"$0/cgroup.procs"; exec "$@"', str(group))
-            unshare.append("--cgroup")
-        script = ["bash", Path(__file__).with_name("engine.sh")]
-        # Leaving this context closes the script's standard input, and waits for its end.
-        holder = stack.enter_context(
-            subprocess.Popen(
-                [*in_group, *unshare, *script, *(_DOCKERD if name == "docker" else ())],
-                cwd=folder,
-                env=_variables(name, folder),
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-            )
-        )
-        assert holder.stdout is not None
-        assert holder.stdout.readline() == b"started\n"
-        stack.enter_context(network_of(holder.pid))
-        host = EngineHost(name, folder, holder.pid, in_group)
+        host = EngineHost(name, folder, group)
+        stack.callback(host.power_off)
+        host.boot()
         if name == "docker":
-            wait_for("Docker", lambda: host.shell("docker info >&2 && echo up || true"), 120)
             host.shell(f"podman save --multi-image-archive {' '.join(images)} | docker load")
         yield host
+
+
+def _read_podmans_boot_command() -> str:
+    """Return what systemd would run at boot, from the unit in Podman's package."""
+    (command,) = re.findall(r"^ExecStart=(.*)", _PODMAN_UNIT.read_text(), re.MULTILINE)
+    return f"LOGGING=; {command}"
 
 
 def _variables(name: str, folder: Path) -> dict[str, str]:

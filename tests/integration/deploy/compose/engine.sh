@@ -7,7 +7,7 @@ set -euo pipefail
 
 mount -t tmpfs none /run
 mount -t tmpfs none /dev/shm
-mkdir lib cgroup
+mkdir -p lib cgroup
 mount --bind lib /var/lib
 # A new sysfs shows this network namespace's devices.
 mount --rbind /sys/fs/cgroup cgroup

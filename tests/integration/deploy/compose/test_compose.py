@@ -1,60 +1,52 @@
-"""`make images` and `make compose` with real engines and our real images, as docs/compose.md says.
+"""A farm's life with real engines and our real images, by the commands of docs/compose.md.
 
-It needs root and `scripts/container-engines.sh`; `-s` shows what the commands print. RabbitMQ,
-SeaweedFS and Prometheus are the real servers, in the tests' own images. Grafana is in no package
-registry, so it does not run. The images have no vendor's source tree.
+It needs root and `scripts/container-engines.sh`; `-s` shows the steps. RabbitMQ, SeaweedFS and
+Prometheus are the real servers, in the tests' own images. Grafana is in no package registry, so it
+does not run. The images have no vendor's source tree.
 """
 
 from __future__ import annotations
 
-import json
 import os
 import re
 import shutil
-import subprocess
 import sys
+import time
 import urllib.error
-import urllib.parse
 import urllib.request
-from collections.abc import Iterator
-from dataclasses import dataclass
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any
 
+import boto3
+import pika
 import pytest
 import yaml
+from botocore.exceptions import ClientError
 
 from deploy.build_images import FARM_IMAGES, LOCAL_REGISTRY
 from deploy.secrets import POOLS
 from tests.integration.deploy.compose import engine
+from tests.integration.deploy.compose.clone import COMPOSE, RELEASE, RELEASE_TAG, Clone, get
 from tests.integration.deploy.images.buildah import Builder
+from tests.integration.deploy.images.default_images import build_default_images
+from tests.integration.deploy.images.job_kinds import JOB_KINDS, FarmUser
 from tests.integration.deploy.node import registry
 from tests.integration.deploy.node.node import wait_for
 from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
-from tinymlaas import HttpClient
-from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.running import modules
-from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import files, guardian
 
 pytestmark = pytest.mark.slow
 
 BOARD = "nucleo-l4r5zi"
 MODEL = DIGITS / "digits_int8.tflite"
-SECONDS = 900.0
-COMPOSE = {"podman": "podman-compose", "docker": "docker compose"}
+# Nothing listens there, in the machine's own network or in a container's.
+PROXY = "http://127.0.0.1:3128"
+DEFAULT_PORTS = {("scheduler", "127.0.0.1", "9100"), ("prometheus", "127.0.0.1", "9090")}
 STAND_INS = {
     f"{name.upper()}_IMAGE": f"localhost/{name}" for name in ("rabbitmq", "seaweedfs", "prometheus")
-}
-WITHOUT_GRAFANA = "services: {grafana: {profiles: [unused]}}\n"
-# What a pool is asked for, and how far its module is checked without a source tree.
-# TVM emulates this model's integers, so its outputs are only near the reference's.
-JOBS = {
-    "native": ("native", "verified"),
-    "tvm": ("tvm/alone", "near"),
-    "tflm": ("tflm/source", "built"),
-    "cmsis-nn": ("cmsis-nn/source", "built"),
 }
 
 
@@ -67,110 +59,25 @@ def build_output(tmp_path_factory: pytest.TempPathFactory) -> str:
         pytest.skip("needs scripts/container-engines.sh")
     folder, builder = tmp_path_factory.mktemp("build"), Builder(registry.CACHE)
     shutil.copy(Path(sys.executable).with_name("weed"), folder)
-    variables = {k: v for k, v in os.environ.items() if not k.startswith("TINYMLAAS_")}
-    variables |= {
-        "ENGINE": "buildah",
-        **engine.write_storage_settings(tmp_path_factory.mktemp("c")),
-    }
     with files.lock_folder(registry.CACHE):
         for image in STAND_INS.values():
             arguments = {"IMAGE": image.removeprefix("localhost/")}
             builder.build_named(registry.SERVERS / "Dockerfile", {"weed": folder}, arguments)
-        process = subprocess.run(
-            [sys.executable, "-m", "deploy.build_images"],
-            cwd=ROOT,
-            env=variables | {"BASE_IMAGE": builder.base()},
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-    assert process.returncode == 0, process.stdout[-3000:] + process.stderr[-3000:]
-    print(process.stdout[process.stdout.rindex("Built:") :])
-    return process.stdout
+    output = build_default_images(tmp_path_factory.mktemp("settings"))
+    print(output[output.rindex("Built:") :])
+    return output
 
 
-@dataclass
-class ComposeFarm:
-    """A farm that `make compose` has started from the copy `checkout` of deploy/."""
-
-    host: engine.EngineHost
-    checkout: Path
-    summary: str = ""
-
-    def start(self, options: str = "") -> None:
-        command = f"python -m deploy.compose {options}"
-        printed = self.host.shell(command, self.checkout, **STAND_INS)
-        self.summary = printed[printed.index("The farm is ready") :]
-        print(self.summary)
-
-    def compose(self, arguments: str) -> str:
-        command = f"{COMPOSE[self.host.name]} {arguments}"
-        return self.host.shell(command, self.checkout / "deploy" / "compose", **STAND_INS)
-
-    def containers(self) -> dict[str, dict[str, Any]]:
-        """Return what the engine says of one container of each service."""
-        name = self.host.name
-        items = json.loads(self.host.shell(f"{name} inspect $({name} ps --all --quiet)"))
-        return {item["Config"]["Labels"]["com.docker.compose.service"]: item for item in items}
-
-    def run_in(self, service: str, command: str) -> str:
-        container = self.containers()[service]["Id"]
-        return self.host.shell(f"{self.host.name} exec {container} {command}")
-
-    def address_of(self, service: str) -> str:
-        (network,) = self.containers()[service]["NetworkSettings"]["Networks"].values()
-        return str(network["IPAddress"])
-
-    def client(self, tenant: str = "default") -> HttpClient:
-        lines = (self.state / f"tenant-{tenant}.env").read_text()
-        url, token = re.findall(r"TINYMLAAS_API_\w+=(\S+)", lines)
-        return HttpClient(url, token, patience=300)
-
-    def verify(self, job: str, pool: str, folder: Path) -> str:
-        """Wait for a job, check that `pool` has signed its module, and return its verdict."""
-        client = self.client()
-        result = client.result(job, SECONDS)
-        assert result.status is JobState.DONE, (job, result.reasons)
-        keyring = self.state / "secrets" / "keys" / "keyring.json"
-        policy = modules.SignaturePolicy(keyring=keyring, require_sandbox=True)
-        module = modules.verify(Path(client.fetch(job, folder / job).module), demands=policy)
-        assert module.builder == pool_builder(pool)
-        return str(result.verdict)
-
-    def ask_prometheus(self, path: str) -> Any:
-        (url,) = re.findall(r"Prometheus +(\S+)", self.summary)
-        return json.loads(get(f"{url}api/v1/{path}"))["data"]
-
-    def query(self, expression: str, label: str) -> dict[str, float]:
-        series = self.ask_prometheus(f"query?query={urllib.parse.quote(expression)}")["result"]
-        return {item["metric"][label]: float(item["value"][1]) for item in series}
-
-    @property
-    def state(self) -> Path:
-        return self.checkout / "deploy" / "compose" / "state"
-
-
-def get(url: str, token: str = "") -> str:
-    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {token}"})
-    with urllib.request.urlopen(request) as response:
-        return str(response.read().decode())
-
-
-@pytest.fixture(scope="module", params=COMPOSE)
-def farm(request: pytest.FixtureRequest, build_output: str) -> Iterator[ComposeFarm]:
+@pytest.fixture(params=COMPOSE)
+def farm(request: pytest.FixtureRequest, build_output: str) -> Iterator[Clone]:
+    """An empty folder for a clone, on a machine whose engine has the images."""
     images = [*STAND_INS.values(), *(f"{LOCAL_REGISTRY}/{name}:dev" for name in FARM_IMAGES)]
     with (
         guardian.scratch_folder("compose") as folder,
         engine.opened(request.param, folder, images) as host,
     ):
-        checkout = folder / "a clone"
-        ignored = shutil.ignore_patterns("state", ".env", "__pycache__")
-        for name in ("deploy", "scripts", "examples/digits"):
-            shutil.copytree(ROOT / name, checkout / name, ignore=ignored)
-        (checkout / "deploy" / "compose" / "compose.override.yaml").write_text(WITHOUT_GRAFANA)
-        started = ComposeFarm(host, checkout)
-        started.start()
-        yield started
+        host.variables |= STAND_INS
+        yield Clone(host, folder / "a clone")
 
 
 @pytest.fixture(autouse=True)
@@ -191,30 +98,107 @@ def test_the_build_says_what_each_pool_gives(build_output):
     assert "CMSIS_NN=FOLDER" in results["cmsis-nn/arm"]
 
 
-def test_the_printed_first_job_and_status_page_work(farm):
+def test_a_farm_lives_through_an_upgrade_a_reboot_and_a_restore(farm):
+    for step in (
+        install_the_last_release,
+        refuse_a_second_clone,
+        upgrade,
+        run_each_kind_of_job,
+        check_prometheus,
+        check_isolation,
+        kill_a_busy_worker,
+        reboot,
+        add_tenants_during_a_build,
+        publish_over_amqp,
+        remove_and_renew_tenants,
+        remove_old_work_at_night,
+        rotate_a_key,
+        back_up,
+        move_the_clone_and_lose_its_state,
+        restore_on_an_empty_machine,
+    ):
+        began = time.monotonic()
+        step(farm)
+        print(f"{step.__name__}: {time.monotonic() - began:.0f} s", flush=True)
+
+
+def install_the_last_release(farm: Clone) -> None:
+    farm.check_out_release()
+    farm.leave_out_grafana()
+    farm.build_release_images()
+    farm.shell(f"TAG={RELEASE_TAG} make compose")
+    assert RELEASE in farm.run_in("scheduler", "python -m tinymlaas --version")
+    farm.client().submit(MODEL, BOARD, job_id="first", name="first", compiler="native")
+    assert farm.verify("first", "native") == "verified"
+    shutil.copytree(farm.folder / "fetched" / "first", farm.host.folder / "first")
+
+
+def refuse_a_second_clone(farm: Clone) -> None:
+    """The volumes have no mark yet. The second clone has no keys at first, and then its own."""
+    other = Clone(farm.host, farm.host.folder / "second clone")
+    other.check_out_this_version()
+    other.leave_out_grafana()
+    start_times = farm.start_times()
+    assert str(farm.home) in expect_refusal(other)
+    assert not other.state.exists()
+    other.shell("python -m deploy.secrets --out deploy/compose/state/secrets --tenant default")
+    assert "has other keys" in expect_refusal(other)
+    assert farm.services_started_since(start_times) == set()
+
+
+def expect_refusal(clone: Clone) -> str:
+    process = clone.host.run("make compose", clone.folder)
+    assert process.returncode != 0
+    assert "make compose RESTORE=FOLDER" in process.stderr, process.stderr
+    return process.stderr
+
+
+def upgrade(farm: Clone) -> None:
+    """`build_output` has run `make images`. From here on, the company has a proxy."""
+    volumes = farm.shell(f"{farm.host.name} volume ls --quiet | sort")
+    token = farm.read_variables()["TINYMLAAS_API_TOKEN"]
+    keys = {path: path.read_bytes() for path in (farm.state / "secrets" / "keys").glob("*.*")}
+    farm.client().submit(MODEL, BOARD, job_id="unfinished", name="unfinished", compiler="native")
+    farm.host.use_proxy(PROXY)
+    farm.check_out_this_version()
+    farm.follow_manual("make compose BACKUP=../before-the-upgrade")
+    farm.follow_manual("make compose")
+    assert RELEASE not in farm.run_in("scheduler", "python -m tinymlaas --version")
+    assert PROXY in farm.run_in("worker-tvm", "env")
+    assert farm.shell(f"{farm.host.name} volume ls --quiet | sort") == volumes
+    assert farm.read_variables()["TINYMLAAS_API_TOKEN"] == token
+    assert {path: path.read_bytes() for path in keys} == keys
+    for job in ("first", "unfinished"):
+        assert farm.verify(job, "native") == "verified"
+
+    summary, start_times = farm.summary, farm.start_times()
+    farm.follow_manual("make compose")
+    assert (farm.summary, farm.services_started_since(start_times)) == (summary, set())
+    assert "has other keys" in expect_refusal(Clone(farm.host, farm.host.folder / "second clone"))
+
+
+def run_each_kind_of_job(farm: Clone) -> None:
     commands = farm.summary.partition("Send a first job:")[2].partition("\n\n")[0]
-    print(farm.host.shell(f"{commands}\ntinymlaas verify *.zip", farm.checkout))
+    farm.shell(f"{commands}\ntinymlaas verify *.zip")
     url, token = re.findall(r"status page +(\S+) +token: (\S+)", farm.summary)[0]
     assert "default" in get(url, token)
 
+    variables = farm.read_variables()
+    user = FarmUser(variables["TINYMLAAS_API_URL"], variables["TINYMLAAS_API_TOKEN"], farm.folder)
+    for run_job in JOB_KINDS.values():
+        run_job(user)
 
-def test_every_pool_builds_and_signs_and_prometheus_counts_it(farm, tmp_path):
-    client = farm.client()
-    for pool, (compiler, _) in JOBS.items():
-        client.submit(MODEL, BOARD, job_id=pool, name=pool.replace("-", "_"), compiler=compiler)
-    samples = {"calibration": DIGITS / "calibration_digits.npz", "quantised_only": True}
-    client.submit(DIGITS / "digits.onnx", BOARD, job_id="prepare", compiler="native", **samples)
-    for pool, (_, verdict) in JOBS.items():
-        assert farm.verify(pool, pool, tmp_path) == verdict
-    farm.verify("prepare", "native", tmp_path)
 
+def check_prometheus(farm: Clone) -> None:
     def has_counted_all() -> bool:
         jobs = farm.query("sum by (state) (tinymlaas_jobs_ended_total)", "state")
         tasks = farm.query("sum by (pool) (tinymlaas_worker_tasks_total) > 0", "pool")
         return jobs.get("done", 0) >= len(POOLS) and {*tasks} == {*POOLS}
 
     wait_for("Prometheus to count the jobs", has_counted_all, 120)
-    assert farm.query("sum by (job) (up)", "job") == {
+    # The series `up` would still count the containers that the upgrade has replaced.
+    targets = farm.ask_prometheus("targets")["activeTargets"]
+    assert Counter(target["labels"]["job"] for target in targets if target["health"] == "up") == {
         "tinymlaas-scheduler": 1,
         "tinymlaas-worker": len(POOLS) + 1,  # prepare has two
         "tinymlaas-rabbitmq": 1,
@@ -226,57 +210,193 @@ def test_every_pool_builds_and_signs_and_prometheus_counts_it(farm, tmp_path):
     assert sorted(group["name"] for group in loaded) == sorted(group["name"] for group in groups)
 
 
-def test_a_job_survives_the_death_of_its_workers_container(farm, tmp_path):
-    container, address = farm.containers()["worker-tvm"], farm.address_of("worker-tvm")
-    client = farm.client()
-    client.submit(MODEL, BOARD, job_id="killed", name="killed", compiler="tvm/alone")
-    wait_for("a busy worker", lambda: "busy" in get(f"http://{address}:9100/readyz"), pause=0.05)
-    # Not with the engine's own `kill`, after which it would not restart the container.
-    farm.host.shell(f"kill -KILL {container['State']['Pid']}")
-    assert not client.status("killed").final
-    assert farm.verify("killed", "tvm", tmp_path) == "near"
-    assert farm.containers()["worker-tvm"]["State"]["StartedAt"] != container["State"]["StartedAt"]
-
-
-def test_a_worker_is_confined_and_only_its_signer_has_the_key(farm):
+def check_isolation(farm: Clone) -> None:
     status = farm.run_in("worker-tvm", "cat /proc/1/status")
     for line in ("Uid:\t10001", "CapBnd:\t0000000000000000", "NoNewPrivs:\t1", "Seccomp:\t2"):
         assert line in status
     search = 'sh -c \'find /etc/tinymlaas /run /tmp -name "*.key" -printf "%f\\n" || true\''
     assert farm.run_in("worker-tvm", search) == ""
     assert {*farm.run_in("signer-tvm", search).split()} == {"builder-tvm.key"}
-    assert farm.run_in("signer-tvm", "ls /sys/class/net").split() == ["lo"]
     assert "AWS_" not in farm.run_in("signer-tvm", "env")
-
-
-def test_the_store_is_reached_only_by_s3_and_with_credentials(farm):
-    assert farm.run_in("seaweedfs", "ls /sys/class/net").split() == ["lo"]
+    for service in ("signer-tvm", "seaweedfs"):
+        assert farm.run_in(service, "ls /sys/class/net").split() == ["lo"]
     with pytest.raises(urllib.error.HTTPError, match="403"):
         urllib.request.urlopen(f"http://{farm.address_of('s3')}:8333/tinymlaas/")
+    assert farm.published_ports() == DEFAULT_PORTS
+    assert "store-gc" not in farm.containers()
+    for service, container in farm.containers().items():
+        assert re.search("20(m|MB)", str(container["HostConfig"]["LogConfig"])), service
 
 
-def test_ports_are_published_on_localhost_only(farm):
-    published = {
-        service: binding["HostIp"]
-        for service, container in farm.containers().items()
-        for bindings in (container["HostConfig"]["PortBindings"] or {}).values()
-        for binding in bindings or ()
-    }
-    assert published == {"scheduler": "127.0.0.1", "prometheus": "127.0.0.1"}
+def start_build(farm: Clone, job: str) -> None:
+    """Submit a job, and return when the worker of the pool `tvm` builds it."""
+    url = f"http://{farm.address_of('worker-tvm')}:9100/readyz"
+    farm.client().submit(MODEL, BOARD, job_id=job, name=job, compiler="tvm/alone")
+    wait_for("a busy worker", lambda: "busy" in get(url), pause=0.05)
 
 
-def test_data_and_keys_outlast_the_containers_and_a_tenant_can_be_added(farm, tmp_path):
-    farm.client().submit(MODEL, BOARD, job_id="stored", name="stored", compiler="tvm/alone")
-    farm.verify("stored", "tvm", tmp_path / "before")
-    summary, scheduler = farm.summary, farm.containers()["scheduler"]["Id"]
-    farm.start()
-    assert (farm.summary, farm.containers()["scheduler"]["Id"]) == (summary, scheduler)
+def kill_a_busy_worker(farm: Clone) -> None:
+    start_times, process_id = farm.start_times(), farm.containers()["worker-tvm"]["State"]["Pid"]
+    start_build(farm, "killed")
+    # Not with the engine's own `kill`, after which it would not restart the container.
+    farm.shell(f"kill -KILL {process_id}")
+    assert not farm.client().status("killed").final
+    farm.verify("killed", "tvm")
+    assert farm.services_started_since(start_times) == {"worker-tvm"}
 
-    farm.start("--tenant lab")
-    assert farm.client("lab").tenant == "lab"
-    farm.compose("down")
-    assert farm.host.shell(f"{farm.host.name} ps --all --quiet") == ""
-    farm.start()
-    farm.verify("stored", "tvm", tmp_path / "after")
-    farm.client("lab").submit(MODEL, BOARD, job_id="first", compiler="tvm/alone")
-    assert farm.client("lab").result("first", SECONDS).status is JobState.DONE
+
+def reboot(farm: Clone) -> None:
+    services = {*farm.start_times()}
+    farm.host.power_off()
+    farm.host.boot()
+    wait_for(
+        "the HTTP API", lambda: answers(f"{farm.read_variables()['TINYMLAAS_API_URL']}/readyz")
+    )
+    farm.client().submit(MODEL, BOARD, job_id="rebooted", name="rebooted", compiler="native")
+    assert farm.verify("rebooted", "native") == "verified"
+    assert {*farm.start_times()} == services
+    farm.run_in("worker-native", "mkdir /var/cache/tinymlaas/writable")
+
+
+def answers(url: str) -> bool:
+    try:
+        return bool(get(url))
+    except OSError:
+        return False
+
+
+def add_tenants_during_a_build(farm: Clone) -> None:
+    start_times = farm.start_times()
+    task_count = farm.read_log("worker-tvm").count("task begun")
+    start_build(farm, "busy")
+    farm.follow_manual('make compose TENANTS="acme lab"')
+    assert farm.services_started_since(start_times) == {"scheduler"}
+    farm.verify("busy", "tvm")
+    assert farm.read_log("worker-tvm").count("task begun") == task_count + 1
+    farm.client("lab").submit(MODEL, BOARD, job_id="first", name="first", compiler="native")
+    assert farm.verify("first", "native", "lab") == "verified"
+
+
+def publish_over_amqp(farm: Clone) -> None:
+    start_times = farm.start_times()
+    farm.follow_manual("make compose CLIENT_PORTS=on")
+    assert farm.services_started_since(start_times) == {"gateway"}
+    new_ports = {("gateway", "127.0.0.1", "5672"), ("gateway", "127.0.0.1", "8333")}
+    assert farm.published_ports() == DEFAULT_PORTS | new_ports
+    readme = (ROOT / "README.md").read_text()
+    program = readme.partition('```python title="publish.py"\n')[2].partition("```")[0]
+    (farm.folder / "publish.py").write_text(program)
+    output = farm.follow_manual(". deploy/compose/state/tenant-default.env && python publish.py")
+    assert output.startswith("done tenants/default/modules/")
+    farm.follow_manual(". deploy/compose/state/operator.env && tinymlaas queue")
+
+
+def remove_and_renew_tenants(farm: Clone) -> None:
+    former_logins = {tenant: farm.read_variables(tenant) for tenant in ("acme", "lab")}
+    connections = []
+    for tenant, variables in former_logins.items():
+        assert find_open_doors(variables) == {"http", "amqp", "s3"}
+        connections.append(connect(variables, heartbeat=0))
+        connections[-1].channel().queue_declare(f"tenant.{tenant}.events", durable=True)
+    start_times = farm.start_times()
+    farm.follow_manual("make compose WITHOUT=lab")
+    farm.follow_manual("make compose RENEW=acme")
+    assert farm.services_started_since(start_times) == {"scheduler"}
+    for variables in former_logins.values():
+        assert find_open_doors(variables) == set()
+    for connection in connections:
+        with pytest.raises(pika.exceptions.AMQPConnectionError):
+            connection.channel()
+    assert find_open_doors(farm.read_variables("acme")) == {"http", "amqp", "s3"}
+    assert not list(farm.state.glob("tenant-lab.*"))
+    queues = farm.run_in("rabbitmq", "rabbitmqctl list_queues name")
+    assert re.findall(r"tenant\.\S+", queues) == ["tenant.acme.events"]
+    erase = ". deploy/compose/state/operator.env && tinymlaas store erase --tenant lab --yes"
+    assert re.search(r"erased +[1-9]", farm.follow_manual(erase))
+
+
+def connect(variables: Mapping[str, str], heartbeat: int = 60) -> pika.BlockingConnection:
+    url = f"{variables['TINYMLAAS_AMQP_URL']}?heartbeat={heartbeat}"
+    return pika.BlockingConnection(pika.URLParameters(url))
+
+
+def find_open_doors(variables: Mapping[str, str]) -> set[str]:
+    """Return which of the farm's three entrances accept a tenant's credentials."""
+    doors = {"http", "amqp", "s3"}
+    try:
+        get(f"{variables['TINYMLAAS_API_URL']}/v1/jobs", variables["TINYMLAAS_API_TOKEN"])
+    except urllib.error.HTTPError:
+        doors.remove("http")
+    try:
+        connect(variables).close()
+    except pika.exceptions.ProbableAuthenticationError:
+        doors.remove("amqp")
+    store = boto3.client(
+        "s3",
+        endpoint_url=variables["TINYMLAAS_S3_ENDPOINT"],
+        aws_access_key_id=variables["AWS_ACCESS_KEY_ID"],
+        aws_secret_access_key=variables["AWS_SECRET_ACCESS_KEY"],
+        region_name=variables["AWS_DEFAULT_REGION"],
+    )
+    key = f"jobs/{variables['TINYMLAAS_TENANT']}/no-such-job/result.json"
+    with pytest.raises(ClientError) as answer:
+        store.get_object(Bucket=variables["TINYMLAAS_S3_BUCKET"], Key=key)
+    return doors if answer.value.response["Error"]["Code"] == "NoSuchKey" else doors - {"s3"}
+
+
+def remove_old_work_at_night(farm: Clone) -> None:
+    """The night is set to begin in two minutes. `restore_on_an_empty_machine` finds all work."""
+    start_times = farm.start_times()
+    with (farm.home / ".env").open("a") as settings:
+        settings.write(f"STORE_GC_TIME={datetime.now(UTC) + timedelta(minutes=2):%H:%M}\n")
+    farm.follow_manual("make compose NIGHTLY_GC=30d")
+    assert farm.services_started_since(start_times) == {"store-gc"}
+    wait_for("the nightly removal", lambda: "ended with" in farm.read_log("store-gc"), 300, pause=5)
+    assert re.search("s3://tinymlaas.*ended with status 0", farm.read_log("store-gc"), re.DOTALL)
+
+
+def rotate_a_key(farm: Clone) -> None:
+    start_times = farm.start_times()
+    keys = "TINYMLAAS_KEYS=deploy/compose/state/secrets/keys"
+    farm.follow_manual(f"{keys} tinymlaas keys rotate --builder native --overlap 30d")
+    farm.follow_manual("make compose")
+    assert farm.services_started_since(start_times) == {"signer-native", "worker-native"}
+    farm.client().submit(MODEL, BOARD, job_id="rotated", name="rotated", compiler="native")
+    assert farm.verify("rotated", "native") == "verified"
+
+
+def back_up(farm: Clone) -> None:
+    start_times, ports = farm.start_times(), farm.published_ports()
+    farm.follow_manual("make compose BACKUP=../farm-backup")
+    assert (farm.services_started_since(start_times), farm.published_ports()) == (set(), ports)
+    farm.shell("cd ../farm-backup/store && sha256sum --check --quiet SHA256SUMS")
+
+
+def move_the_clone_and_lose_its_state(farm: Clone) -> None:
+    farm.follow_manual("(cd deploy/compose && docker compose down --timeout 20)")
+    farm.folder = farm.folder.rename(farm.folder.with_name("moved clone"))
+    lost_state = farm.state.rename(farm.host.folder / "lost state")
+    assert "has no keys" in expect_refusal(farm)
+    lost_state.rename(farm.state)
+    farm.follow_manual("make compose")
+    assert farm.verify("rotated", "native") == "verified"
+
+
+def restore_on_an_empty_machine(farm: Clone) -> None:
+    logins = farm.read_variables("acme")
+    farm.follow_manual("(cd deploy/compose && docker compose down --timeout 20 --volumes)")
+    assert farm.shell(f"{farm.host.name} ps --all --quiet; {farm.host.name} volume ls -q") == ""
+    shutil.rmtree(farm.folder)
+    restored = Clone(farm.host, farm.host.folder / "new clone")
+    restored.check_out_this_version()
+    restored.follow_manual("make compose RESTORE=../farm-backup")
+    assert find_open_doors(logins) == {"http", "amqp", "s3"}
+    assert restored.verify("first", "native") == "verified"
+    (module,) = (farm.host.folder / "first").glob("*.zip")
+    assert (restored.folder / "fetched" / "first" / module.name).read_bytes() == module.read_bytes()
+    restored.client("acme").submit(MODEL, BOARD, job_id="last", name="last", compiler="native")
+    assert restored.verify("last", "native", "acme") == "verified"
+
+    restored.follow_manual("make compose CLIENT_PORTS=off NIGHTLY_GC=off")
+    assert restored.published_ports() == DEFAULT_PORTS
+    assert "store-gc" not in restored.containers()
