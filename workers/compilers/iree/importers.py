@@ -13,7 +13,7 @@ def from_onnx(model: Path, mlir: Path) -> None:
     """Convert an ONNX model to MLIR bytecode, using IREE's copy of torch-mlir's importer."""
     import onnx
     from iree.compiler.extras import onnx_importer
-    from iree.compiler.ir import Context
+    from iree.compiler.ir import Context, MLIRError
     from iree.compiler.passmanager import PassManager
 
     from tinymlaas.workers.compilers.iree.onnx_rewrites import rewrite_for_iree
@@ -31,7 +31,7 @@ def from_onnx(model: Path, mlir: Path) -> None:
             PassManager.parse("builtin.module(iree-util-import-resources)").run(module)
             with mlir.open("wb") as file:
                 module.write_bytecode(file)
-    except (onnx_importer.OnnxImportError, RuntimeError) as error:
+    except (onnx_importer.OnnxImportError, MLIRError, RuntimeError) as error:
         raise UnsupportedModel(f"IREE cannot import it: {error}") from None
 
 
