@@ -17,6 +17,7 @@ from tinymlaas.compiler.supported import exact_tflite_operators
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.summary import summarise
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.tvm import elf_object
 from tinymlaas.workers.compilers.tvm.fixed_point import to_int32
@@ -206,10 +207,8 @@ def test_quantised_onnx_keeps_a_byte_for_each_weight(cache):
 
 @slow
 @pytest.mark.shared
-@pytest.mark.parametrize(
-    ("name", "tflm_arena_bytes"), [("kws", 22_000), ("ad", 2_000), ("ic", 54_000), ("vww", 100_000)]
-)
-def test_mlperf_models_are_exact_and_small(name, tflm_arena_bytes, tmp_path):
+@pytest.mark.parametrize("name", ["kws", "ad", "ic", "vww"])
+def test_mlperf_models_are_exact_and_small(name, tmp_path):
     path = mlperf.FOLDER / f"{name}_int8.tflite"
     if not path.exists():
         pytest.skip(mlperf.MISSING)
@@ -219,7 +218,8 @@ def test_mlperf_models_are_exact_and_small(name, tflm_arena_bytes, tmp_path):
     (actual,) = harness.run(built, inputs, tmp_path)
     np.testing.assert_array_equal(actual, Oracle(model).run(inputs, 1)[0].ravel())
     assert built.weight_bytes < len(model)
-    assert built.arena_bytes < tflm_arena_bytes
+    # That estimate is the most bytes of int8 activations that are alive at once, and a stack.
+    assert built.arena_bytes <= 1.2 * summarise(model, ModelFormat.TFLITE).estimated_ram_bytes
 
 
 @pytest.mark.parametrize(
