@@ -10,7 +10,7 @@ _MIN_OPSET = 17  # IREE's manual advises it: the importer lacks older forms of m
 
 
 def from_onnx(model: Path, mlir: Path) -> None:
-    """Convert an ONNX model to MLIR bytecode, using IREE's copy of torch-mlir's importer."""
+    """Convert an ONNX model to the text of MLIR, using IREE's copy of torch-mlir's importer."""
     import onnx
     from iree.compiler.extras import onnx_importer
     from iree.compiler.ir import Context, MLIRError
@@ -29,8 +29,9 @@ def from_onnx(model: Path, mlir: Path) -> None:
             onnx_importer.NodeImporter.define_function(info.main_graph, module).import_all()
             # Weights as plain attributes: Python cannot read a resource back.
             PassManager.parse("builtin.module(iree-util-import-resources)").run(module)
+            # Bytecode would keep those resources, whose alignment IREE loses in a small file.
             with mlir.open("wb") as file:
-                module.write_bytecode(file)
+                module.print(file=file, binary=True)
     except (onnx_importer.OnnxImportError, MLIRError, RuntimeError) as error:
         raise UnsupportedModel(f"IREE cannot import it: {error}") from None
 

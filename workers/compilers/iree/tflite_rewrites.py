@@ -14,6 +14,10 @@ from tinymlaas.models.tflite.model import read_tflite
 
 # The limits of TFLite's fused activations, by their number in the schema.
 _ACTIVATIONS = {1: (0.0, np.inf), 2: (-1.0, 1.0), 3: (0.0, 6.0)}
+# erfc(z) = exp(−z²) × Σ aₙ tⁿ with t = 1 / (1 + p z), within 1.5e-7: formula 7.1.26 of Abramowitz
+# and Stegun's Handbook of Mathematical Functions. These are p, and a₅ down to a₁.
+_ERFC_SCALE = 0.3275911
+_ERFC_TERMS = (1.061405429, -1.453152027, 1.421413741, -0.284496736, 0.254829592)
 
 
 def rewrite_for_tosa(data: bytes, *, for_riscv: bool) -> bytes:
@@ -22,6 +26,7 @@ def rewrite_for_tosa(data: bytes, *, for_riscv: bool) -> bytes:
     rules: dict[str, Callable[[Any], None]] = {
         "AVERAGE_POOL_2D": rewriter.separate_activation,
         "CONCATENATION": rewriter.separate_activation,
+        "GELU": rewriter.expand_exact_gelu,
         "MAX_POOL_2D": rewriter.rewrite_max_pool,
         "PRELU": rewriter.drop_batch_of_slopes,
         "QUANTIZE": rewriter.clamp_before_quantising,
@@ -118,6 +123,29 @@ class _Rewriter:
             operator.inputs = [scaled]
             operator.builtinOptions.beta = 1.0
         appender.insert(operator)
+
+    def expand_exact_gelu(self, operator: Any) -> None:
+        """Compute GELU as relu(x) − |x| × erfc(|x| / √2) / 2; the converter always takes tanh's."""
+        appender = self.appender
+        x = operator.inputs[0]
+        if getattr(operator.builtinOptions, "approximate", False):
+            appender.insert(operator)
+            return
+
+        def add(name: str, *operands: int | float, result: int | None = None) -> int:
+            """Add an operator on tensors, which are given by number, and on float constants."""
+            inputs = [n if not isinstance(n, float) else appender.add_constant(n) for n in operands]
+            result = appender.add_like(x) if result is None else result
+            table = f"{name.title()}Options" if len(inputs) > 1 else ""
+            return appender.add_operator(name, *inputs, result=result, table=table)
+
+        size = add("ABS", x)
+        t = add("DIV", 1.0, add("ADD", add("MUL", size, _ERFC_SCALE / 2**0.5), 1.0))
+        series = add("MUL", t, _ERFC_TERMS[0] / 2)
+        for term in _ERFC_TERMS[1:]:
+            series = add("MUL", t, add("ADD", series, term / 2))
+        tail = add("MUL", series, add("EXP", add("MUL", add("MUL", size, -0.5), size)))
+        add("SUB", add("RELU", x), add("MUL", size, tail), result=operator.outputs[0])
 
     def drop_batch_of_slopes(self, operator: Any) -> None:
         """Give PRELU's constant slopes one axis less than its input, as the converter demands."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 import pytest
+from onnx.parser import parse_model
 
 from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.compilers.tvm import harness
@@ -81,6 +82,23 @@ def prelu() -> bytes:
     return build(tensors, [Op("PRELU", [0, 1], [2])], [0], [2])
 
 
+def exact_gelu() -> bytes:
+    return build([Tensor((1, 500))] * 2, [Op("GELU", [0], [1], "GeluOptions")], [0], [1])
+
+
+def constant_node() -> bytes:
+    """As bytecode, its MLIR would be a small file with a resource that must be aligned."""
+    text = """
+        <ir_version: 10, opset_import: ["" : 13]>
+        g (float[1,4,3,4] x) => (float[1,4,1,4] rest, float[1,4,3,2] y) {
+            sizes = Constant <value: tensor = int64[2] {2, 1}> ()
+            rows, rest = Split <axis = -2> (x, sizes)
+            y = MaxPool <kernel_shape = [2, 2], pads = [1, 0, 1, 1], strides = [1, 3]> (rows)
+        }
+    """
+    return parse_model(text).SerializeToString()
+
+
 def recurrent(name: str, gates: int) -> bytes:
     n = Net(5, 1, 3)
     weights = n.weights(1, gates * 4, 3), n.weights(1, gates * 4, 4)
@@ -102,6 +120,8 @@ REWRITTEN = {
 }
 MODELS = {
     **REWRITTEN,
+    "exact GELU": exact_gelu,
+    "Constant node": constant_node,
     "slopes of one axis": prelu,
     "concatenated input": concatenated_input,
     "uint8 ends": lambda: dense_behind(uint8(1, 16), uint8(1, 8)),
@@ -118,6 +138,13 @@ def test_litert_computes_the_same_from_a_rewritten_file(case):
     assert len(after) > len(before)
     outputs = [harness.reference(data, np.random.default_rng(0))[1] for data in (model, rewritten)]
     np.testing.assert_array_equal(*outputs)
+
+
+def test_the_expanded_gelu_equals_litert_within_rounding():
+    models = exact_gelu(), rewrite_for_tosa(exact_gelu(), for_riscv=False)
+    assert "GELU" not in {operator.name for operator in read_tflite(models[1]).graphs[0].operators}
+    outputs = [harness.reference(data, np.random.default_rng(0))[1] for data in models]
+    np.testing.assert_allclose(*outputs, rtol=1e-6, atol=1e-6)
 
 
 @pytest.mark.slow
