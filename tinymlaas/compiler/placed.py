@@ -118,16 +118,17 @@ def _copy_output(
 ) -> tuple[Program, int]:
     """Append a step that copies the output at `position`; return the program and the copy's offset.
 
-    Small C libraries' memmove copies byte by byte, so it serves only where the copy must overlap
-    the original to end within `max_bytes`.
+    Small C libraries' memmove copies byte by byte, so it serves only where a copy that overlaps the
+    original saves RAM beyond `max_bytes`.
     """
     original = program.outputs[position]
     nbytes = program.values[original].nbytes
     program = program.with_output_copies([position])
     occupants = (*program.inputs, *program.outputs)
     offset = first_free_offset(program, offsets, original, (*occupants, original))
-    if offset + nbytes > max_bytes:
-        return program, first_free_offset(program, offsets, original, occupants)
+    lowest_offset = first_free_offset(program, offsets, original, occupants)
+    if offset + nbytes > max_bytes and lowest_offset < offset:
+        return program, lowest_offset
     layer = MoveLayer(nbytes, 1, (Region(0, (nbytes,), (1,), (1,), 0, 0),))
     steps = (*program.steps[:-1], replace(program.steps[-1], layer=layer))
     return replace(program, steps=steps), offset
