@@ -42,6 +42,27 @@ def expand_to_tflite(graph: Graph) -> Graph:
     return graph.apply_rule(_dispatch_by_operator(_FUNCTIONS)).apply_rule(merge_reshapes)
 
 
+def wrap_negative_indices(graph: Graph, operator: Operator) -> Tensor | None:
+    """Give a TAKE or TAKE_ND indices that count from the start, as TFLite's GATHER needs them.
+
+    That is index + size × (1 if index < 0 else 0), in integer operators that TFLM has.
+    """
+    if operator.name not in ("TAKE", "TAKE_ND"):
+        return None
+    table, positions = operator.inputs
+    if graph.find_producer(positions, "ARG_MAX") or graph.find_producer(positions, "ARG_MIN"):
+        return None
+    if operator.name == "TAKE":
+        sizes = np.array(table.shape[operator.option("axis")])
+    else:
+        sizes = np.array(table.shape[: positions.shape[-1]])
+    dtype = positions.dtype
+    negatives = graph.add("MINIMUM", positions, constant(0, dtype))
+    signs = graph.add("MAXIMUM", negatives, constant(-1, dtype))
+    wrapped = graph.add("ADD", positions, graph.add("MUL", signs, constant(-sizes, dtype)))
+    return graph.add_copy(operator, [table, wrapped], operator.outputs[0].shape)
+
+
 def _dispatch_by_operator(table: dict[str, Rule]) -> Rule:
     """Return a rule that dispatches on the type of the operator."""
     return lambda graph, op: table[op.name](graph, op) if op.name in table else None

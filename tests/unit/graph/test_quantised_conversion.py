@@ -18,7 +18,7 @@ from tests.unit.graph.from_onnx.test_quantised_onnx import FORMS, ONNX
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Graph, from_tflite
-from tinymlaas.graph.convert import convert_and_check
+from tinymlaas.graph.convert import convert_and_check, convert_unchecked
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.verify.reference.stepwise.onnx_stretches import OnnxStretches
@@ -137,3 +137,31 @@ def test_operator_missing_from_tflite_is_named():
     model = n.model(operators.stepped(n, n("Atan", operators.stepped(n, "x"))))
     with pytest.raises(UnsupportedModel, match=r"operator 2, Atan .*: Atan has no form in TFLite"):
         convert_and_check(model, summarise(model, ONNX))
+
+
+@pytest.mark.parametrize(
+    ("operator", "attributes", "positions"),
+    [
+        ("Gather", {"axis": 1}, np.array([-1, 0, -5, 4], "i4")),
+        ("Gather", {"axis": 1}, np.array([-1, 0, -5, 4], "i8")),
+        ("GatherND", {}, np.array([[-1, -5], [2, -2], [0, 4]], "i8")),
+    ],
+)
+def test_computed_negative_indices_still_count_from_the_end(operator, attributes, positions):
+    table = np.arange(15, dtype="f4").reshape(3, 5)
+    expected = table[:, positions] if operator == "Gather" else table[tuple(positions.T)]
+    x, i, y = (
+        onnx.helper.make_tensor_value_info(
+            name, onnx.helper.np_dtype_to_tensor_dtype(array.dtype), array.shape
+        )
+        for name, array in (("x", table), ("i", positions), ("y", expected))
+    )
+    node = onnx.helper.make_node(operator, ["x", "i"], ["y"], **attributes)
+    model = onnx.helper.make_model(
+        onnx.helper.make_graph([node], "model", [x, i], [y]),
+        opset_imports=[onnx.helper.make_opsetid("", 17)],
+        ir_version=8,
+    ).SerializeToString()
+    converted = convert_unchecked(model, ONNX)
+    (result,) = open_reference(converted, ONNX.other_format).run([table, positions])
+    assert np.array_equal(result, expected)

@@ -133,7 +133,7 @@ def _translate_nodes(rewriter: Rewriter, done: str, form: str) -> Graph:
 
     `done` and `form` complete the message "... cannot be `done`: ... has no `form`".
     """
-    from tinymlaas.graph.expansion import expand_to_tflite  # also loads the onnx package
+    from tinymlaas.graph import expansion  # also loads the onnx package
 
     _prune_and_fold(rewriter)
     unsupported_operators = NOT_QUANTISED if done == "quantised" else NOT_IN_TFLITE
@@ -144,7 +144,10 @@ def _translate_nodes(rewriter: Rewriter, done: str, form: str) -> Graph:
     ]
     if not faults:
         graph = _build_graph(Values(rewriter, rewriter.outputs, for_tflite=True), {})
-        graph = expand_to_tflite(graph.subgraph(graph.outputs))
+        graph = graph.subgraph(graph.outputs)
+        if done == "converted":
+            graph = graph.apply_rule(expansion.wrap_negative_indices)
+        graph = expansion.expand_to_tflite(graph)
         faults = [
             (
                 operator.origin,
