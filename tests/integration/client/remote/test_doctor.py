@@ -66,17 +66,22 @@ def test_doctor_runs_with_the_packages_and_settings_of_a_scheduler(
 
 
 @pytest.mark.parametrize(
-    ("hidden_module", "status", "words"),
+    ("module", "code", "status", "words"),
     [
-        ("numpy.f2py", 1, "numpy.f2py"),  # as in the image worker-prepare of 0.6.0
-        ("sklearn", 0, "cannot train: "),
+        # The library is there but cannot be imported, as in the image worker-prepare of 0.6.0.
+        ("sklearn", "import deleted_part", 1, "deleted_part"),
+        ("sitecustomize", "import sys; sys.modules['sklearn'] = None", 0, "cannot train: "),
     ],
+    ids=["broken", "missing"],
 )
 def test_doctor_reports_source_only_pools_and_a_pool_that_cannot_train(
-    cli: Cli, tmp_path: Path, hidden_module: str, status: int, words: str
+    cli: Cli, tmp_path: Path, module: str, code: str, status: int, words: str
 ) -> None:
     (hiding := tmp_path / "hiding").mkdir()
-    (hiding / "sitecustomize.py").write_text(f"import sys\nsys.modules[{hidden_module!r}] = None\n")
+    (hiding / f"{module}.py").write_text(code)
+    (hiding / "hiding-1.dist-info").mkdir()  # the sandbox sees only what a package has installed
+    (hiding / "hiding-1.dist-info" / "RECORD").write_text(f"{module}.py,,\n")
+    (hiding / "hiding-1.dist-info" / "METADATA").write_text("Name: hiding\nVersion: 1\n")
     with farm(tmp_path / "farm", ["cmsis-nn", "native"], PYTHONPATH=f"{hiding}:{ROOT}") as started:
         ran = cli(*DOCTOR, **started.environment | {"PYTHONPATH": str(ROOT)})
     assert ran.status == status, ran.out
