@@ -12,9 +12,9 @@ import pytest
 
 from tests.integration.devices.lives.dependent_firmware import ROUTINES, Player
 from tests.integration.devices.lives.device import NO_MODULE, Action, Cause, Device, list_chips
-from tests.integration.devices.lives.life import HOUR, MAX_RESETS, PRESSURE, BrokenProperty, Fault
+from tests.integration.devices.lives.life import HOUR, MAX_RESETS, PRESSURE, Fault
 from tests.integration.devices.lives.product import Product
-from tests.integration.devices.lives.story import live
+from tests.integration.devices.lives.story import find_broken_properties
 from tests.support.optional import optional
 
 Products = Callable[[str], Product]
@@ -200,11 +200,8 @@ def test_lives_find_the_faults_of_release_0_6(products: Products) -> None:
         "a module that keeps crashing is confirmed",
         "a healthy module is kept from answering",
     }
-    for seed in range(3000):
-        try:
-            live(product, build_with_release_0_6(product), seed)
-        except BrokenProperty as broken:
-            faults.discard(str(broken))
+    for name in find_broken_properties(product, build_with_release_0_6(product), 3000):
+        faults.discard(name)
         if not faults:
             return
     pytest.fail(f"not found: {faults}")

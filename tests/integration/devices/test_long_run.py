@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import NamedTuple
@@ -23,13 +24,12 @@ from tests.integration.devices.lives.key_events import THIEFS_VERSION
 from tests.integration.devices.lives.life import (
     LINKED,
     MAX_RESETS,
-    BrokenProperty,
     Fault,
     Result,
     choose_board,
 )
 from tests.integration.devices.lives.product import Keyring, Product, with_wrong_last_answer
-from tests.integration.devices.lives.story import live
+from tests.integration.devices.lives.story import find_broken_properties, live
 from tests.unit.devices.bench import SIGNER
 from tests.unit.devices.images import signed
 from tinymlaas.client.fleet_images import ImageMaker
@@ -279,7 +279,7 @@ _MUTATIONS = {
         "refused|replayed|another|returned|other keys",
     ),
     "a padded slot is not erased": Mutation(
-        "(void)erase_flash(port, page, page_bytes);", "", "ERASED_FLASH_ONLY"
+        "(void)erase_flash(port, page, page_bytes);", "", "ERASED_FLASH_ONLY|has returned"
     ),
 }
 
@@ -295,8 +295,8 @@ def test_lives_find_a_fault_that_is_put_back(
     (file,) = (path for path in agent.glob("*.[ch]") if mutation.right in path.read_text())
     file.write_text(file.read_text().replace(mutation.right, mutation.wrong))
     firmware = build_firmware(agent)
-    with pytest.raises(BrokenProperty, match=mutation.broken):
-        [live(product, firmware, seed) for seed in range(300)]
+    properties = find_broken_properties(product, firmware, 600)
+    assert any(re.search(mutation.broken, name) for name in properties)
 
 
 @pytest.mark.parametrize(

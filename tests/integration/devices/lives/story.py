@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import struct
+from collections.abc import Iterator
 
 from tests.integration.devices.lives import (
     dependent_firmware,
@@ -88,6 +89,15 @@ def live(product: Product, firmware: ctypes.CDLL, seed: int) -> None:
     except BrokenProperty as broken:
         broken.add_note("\n".join(life.history))
         raise
+
+
+def find_broken_properties(product: Product, firmware: ctypes.CDLL, lives: int) -> Iterator[str]:
+    """Yield the first property that each of so many lives breaks, if it breaks any."""
+    for seed in range(lives):
+        try:
+            live(product, firmware, seed)
+        except BrokenProperty as broken:
+            yield str(broken)
 
 
 def find_image_that_hangs(life: Life) -> None:
