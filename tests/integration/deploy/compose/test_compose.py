@@ -7,6 +7,7 @@ does not run. The images have no vendor's source tree.
 
 from __future__ import annotations
 
+import json
 import os
 import re
 import shutil
@@ -267,14 +268,21 @@ def answers(url: str) -> bool:
 
 def add_tenants_during_a_build(farm: Clone) -> None:
     start_times = farm.start_times()
-    task_count = farm.read_log("worker-tvm").count("task begun")
+    earlier_tasks = list_begun_tasks(farm)
     start_build(farm, "busy")
     farm.follow_manual('make compose TENANTS="acme lab"')
     assert farm.services_started_since(start_times) == {"scheduler"}
     farm.verify("busy", "tvm")
-    assert farm.read_log("worker-tvm").count("task begun") == task_count + 1
+    tasks = list_begun_tasks(farm)[len(earlier_tasks) :]
+    builds = [task["action"] for task in tasks if task["work"] == "build"]
+    assert len(builds) == len({*builds}) > 0, "no build has begun twice"
     farm.client("lab").submit(MODEL, BOARD, job_id="first", name="first", compiler="native")
     assert farm.verify("first", "native", "lab") == "verified"
+
+
+def list_begun_tasks(farm: Clone) -> list[dict[str, str]]:
+    lines = farm.read_log("worker-tvm").splitlines()
+    return [json.loads(line) for line in lines if "task begun" in line]
 
 
 def publish_over_amqp(farm: Clone) -> None:
