@@ -219,7 +219,10 @@ def test_mlperf_models_are_exact_and_small(name, tmp_path):
     np.testing.assert_array_equal(actual, Oracle(model).run(inputs, 1)[0].ravel())
     assert built.weight_bytes < len(model)
     # That estimate is the most bytes of int8 activations that are alive at once, and a stack.
-    assert built.arena_bytes <= 1.2 * summarise(model, ModelFormat.TFLITE).estimated_ram_bytes
+    # A module also keeps its output apart from its input, which is what counts for ad.
+    summary = summarise(model, ModelFormat.TFLITE)
+    io_bytes = sum(spec.nbytes for spec in (*summary.inputs, *summary.outputs))
+    assert built.arena_bytes <= max(summary.estimated_ram_bytes, io_bytes)
 
 
 @pytest.mark.parametrize(
