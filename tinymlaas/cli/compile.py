@@ -364,11 +364,10 @@ def write_report(
     done: CompileOutcome,
     farm: HttpClient | None,
     job_arguments: tuple[Path, str, Options],
-    index: Path | None = None,
 ) -> None:
     """Write a job's HTML report, if a `file` is named.
 
-    `job_arguments` are the model, board and options, and `index` is that of a training.
+    `job_arguments` are the model, board and options.
     """
     if file is None or done.order is None:
         return
@@ -376,7 +375,7 @@ def write_report(
     from tinymlaas.outputs.delivery import write_file
     from tinymlaas.reports.reproduction import find_typed_values
 
-    typed = find_typed_values(*job_arguments) | ({"index": index} if index else {})
+    typed = find_typed_values(*job_arguments)
     job = JobRecord(done.result, done.order, typed, done.layer_names, farm, done.job_id)
     write_file(file, job.render_report())
     if not output.as_json:

@@ -79,14 +79,6 @@ def train(
     regression: Annotated[
         str | None, typer.Option(metavar="COLUMN", help="Predict this column's values.")
     ] = None,
-    index: Annotated[
-        Path | None,
-        typer.Option(
-            metavar="FILE.csv",
-            readable=False,
-            help="Read the data as this table says; 'inspect --index' writes one.",
-        ),
-    ] = None,
     effort: Annotated[float, typer.Option(metavar="N", help="Search N times as long.")] = 1.0,
     seed: Annotated[
         int, typer.Option(metavar="N", help="The random seed of the data split and the training.")
@@ -145,7 +137,6 @@ def train(
         earlier,
         directory,
         data_notes.extend,
-        index=index,
     )
     device = catalog.get(job.board, Overrides.of(job.options))
     systems = resolve_build_systems(export or (), device.core)
@@ -174,7 +165,7 @@ def train(
         job.board,
         lambda: _show_files(output, result.model, result.image, report),
         lambda: _draw(plot, report, device),
-        lambda: write_report(output, report_file, outcome, farm, (data, job.board, options), index),
+        lambda: write_report(output, report_file, outcome, farm, (data, job.board, options)),
         lambda: exports.show(output),
         lambda: output.notices(notes),
         device=device,

@@ -112,7 +112,6 @@ def train(
     background: Sequence[str | int] | str | int | None = None,
     table: bool = False,
     regression: str | int | bool | None = None,
-    index: Path | str | None = None,
     effort: float = 1.0,
     seed: int = 0,
     for_module: CompiledModel | Path | str | None = None,
@@ -138,7 +137,6 @@ def train(
         background: With `stream`, the classes that are no events.
         table: Each row is a sample, and not a reading of a signal.
         regression: The column whose values the model predicts; True for those of `y`.
-        index: A CSV file that describes the takes; `inspect_data` writes one.
         effort: Multiplies the work of the search.
         seed: Another one gives another split and model.
         for_module: A trained module whose architecture is kept. If it is updatable,
@@ -149,6 +147,7 @@ def train(
         sandbox: See `farm`.
         keywords: `groups`, the person, machine or session of each row of `x`; `rate`, the readings
             a second; `stream`, True or a hop, for a detector of events in a live signal;
+            `index`, a CSV file that describes the takes, as `inspect_data` writes one;
             and those options of `compile` that are not about a given model.
 
     Raises:
@@ -183,7 +182,6 @@ def train(
         earlier,
         Path(directory),
         tell,
-        index=index,
     )
     with open_progress(progress) as display:
         outcome = train_anywhere(client, job, display)
@@ -196,7 +194,7 @@ def train(
     warn(result.reasons, stacklevel=4)
     # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
-    typed = find_typed_values(recordings, job.board, options) | {"index": index}
+    typed = find_typed_values(recordings, job.board, options)
     record = JobRecord(result, outcome.order, typed, {}, client, outcome.job_id)
     remarks = dict.fromkeys((*result.reasons, *notes, *problems, *outcome.remarks))
     return load_compiled_model(record, outcome.board, tuple(remarks))
@@ -211,15 +209,13 @@ def prepare_training(
     earlier: Path | str | None,
     directory: Path,
     tell: Callable[[Iterable[str]], None],
-    *,
-    index: Path | str | None = None,
 ) -> TrainingJob:
     """Read, check and pack the recordings in `source`, and return a job that is ready to submit.
 
     `training_fields` are those of `Training`.
     `axes` is the number of values in a reading, if each row is a window.
     The architecture of the module `earlier` is kept. `tell` is called with notes on the
-    recordings' problems and on how they were read. `index` is the table that describes them.
+    recordings' problems and on how they were read.
 
     Raises:
         UsageError: the recordings or an argument are not acceptable.
@@ -265,7 +261,7 @@ def prepare_training(
     reading = replace(
         to_read_options(options, axes),
         kept_columns=earlier_report.columns if earlier_report else (),
-        index=load_index(index),
+        index=load_index(options.index),
     )
     data = read_for_training(source, options.groups, reading, training)
     if options.classes is not None:
@@ -289,6 +285,7 @@ def prepare_training(
         classes_encoding=None,
         file_pattern=None,
         groups=None,
+        index=None,
     )
     module = directory / f"{options.name}-{profile.name}.zip"
     if earlier is not None and module.exists() and module.samefile(earlier):

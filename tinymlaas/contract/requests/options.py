@@ -93,7 +93,7 @@ READING = ("columns", "label_column", "group_column", "file_pattern")
 TRAINING = (
     *("name", "compiler", "objective", "race", "first", "budget", "options", "weights_section"),
     *("max_flash", "max_ram", "max_instructions", "max_time", "min_accuracy"),
-    *("classes", "classes_encoding", *READING, "rate"),
+    *("classes", "classes_encoding", *READING, "rate", "index"),
     *("clock", "flash_size", "ram_size", "measure", "priority", "deadline", "labels"),
     *("updatable", "capacity"),
 )

@@ -97,7 +97,7 @@ def test_a_farm_reads_an_upload_through_its_index(user: Cli, url: str) -> None:
 
     refused = farm.result(submit(b"file,class\nnone.csv,slow\n").json()["job_id"], 300)
     assert "index.csv, line 2" in refused.reasons[0]
-    assert "add the field training" in submit(index.read_bytes(), 400, training=None).text
+    assert "describes the recordings" in submit(index.read_bytes(), 400, training=None).text
 
 
 def write_noisy_logs(folder: Path, classes: tuple[str, str], noise: float, length: int) -> Path:
