@@ -188,8 +188,7 @@ def time_on_the_worker(user: FarmUser) -> None:
 
 JOB_KINDS: dict[str, Callable[[FarmUser], None]] = {
     "native": build_with("native", "verified"),
-    # TVM emulates this model's integers, so its outputs are only near the reference's.
-    "tvm": build_with("tvm/alone", "near"),
+    "tvm": build_with("tvm/alone", "verified"),
     "tflm": build_with("tflm/source", "built"),
     "cmsis-nn": build_with("cmsis-nn/source", "built"),
     "quantise": quantise_and_evaluate,
