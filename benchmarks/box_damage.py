@@ -15,7 +15,7 @@ import numpy as np
 from PIL import Image
 from sklearn.datasets import load_digits
 
-from tests.integration.accuracy.test_task_kinds import run_quantised
+from tests.support.accuracy.quantised_tasks import run_quantised
 from tests.support.outside_metrics import coco_map
 from tinymlaas.contract.models.evaluation import Criteria, Meaning
 from tinymlaas.evaluate.evaluation import evaluate

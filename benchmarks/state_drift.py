@@ -17,8 +17,8 @@ from typing import Any
 
 import numpy as np
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.running import Module
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.stream.running import Module
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.evaluation import Criteria, Meaning

@@ -38,6 +38,7 @@ if [ "$part" != rest ]; then
   step .venv/bin/ruff check .
   step .venv/bin/ruff format --check .
   step .venv/bin/lint-imports --no-logo
+  step .venv/bin/lint-imports --no-logo --config tests/.importlinter
   step .venv/bin/python -m scripts.variable_names
 fi
 # The type checker takes longer than all the others: it runs beside them, and beside the first tests.

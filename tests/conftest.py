@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, settings
 
 from tinymlaas.system import startup
 
+pytest.register_assert_rewrite("tests.support")  # shared checks then show their values too
 pytest_plugins = [
     f"tests.support.{name}"
     for name in (

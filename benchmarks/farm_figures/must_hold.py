@@ -9,9 +9,9 @@ from tests.integration.farm.chaos import chaos
 from tests.integration.farm.chaos.outcome import told
 from tests.integration.farm.chaos.takeover import TAKEOVER_SECONDS, kill_active_scheduler
 from tests.integration.farm.jobs.desk import Desk
+from tests.support.contract.malformed import kinds
 from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub
-from tests.unit.contract.malformed import kinds
 from tinymlaas.broker.topology import COMPILE_KEY, sender_routing_key
 from tinymlaas.contract.job.client_messages import JobState
 

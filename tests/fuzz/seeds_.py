@@ -26,7 +26,7 @@ def read(*kinds: str) -> tuple[bytes, ...]:
 def _onnx() -> dict[str, bytes]:
     from onnx import TensorProto, helper, numpy_helper
 
-    from tests.unit.models.builders import onnx_model, tiny_onnx
+    from tests.support.models.builders import onnx_model, tiny_onnx
 
     io_ = ((2, 3), TensorProto.FLOAT)
     branch = helper.make_graph(
@@ -70,8 +70,8 @@ def _onnx() -> dict[str, bytes]:
 def _tflite() -> dict[str, bytes]:
     from ai_edge_litert import schema_py_generated as schema
 
-    from tests.unit.models.builders import pack, tflite_builder, tiny_tflite
-    from tests.unit.models.tflite.test_checks import sparse
+    from tests.support.models.builders import pack, tflite_builder, tiny_tflite
+    from tests.support.models.tflite.unusual_files import sparse
 
     build, inputs, outputs = tflite_builder(False)
     tree = build.tree(inputs, outputs)

@@ -12,7 +12,7 @@ import numpy as np
 
 from tests.fuzz import archives_, json_, protobuf_, seeds_, tflite_
 from tests.fuzz.bytes_ import BYTES, Mutation
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.contract import wire
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.envelope import Event
@@ -170,7 +170,7 @@ def _answer(data: bytes) -> None:
 
 
 def _answers() -> tuple[bytes, ...]:
-    from tests.unit.models.builders import tiny_onnx
+    from tests.support.models.builders import tiny_onnx
     from tinymlaas.models.summary import inspect
 
     values: Sequence[object] = (

@@ -20,7 +20,7 @@ from tests.integration.farm.jobs.desk import Desk
 from tests.integration.farm.processes.running_up import family
 from tests.integration.storage.healing.damage import edit
 from tests.security.hostile import NEEDLE
-from tests.security.test_models import HOSTILE
+from tests.security.hostile_models import HOSTILE
 from tests.support import processes
 from tests.support.farm import farm, stop
 from tests.support.stub_compiler import model

@@ -16,7 +16,7 @@ from collections.abc import Iterator
 import pytest
 
 from tests.support.ports import reserved_port
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.farm.services.process import NotReady, ServerProcess
 from tinymlaas.system import guardian
 

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
 
 RATE = 8000
 FEATURES = (

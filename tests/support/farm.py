@@ -21,7 +21,7 @@ from typing import IO, Any
 
 from tests.support import compiler_defects, forking, running, unsandboxed
 from tests.support.ports import reserve_port, reserved_port
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import delete_topology
 from tinymlaas.broker.topology import Names, finisher_queue, topology

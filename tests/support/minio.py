@@ -11,7 +11,7 @@ import pytest
 import requests
 
 from tests.support.ports import reserved_port
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.farm.services.process import NotReady, ServerProcess
 from tinymlaas.storage.s3 import S3Store, open_s3
 from tinymlaas.system import guardian

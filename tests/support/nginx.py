@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.ports import reserved_port
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.farm.services.process import NotReady, ServerProcess
 from tinymlaas.system import guardian
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
-from tests.unit.compiler.onnx_networks import Net, quantised
+from tests.support.compiler.onnx_networks import Net, quantised
 
 WIDTH = 12
 LOG_MEL: dict[str, object] = {"kind": "log-mel", "like": "tf.signal", "sample_rate": 8000}

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Self
 
 from tests.support.ports import reserve_port
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.broker.rights import make_definitions, operator_rights
 from tinymlaas.farm.services import rabbitmq
 from tinymlaas.farm.services.process import ServerProcess

@@ -28,10 +28,10 @@ from tests.fuzz.graphs import (
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.graph import Graph, NoReference
 from tests.fuzz.graphs.tflite_graph import TfliteGraph
-from tests.integration.compiler.int8_graphs import P4, S3
-from tests.integration.compiler.operators.simulate import CORES
 from tests.support import libraries
-from tests.unit.compiler.operators.running import Oracle
+from tests.support.compiler.int8_graphs import P4, S3
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.simulate import CORES
 from tinymlaas.compiler.update_limits import WAY_ON
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel

@@ -10,7 +10,7 @@ import numpy as np
 
 from tests.fuzz.graphs.graph import Graph, Node, NoReference, draw_flat_inputs, is_defined
 from tests.fuzz.graphs.tflite_graph import open_litert
-from tests.unit.compiler.operators.running import Oracle
+from tests.support.compiler.operators.running import Oracle
 from tinymlaas.models.tflite.editing import pack, unpack
 
 FORMS = ("float", "dynamic range", "int8")

@@ -13,7 +13,7 @@ import onnx
 
 from tests.fuzz.graphs.graph import Node
 from tests.fuzz.graphs.onnx_graph import OnnxGraph
-from tests.unit.compiler.onnx_networks import Net, quantised
+from tests.support.compiler.onnx_networks import Net, quantised
 
 KINDS = ("dense", "pointwise", "padded", "depthwise", "transposed")
 _CHANNELS = 8

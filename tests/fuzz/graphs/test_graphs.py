@@ -13,7 +13,7 @@ from tests.fuzz.graphs.__main__ import Apart
 from tests.fuzz.graphs.cases import FAULTS, RIGHT, WRONG, Case, drawn, verdict
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.shrinking import shrunk
-from tests.fuzz.graphs.test_graph_regressions import onnx, tflite
+from tests.fuzz.graphs.single_graphs import onnx, tflite
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.from_onnx import elementwise, table
 

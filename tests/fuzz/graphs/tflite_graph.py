@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 import numpy as np
 
 from tests.fuzz.graphs.graph import Graph, Grower, Node, NoReference, fitted, symmetric
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 
 # What TensorFlow's converter does with the quantisation of a result: it keeps that of the
 # operands, fits it to the result, or prescribes it. Other operators stay float.

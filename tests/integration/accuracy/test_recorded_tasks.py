@@ -14,7 +14,7 @@ from sklearn.metrics import accuracy_score, recall_score
 
 from tests.integration.accuracy.judge import LOST_RECALL, run_in_litert
 from tests.integration.accuracy.recordings import KINDS, RecordedTask
-from tests.integration.accuracy.test_task_kinds import DAMAGED, HEALTHY, quantise_and_keep_plain
+from tests.support.accuracy.quantised_tasks import DAMAGED, HEALTHY, quantise_and_keep_plain
 from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.model_preparation.quantisation import check_quality_limits
 from tinymlaas.models.onnx.ort import ort

@@ -5,25 +5,25 @@ from __future__ import annotations
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
-from unittest import mock
 
-import numpy as np
 import pytest
-from ai_edge_litert.interpreter import Interpreter, OpResolverType
 
-from tests.integration.accuracy.task_kinds import RECIPES, GeneratedTask
+from tests.support.accuracy.quantised_tasks import (
+    DAMAGED,
+    HEALTHY,
+    quantise_and_keep_plain,
+    run_float,
+    run_quantised,
+)
+from tests.support.accuracy.task_kinds import RECIPES, GeneratedTask
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Criteria
-from tinymlaas.contract.results.quantisation import Quantised
 from tinymlaas.evaluate.limits import check_default_limits, main_metrics
-from tinymlaas.models.onnx.ort import ort
-from tinymlaas.quantise import repair
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
-HEALTHY, DAMAGED = 0.01, 0.05
 """Losses in the task's metric: up to the first int8 must stay, and the second must not pass."""
 SEEDS = range(100, 120)
 
@@ -34,42 +34,6 @@ class Verdict(NamedTuple):
     outcome: str
     plain_loss: float
     loss: float
-
-
-def run_float(model: bytes, x: np.ndarray) -> np.ndarray:
-    options = ort.SessionOptions()
-    options.intra_op_num_threads = 1
-    session = ort.InferenceSession(model, options)
-    return np.concatenate([session.run(None, {"x": each[None]})[0] for each in x])
-
-
-def run_quantised(model: bytes, x: np.ndarray) -> np.ndarray:
-    plain = OpResolverType.BUILTIN_WITHOUT_DEFAULT_DELEGATES
-    runner = Interpreter(model_content=model, experimental_op_resolver_type=plain)
-    runner.allocate_tensors()
-    (given,), (result,) = runner.get_input_details(), runner.get_output_details()
-    if (steps := given["quantization"])[0]:
-        ends = np.iinfo(given["dtype"])
-        x = np.clip(np.rint(x / steps[0]) + steps[1], ends.min, ends.max)
-    rows = []
-    for each in x.astype(given["dtype"]):
-        runner.set_tensor(given["index"], each[None])
-        runner.invoke()
-        rows.append(runner.get_tensor(result["index"]).astype(np.float32))
-    scale, zero = result["quantization"]
-    return (np.concatenate(rows) - zero) * (scale or 1)
-
-
-def quantise_and_keep_plain(request: QuantisationRequest) -> tuple[Quantised, bytes]:
-    """Return the quantiser's result, and the plain int8 model that it has tried first."""
-    write, written = repair.write_quantised_tflite, []
-
-    def keep(*given):
-        written.append(write(*given))
-        return written[-1]
-
-    with mock.patch.object(repair, "write_quantised_tflite", keep):
-        return quantise(request, Path()), written[0]
 
 
 def judge(kind: str, seed: int, *, fragile: bool) -> Verdict:

@@ -16,8 +16,8 @@ import pika.exceptions
 import pytest
 
 from tests.integration.broker.helpers import count, opened, to
+from tests.support.project.project import ROOT
 from tests.support.waiting import until
-from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_worker, task_message
 from tinymlaas.broker.topology import Names, topology

@@ -5,8 +5,8 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from tests.integration.cli.models import BAD, small_onnx, write
-from tests.integration.cli.runner import Cli
+from tests.support.cli.models import BAD, small_onnx, write
+from tests.support.cli.runner import Cli
 from tinymlaas.contract.results.report import CompileResult
 
 BOARD = "microbit"  # 256 KiB of flash, so that large.onnx cannot fit

@@ -17,8 +17,8 @@ from PIL import Image
 import tinymlaas
 from tests.fuzz.graphs.detector_ends import COLOURS, CYCLE, FAMILIES, draw_detector
 from tests.fuzz.graphs.detectors import find_wrong_box
-from tests.integration.docs.pages import blocks, read_page
 from tests.support.detectors import colour_detector
+from tests.support.docs.pages import blocks, read_page
 from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.progress import Silent

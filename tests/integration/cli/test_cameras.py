@@ -10,7 +10,7 @@ import pytest
 from PIL import Image
 
 import tinymlaas
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
 from tinymlaas.models.onnx.ort import ort
 
 TOML = """kind = "image"

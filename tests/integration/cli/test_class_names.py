@@ -1,44 +1,19 @@
 """Class names reach calibration, compression, the header and the report, as a user gives them."""
 
 import html
-import json
 import os
 import re
 import shlex
 import shutil
-import zipfile
 
 import numpy as np
-import onnx
 import pytest
-from onnx import helper, numpy_helper
 
+from tests.support.cli.named_classes import classifier, names_in
 from tinymlaas.models import class_names
 
 NAMES = ["1 палец", "2 пальца, рядом", "a=b"]
 HERE = ("--board", "host", "--first", "--name", "net")
-
-
-def classifier(path, count, own=(), width=8):
-    """Save a linear classifier, marked with its `own` names; return samples and their classes."""
-    generator, value = np.random.default_rng(3), helper.make_tensor_value_info
-    weights = generator.normal(size=(width, count)).astype(np.float32)
-    nodes = [
-        helper.make_node("MatMul", ["x", "w"], ["m"]),
-        helper.make_node("Softmax", ["m"], ["y"]),
-    ]
-    ends = [value("x", 1, [1, width])], [value("y", 1, [1, count])]
-    graph = helper.make_graph(nodes, "g", *ends, [numpy_helper.from_array(weights, "w")])
-    model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
-    model.doc_string = class_names.encode_names(own)
-    onnx.save(model, path)
-    x = generator.normal(size=(300, width)).astype(np.float32)
-    return x, (x @ weights).argmax(axis=1)
-
-
-def names_in(module):
-    with zipfile.ZipFile(module) as archive:
-        return json.loads(archive.read("verify/classes.json"))
 
 
 def test_quantize_takes_samples_that_are_labelled_by_either_name(cli):

@@ -11,9 +11,9 @@ import jsonschema
 import numpy as np
 import pytest
 
-from tests.integration.cli.models import small_onnx, write
-from tests.integration.cli.runner import Cli, Ran
-from tests.unit.project.project import PLUGIN
+from tests.support.cli.models import small_onnx, write
+from tests.support.cli.runner import Cli, Ran
+from tests.support.project.project import PLUGIN
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.targets import catalog
 

@@ -8,9 +8,15 @@ import sys
 import numpy as np
 import pytest
 
+from tests.support.compression.networks import (
+    by_litert,
+    dense,
+    npz,
+    renamed,
+    wave_classifier,
+    waves,
+)
 from tests.support.optional import needs
-from tests.unit.compression.networks import by_litert, dense, npz, wave_classifier, waves
-from tests.unit.compression.test_students import renamed
 from tinymlaas.models.summary import inspect
 
 FILES = ("waves.onnx", "--calibration", "fit.npz", "--data", "check.npz")

@@ -10,9 +10,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
 from tests.support.detection import FEATURES, plain_score, sound, tone_model, write_wav
-from tests.unit.compiler.onnx_networks import Net
 from tinymlaas import evaluate_detector
 
 COMPILE = ("compile", "net.onnx", "--compiler", "native", "--first")

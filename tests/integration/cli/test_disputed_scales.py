@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tests.support.optional import needs
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 
 pytestmark = pytest.mark.slow
 

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.integration.toolchain.test_own_toolchain import VERSION, toolchain
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.project.project import ROOT
+from tests.support.toolchain.marked_toolchain import VERSION, toolchain
 from tinymlaas.checks.doctor import checks
 from tinymlaas.system import zig
 from tinymlaas.targets import simulator_choice

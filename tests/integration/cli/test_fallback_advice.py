@@ -8,9 +8,9 @@ import sys
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net, quantised
 from tests.support.optional import needs, optional
-from tests.unit.compiler.onnx_networks import Net, quantised
 from tinymlaas.graph import Affine, Graph, Tensor, to_tflite
 from tinymlaas.system.extras import install_command
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 from tests.support.stub_compiler import model
 
 pytestmark = pytest.mark.slow

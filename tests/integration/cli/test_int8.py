@@ -4,16 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.models import small_onnx, write
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_reference_models import (
-    BOARD,
-    MODELS,
-    estimates_hold,
-    pytestmark,
-)
-from tests.unit.project.project import DIGITS
-from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import network, tree
+from tests.integration.cli.mlperf_models import BOARD, MODELS, estimates_hold, pytestmark
+from tests.support.cli.models import small_onnx, write
+from tests.support.cli.runner import Cli
+from tests.support.project.project import DIGITS
+from tests.support.workers.compilers.cmsis_nn.stand_in_tree import network, tree
 
 USUAL = ("--option", "objective=latency")  # picks one variant of a named compiler
 __all__ = ["pytestmark", "tree"]

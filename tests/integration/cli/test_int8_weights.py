@@ -8,11 +8,10 @@ import pytest
 import tinymlaas
 from benchmarks.faulty_module import FaultyModule
 from benchmarks.planted_faults import Check, make_native_job, without_sandbox
-from tests.integration.cli.test_new_weights import compile_module, make_image, predict, run_firmware
-from tests.unit.compiler import rounded_networks as networks
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.quantise.test_fitted_weights import LOUDNESS, W
-from tests.unit.quantise.test_input_units import STANDARD, make_model
+from tests.support.cli.retraining import compile_module, make_image, predict, run_firmware
+from tests.support.compiler import rounded_networks as networks
+from tests.support.compiler.onnx_networks import Net
+from tests.support.quantise.uneven_inputs import LOUDNESS, STANDARD, W, make_model
 from tinymlaas.models.int8_weights import change_matrices
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect

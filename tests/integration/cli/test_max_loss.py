@@ -11,8 +11,8 @@ import numpy as np
 import onnx
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.unit.project.project import DIGITS
+from tests.support.cli.runner import Cli
+from tests.support.project.project import DIGITS
 from tinymlaas.contract.digest import sha256
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples

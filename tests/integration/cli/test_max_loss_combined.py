@@ -10,14 +10,20 @@ from numpy.lib.stride_tricks import sliding_window_view
 from scipy.io import wavfile
 
 import tinymlaas
-from tests.integration.cli.runner import Cli
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compression.test_other_layers import in_groups, shared, transposed
+from tests.integration.cli.large_models import (
+    NUCLEO,
+    by_onnxruntime,
+    compressed,
+    convolutions,
+    with_fitted_classes,
+)
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compression.networks import in_groups, shared, transposed
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.module.archive import read_archive
 
 pytestmark = pytest.mark.slow
-NUCLEO = ("--board", "nucleo-l4r5zi", "--compiler", "native")
 WINDOW, HOP = 24, 4
 
 
@@ -26,39 +32,6 @@ def signal(steps: int, seed: int) -> np.ndarray:
     random = np.random.default_rng(seed)
     waves = np.sin(np.arange(steps)[:, None] * [0.05, 0.031, 0.013] + 6 * random.random(3))
     return (waves + 0.05 * random.normal(size=waves.shape)).astype(np.float32)
-
-
-def convolutions(channels: int, steps: int) -> tuple[Net, str]:
-    n = Net(1, channels, steps)
-    x = n("Relu", n.conv(n("Relu", n.conv("x", 64, channels, 3)), 64, 64, 3))
-    return n, n("Flatten", n("GlobalAveragePool", x))
-
-
-def with_fitted_classes(n: Net, hidden: str, x: np.ndarray, labels: np.ndarray) -> bytes:
-    """Return the model with a last layer that ridge regression fits to `labels`."""
-    found = by_onnxruntime(n.model(hidden), x)
-    centred, wanted = found - found.mean(0), 8 * np.eye(labels.max() + 1)[labels]
-    gram = centred.T @ centred
-    weights = np.linalg.solve(
-        gram + 0.5 * gram.diagonal().mean() * np.eye(len(gram)), centred.T @ wanted
-    )
-    return n.model(n("Softmax", n("Gemm", hidden, weights, -found.mean(0) @ weights)))
-
-
-def by_onnxruntime(model: bytes, samples: np.ndarray) -> np.ndarray:
-    session = ort.InferenceSession(model)
-    return np.array([session.run(None, {"x": x[None]})[0][0] for x in samples])
-
-
-def compressed(cli: Cli, model: bytes, *arguments: str) -> dict:
-    """Compile, and return the winner's report with the job's `module` and `notes`."""
-    (cli.home / "net.onnx").write_bytes(model)
-    ran = cli("compile", "net.onnx", *arguments, "--json")
-    assert ran.status == 0, ran.err
-    chosen = ran.json["candidates"][ran.json["chosen"]]
-    assert chosen["compression"]
-    assert chosen["status"] == "verified"
-    return chosen | {"module": ran.json["module"], "notes": ran.json["notes"]}
 
 
 def outputs(cli: Cli, chosen: dict, data: str) -> np.ndarray:

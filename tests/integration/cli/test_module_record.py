@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-import pickle
 import shutil
 import warnings
 import zipfile
@@ -11,46 +9,29 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
-from tests.integration.cli.runner import Cli, Ran
-from tests.integration.farm.versions.released import released
-from tests.unit.compression.networks import wave_classifier, waves
-from tests.unit.models.tflite.test_signatures import signed
-from tests.unit.project.project import DIGITS
+from tests.support.cli.recorded_modules import (
+    INT8,
+    MOVED,
+    NAMES,
+    W,
+    X,
+    compile_module,
+    record_of,
+    succeed,
+    write_files,
+    write_forest,
+)
+from tests.support.cli.runner import Cli, Ran
+from tests.support.compression.networks import wave_classifier, waves
+from tests.support.farms.versions.released import released
+from tests.support.models.tflite.unusual_files import signed
+from tests.support.project.project import DIGITS
 from tinymlaas.contract.digest import sha256
 from tinymlaas.module import image
 
 QUICK = ("--board", "nucleo-f446re", "--compiler", "native/portable", "--first")
-INT8 = ("--calibration", "fit.csv", "--int8", "--accept-loss")
-NAMES, MOVED = np.array(["temp", "flow", "load", "speed"]), [1, 2, 3, 0]
-RANDOM = np.random.default_rng(0)
-X, W = RANDOM.normal(size=(320, 4)).astype("f4"), RANDOM.normal(size=(4, 4)).astype("f4")
-
-
-def write_files(home: Path, outputs: int = 3) -> None:
-    """Write a dense layer, its samples, and a few of them with the columns in another order."""
-    x, y = (
-        [helper.make_tensor_value_info(name, TensorProto.FLOAT, [1, size])]
-        for name, size in (("x", 4), ("y", outputs))
-    )
-    weights = [numpy_helper.from_array(W[:, :outputs].copy(), "w")]
-    graph = helper.make_graph([helper.make_node("MatMul", ["x", "w"], ["y"])], "g", x, y, weights)
-    model = helper.make_model(graph, ir_version=9, opset_imports=[helper.make_opsetid("", 17)])
-    (home / "net.onnx").write_bytes(model.SerializeToString())
-    for name, rows, order in (("fit.csv", X, [0, 1, 2, 3]), ("later.csv", X[:20], MOVED)):
-        header = ",".join(NAMES[order])
-        np.savetxt(home / name, rows[:, order], delimiter=",", header=header, comments="")
-
-
-def succeed(ran: Ran) -> Ran:
-    assert ran.status == 0, ran.err + ran.out
-    return ran
-
-
-def compile_module(cli: Cli, *arguments: str, **more: str) -> Path:
-    return cli.home / succeed(cli("compile", *arguments, "--json", **more)).json["module"]
 
 
 def send_away(cli: Cli, module: Path) -> tuple[Path, dict[str, str]]:
@@ -58,10 +39,6 @@ def send_away(cli: Cli, module: Path) -> tuple[Path, dict[str, str]]:
     (cli.home / "sent").mkdir()
     shutil.copy(f"{module}.intoto.jsonl", cli.home / "sent")
     return Path(shutil.copy(module, cli.home / "sent")), {"TINYMLAAS_STORE": str(cli.home / "new")}
-
-
-def record_of(module: Path) -> dict:
-    return json.loads(zipfile.ZipFile(module).read("record.json"))
 
 
 def classes_of(ran: Ran) -> list[int]:
@@ -82,14 +59,6 @@ def test_a_copied_module_knows_its_columns_and_one_without_them_says_so(cli: Cli
     copy, empty = send_away(cli, module)
     ran = cli("run", copy, "later.csv", "--json", **empty)
     assert (classes_of(ran), "by position" in ran.err) == (RIGHT, False)
-
-
-def write_forest(home: Path) -> None:
-    from sklearn.ensemble import RandomForestClassifier
-
-    labels = np.array(["ok", "worn", "broken"])[(X @ W[:, :3]).argmax(1)]
-    forest = RandomForestClassifier(3, max_depth=3, random_state=0).fit(X, labels)
-    (home / "net.pkl").write_bytes(pickle.dumps(forest))
 
 
 # The outputs of net.onnx, the arguments, and the facts that the record must have.

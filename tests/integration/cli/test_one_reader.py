@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 
 BUILD = ("--board", "nucleo-f446re", "--name", "net", "--compiler", "native", "--first", "--json")
 MODULE = "net-nucleo-f446re.zip"

@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 
 from tests.fuzz.graphs.extreme_sums import draw_network
-from tests.integration.cli.test_new_weights import compile_module, make_image, predict, run_firmware
+from tests.support.cli.retraining import compile_module, make_image, predict, run_firmware
+from tests.support.compiler.onnx_networks import Net, quantised
+from tests.support.compiler.operators.well_formed import biased
 from tests.support.optional import needs
-from tests.unit.compiler.onnx_networks import Net, quantised
-from tests.unit.compiler.operators.test_refusals import biased
 from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module.record import encode_record, read_record

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli, Ran
+from tests.support.cli.runner import Cli, Ran
 from tests.support.marked_data import MARKER, find_leaks, write_patients, write_takes
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.module.training_report import TrainingReport

@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 from scipy.io import wavfile
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
 from tests.support.detection import FEATURES, sound, tone_model, write_wav
-from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.contract.progress import Progress
 from tinymlaas.running import batches, folder_batches, modules
 from tinymlaas.samples.readers import folder_samples

@@ -1,22 +1,14 @@
 """The MLPerf Tiny reference models, compiled for the board that benchmark names."""
 
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from benchmarks import mlperf
-from tests.integration.cli.runner import Cli
-from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
+from tests.integration.cli.mlperf_models import BOARD, MODELS, estimates_hold, pytestmark
+from tests.support.cli.runner import Cli
 
-MODELS = mlperf.FOLDER
-BOARD = "nucleo-l4r5zi"
+__all__ = ["pytestmark"]  # pytest finds them by name
 USUAL = ("--compiler", "native", "--option", "objective=latency")  # without its other variants
-
-pytestmark = [
-    pytest.mark.shared,
-    pytest.mark.skipif(not MODELS.is_dir(), reason=mlperf.MISSING),
-]
 
 # Instructions per inference on Cortex-M4, and arena + stack in bytes, that must not be exceeded
 # (what emx-onnx-cgen 1.4.0 needs at -O2; the memory is the project's own goal).
@@ -30,16 +22,6 @@ GOALS = {
 
 # The two larger ones take minutes and show the same at each change; they are for `make test-all`.
 _NAMES = [pytest.param(name, marks=pytest.mark.slow if name != "kws" else ()) for name in GOALS]
-
-
-def estimates_hold(candidates: list[dict[str, Any]]) -> int:
-    """Check what was said before compiling against what was linked; return for how many."""
-    linked = [c for c in candidates if c["size_level"] == "linked" and c["flash_bytes"]]
-    for candidate in linked:
-        for what in ("flash_bytes", "ram_bytes"):
-            error = candidate[f"estimated_{what}"] / candidate[what] - 1
-            assert abs(error) <= ESTIMATE_ERROR, (candidate["compiler"], what, error)
-    return len(linked)
 
 
 @pytest.mark.parametrize("name", _NAMES)

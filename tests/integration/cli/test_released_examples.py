@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 RELEASES = ("0f2ca88e", "cb6172c6", "72baa79f", "6a0176d7")  # each imports other names
 

@@ -11,12 +11,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_anomaly_score import autoencoder, normal
+from tests.support.cli.autoencoders import autoencoder, normal
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.stream.networks import recurrent_cell
 from tests.support.detection import FEATURES, tone_model
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.networks import recurrent_cell
-from tests.unit.models.tflite.test_signatures import signed
+from tests.support.models.tflite.unusual_files import signed
 from tinymlaas.contract.requests.options import OPTIONS, flag
 
 ONE_BUILD = "--board nucleo-l4r5zi --compiler native --option objective=latency"

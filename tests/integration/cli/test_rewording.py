@@ -6,10 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.models import large_onnx, small_onnx, write
-from tests.integration.cli.runner import Cli, Ran
+from tests.support.cli.models import large_onnx, small_onnx, write
+from tests.support.cli.runner import Cli, Ran
+from tests.support.project.project import ROOT
 from tests.support.rewording import MARK
-from tests.unit.project.project import ROOT
 
 
 def run_reworded(cli: Cli, *arguments: str | Path) -> Ran:

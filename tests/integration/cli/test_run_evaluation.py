@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from sklearn import metrics
 
-from tests.integration.cli.runner import Cli
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
 from tinymlaas.models.onnx.ort import ort
 
 COMPILE = ("compile", "net.onnx", "--board", "host", "--compiler", "native", "--first")

@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.test_loop_weights import Recurrence
+from tests.support.compiler.loop_models import Recurrence
+from tests.support.compiler.onnx_networks import Net
 
 pytestmark = pytest.mark.slow
 _NOTE = re.compile(r"weights=ram .*?\(([\d,]+) cycles\), and need up to ([\d,]+) B more RAM")

@@ -8,9 +8,8 @@ import onnx
 import pytest
 from onnx import helper
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.options import AddOptions, VarHandleOptions
-from tests.unit.compiler.operators.schema import Model, Op, T
+from tests.support.cli.stateful_models import tally
+from tests.support.compiler.onnx_networks import Net
 from tinymlaas.contract.module.coverage import COVERAGE_PATH
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.module.archive import read_archive
@@ -20,18 +19,6 @@ from tinymlaas.workers.build.delivery.device_image import make_image
 
 BOARD = ("--board", "nucleo-l4r5zi")
 VOTES = np.array([[0, 3, 0], [1, 0, 0], [0, 0, 2], [4, 0, 0]], np.int8)
-
-
-def tally() -> bytes:
-    """A TFLite model that gives the sum of all its inputs so far."""
-    model, row = Model(), T((1, 3), "int8", 1.0, 0)
-    source, handle = model.input(row), model.add(T((), "resource"))
-    model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", "sum")))
-    before = model.op("READ_VARIABLE", (handle,), row)
-    total = model.op("ADD", (before, source), row, AddOptions(0, False))
-    model.operators.append(Op("ASSIGN_VARIABLE", (handle, total), ()))
-    model.outputs.append(total)
-    return model.to_bytes()
 
 
 @pytest.mark.slow

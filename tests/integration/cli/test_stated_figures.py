@@ -16,8 +16,8 @@ from sklearn.model_selection import FixedThresholdClassifier
 
 import tinymlaas
 from tests.integration.accuracy.recordings import RecordedTask
-from tests.integration.accuracy.task_kinds import RECIPES, GeneratedTask
-from tests.integration.accuracy.test_task_kinds import run_float
+from tests.support.accuracy.quantised_tasks import run_float
+from tests.support.accuracy.task_kinds import RECIPES, GeneratedTask
 
 HOST = ("--board", "host", "--compiler", "native", "--name", "net", "--first")
 FILES = ("m.onnx", "--calibration", "fit.npz", "--data", "data.npz")

@@ -4,14 +4,9 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_max_loss_combined import (
-    NUCLEO,
-    compressed,
-    convolutions,
-    with_fitted_classes,
-)
-from tests.unit.compression.networks import wave_classifier, waves
+from tests.integration.cli.large_models import NUCLEO, compressed, convolutions, with_fitted_classes
+from tests.support.cli.runner import Cli
+from tests.support.compression.networks import wave_classifier, waves
 from tinymlaas.module.archive import read_archive
 
 pytestmark = pytest.mark.slow

@@ -10,9 +10,9 @@ import pytest
 from PIL import Image
 from sklearn.metrics import r2_score
 
-from tests.integration.accuracy.task_kinds import GeneratedTask, node
-from tests.integration.accuracy.test_task_kinds import run_float
-from tests.integration.quantise.models import onnx_model
+from tests.support.accuracy.quantised_tasks import run_float
+from tests.support.accuracy.task_kinds import GeneratedTask, node
+from tests.support.quantise.models import onnx_model
 from tinymlaas.models.class_names import encode_names
 
 HOST = ("--board", "host", "--compiler", "native", "--first")

@@ -4,40 +4,21 @@ from __future__ import annotations
 
 import json
 import zipfile
-from pathlib import Path
 
 import numpy as np
 import pytest
 
 import tinymlaas
-from tests.integration.cli.runner import Cli
 from tests.integration.cli.sensor_example import run_sensor_example
+from tests.support.cli.runner import Cli
+from tests.support.cli.tones import BOARD, CLASSES, MODULE, QUICK, make_tones, write_tones
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.module.updatable import read_constants
 from tinymlaas.module.weights_image import decode_weights
 
-BOARD = "nucleo-l4r5zi"
-MODULE = f"tones-{BOARD}.zip"
-QUICK = ("--board", BOARD, "--compiler", "native", "--effort", "0.1")
-CLASSES = ("low", "middle", "<high>")
 SYSTEMS = ("cmake", "zephyr")
-
-
-def make_tones(count: int = 360, seed: int = 0) -> dict[str, np.ndarray]:
-    """Return the arrays of a data set: three noisy tones on two axes, as a sensor's counts."""
-    random = np.random.default_rng(seed)
-    labels, groups = np.arange(count) % 3, np.arange(count) * 12 // count
-    turns = (4 + 3 * labels)[:, None, None] * np.arange(32)[:, None] / 50
-    x = np.sin(2 * np.pi * (turns + random.random((count, 1, 2))))
-    x = np.rint(1000 * (x + random.normal(0, 1.0, x.shape))).astype(np.int16)
-    facts = {"classes": CLASSES, "rate": 50, "resolution": 0.001, "test": groups > 7}
-    return {"x": x, "labels": labels, "groups": groups, **facts}
-
-
-def write_tones(folder: Path, name: str = "tones.npz", **changes: object) -> None:
-    np.savez(folder / name, **make_tones() | changes)
 
 
 def test_the_report_counts_the_answers_of_the_module(

@@ -2,43 +2,15 @@
 
 from __future__ import annotations
 
-import csv
 from pathlib import Path
 
-import numpy as np
 import pytest
 
 import tinymlaas
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_train import BOARD, QUICK
+from tests.support.cli.runner import Cli
+from tests.support.cli.tones import BOARD, QUICK
+from tests.support.cli.unsorted_takes import CLASSES, correct_index, write_unsorted_takes
 from tinymlaas.contract.errors import UsageError
-
-CLASSES = ["fast", "slow"]
-
-
-def write_unsorted_takes(folder: Path) -> Path:
-    """Write 24 takes whose names say nothing. The odd ones are fast, and the last is useless."""
-    random = np.random.default_rng(0)
-    (takes := folder / "takes").mkdir()
-    for take in range(24):
-        tone = np.sin((0.3 + 0.6 * (take % 2)) * np.arange(60)[:, None] + random.uniform(0, 7, 2))
-        readings = random.normal(tone, 0.2)
-        np.savetxt(takes / f"{take}.csv", readings, "%.3f", ",", header="ax,ay", comments="")
-    return takes
-
-
-def correct_index(path: Path) -> None:
-    """Fill in the classes and people, and leave the last take out, as in a spreadsheet."""
-    with path.open(encoding="utf-8-sig", newline="") as file:
-        rows = list(csv.DictReader(file))
-    for row in rows:
-        take = int(Path(row["file"]).stem)
-        row |= {"class": "fast" if take % 2 else "slow", "group": f"person{take // 4}"}
-        row["used"] = "no" if take == 23 else "yes"
-    with path.open("w", newline="") as file:
-        writer = csv.DictWriter(file, rows[0], delimiter=";")
-        writer.writeheader()
-        writer.writerows(rows)
 
 
 def test_inspect_writes_an_index_and_never_overwrites_a_corrected_one(cli: Cli) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 from tinymlaas.module import image
 
 HEADINGS = np.array(["acc x", "acc y", "gyro x (°/s)", "gyro */ y"])

@@ -9,8 +9,8 @@ import pytest
 from scipy.io import wavfile
 
 from benchmarks.train_stream import Firmware, splice
-from tests.integration.cli.runner import Cli
 from tests.integration.cli.sensor_example import run_sensor_example
+from tests.support.cli.runner import Cli
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record

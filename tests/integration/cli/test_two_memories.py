@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.unit.compiler.memory.tall_networks import Network
-from tests.unit.compiler.operators.schema import Model
+from tests.support.compiler.memory.tall_networks import Network
+from tests.support.compiler.operators.schema import Model
 
 DTCM = 128 * 1024
 

@@ -3,50 +3,31 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from pathlib import Path
 
 import numpy as np
 import pytest
-from onnx import TensorProto, helper, numpy_helper
 
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_new_weights import (
+from tests.support import retrained_models as models
+from tests.support.cli.limited_modules import (
+    CENTRES,
+    SWAPPED,
+    X,
+    Y,
+    compile_with_limits,
+    nearest_centre,
+)
+from tests.support.cli.retraining import (
     compile_module,
     predict,
     write_convolutions,
     write_trainings,
 )
-from tests.support import retrained_models as models
+from tests.support.cli.runner import Cli
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import encode_record, read_record
-
-CENTRES = np.random.default_rng(0).normal(0, 2, (4, 12))
-Y = np.arange(120) % 4
-X = np.float32(CENTRES[Y] + np.random.default_rng(1).normal(0, 0.5, (120, 12)))
-SWAPPED = CENTRES[[0, 1, 3, 2]]  # right on half of the samples
-
-
-def nearest_centre(centres: np.ndarray) -> bytes:
-    constants = {"w": centres.T, "b": -(centres**2).sum(axis=1) / 2}
-    graph = helper.make_graph(
-        [helper.make_node("Gemm", ["x", "w", "b"], ["y"])],
-        "nearest",
-        [helper.make_tensor_value_info("x", TensorProto.FLOAT, [1, 12])],
-        [helper.make_tensor_value_info("y", TensorProto.FLOAT, [1, 4])],
-        [numpy_helper.from_array(np.float32(each), name) for name, each in constants.items()],
-    )
-    opsets = [helper.make_opsetid("", 13)]
-    return helper.make_model(graph, opset_imports=opsets, ir_version=8).SerializeToString()
-
-
-def compile_with_limits(cli: Cli, *arguments: str) -> Path:
-    (cli.home / "good.onnx").write_bytes(nearest_centre(CENTRES))
-    (cli.home / "swapped.onnx").write_bytes(nearest_centre(SWAPPED))
-    np.savez(cli.home / "test.npz", x=X, y=Y)
-    return compile_module(cli, "good.onnx", "--data", "test.npz", *arguments, board="host")
 
 
 @pytest.fixture

@@ -11,11 +11,12 @@ import numpy as np
 import pytest
 from elftools.elf.elffile import ELFFile
 
-from tests.integration.cli.runner import Cli
+from tests.integration.module.exports.builds import QEMU
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.stream.stateful_models import model, node
 from tests.support.optional import needs
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.test_bad_readings import model, node
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 
 INPUTS, OUTPUTS = 80, 64  # the matrix is large enough to be written as a string, the bias is not
 SECOND_BANK = 0x0808_0000  # QEMU's netduinoplus2 has 1 MiB of flash
@@ -42,7 +43,6 @@ GCC = (
     "-Wall -Werror -nostartfiles --specs=nano.specs --specs=rdimon.specs "
     "-T banks.ld -Iinclude startup.c main.c"
 )
-QEMU = "qemu-system-arm -machine netduinoplus2 -nographic -semihosting -kernel a.out"
 
 
 def compile_digits(cli: Cli, board: str, compiler: str) -> dict:

@@ -19,7 +19,7 @@ import pytest
 from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 from tinymlaas.sandbox.namespace_rights import no_sandbox_error
 from tinymlaas.signing.keys import LocalSigner
 

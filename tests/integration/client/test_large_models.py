@@ -5,8 +5,8 @@ from dataclasses import replace
 import pytest
 
 import tinymlaas
-from tests.integration.workers.build.networks import build_with
-from tests.unit.compiler.onnx_networks import Net, quantised
+from tests.support.compiler.onnx_networks import Net, quantised
+from tests.support.workers.build.networks import build_with
 from tinymlaas.cli.progress import LineProgress
 from tinymlaas.contract.errors import Failure
 from tinymlaas.reports.progress.condensed import CondensedProgress

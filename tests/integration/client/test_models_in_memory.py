@@ -9,8 +9,8 @@ import onnx
 import pytest
 
 import tinymlaas
-from tests.integration.cli.runner import Cli
 from tests.integration.client.inputs.files import make_dense_model
+from tests.support.cli.runner import Cli
 
 MODEL = make_dense_model((900,))
 SAMPLES = np.random.default_rng(0).normal(size=(40, 900)).astype("f4")

@@ -9,11 +9,11 @@ import zipfile
 
 import pytest
 
-from tests.integration.cli.models import small_onnx
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_stopped import Family, plugin
+from tests.support.cli.models import small_onnx
+from tests.support.cli.runner import Cli
+from tests.support.cli.slow_plugin import Family, plugin
+from tests.support.project.project import ROOT
 from tests.support.waiting import eventually
-from tests.unit.project.project import ROOT
 
 nbclient = pytest.importorskip("nbclient", reason="nbclient (extra dev) is not installed")
 import nbformat  # noqa: E402

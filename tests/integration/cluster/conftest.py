@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.cluster import Cluster
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.system import guardian
 
 

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Sequence
 
 from tests.support.relay import Relay
-from tests.unit.scheduler.simulation.schedule import Fault, Kind
+from tests.support.scheduler.simulation.schedule import Fault, Kind
 
 _POLL_SECONDS = 0.2
 _PACKET_BYTES = 1400

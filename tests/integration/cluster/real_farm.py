@@ -17,9 +17,9 @@ from benchmarks.farm_figures.load import metric_total
 from tests.integration.cluster.faulty_link import FaultyLink
 from tests.support.cluster import Cluster
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
+from tests.support.scheduler.simulation.schedule import EVERYBODY, NODES, Fault, Kind, role_of
 from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import eventually
-from tests.unit.scheduler.simulation.schedule import EVERYBODY, NODES, Fault, Kind, role_of
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import Binding, Queue, Topology

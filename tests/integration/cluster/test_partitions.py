@@ -12,7 +12,7 @@ import pytest
 from benchmarks.farm_figures.load import metric_total
 from tests.integration.cluster.real_farm import RealFarm, real_farm
 from tests.support.cluster import Cluster
-from tests.unit.scheduler.simulation.schedule import EVERYBODY, Fault, Kind
+from tests.support.scheduler.simulation.schedule import EVERYBODY, Fault, Kind
 
 pytestmark = pytest.mark.slow
 _PROCESSES = ("scheduler-0", "prepare-0", "cc-0", "cc-1")

@@ -27,8 +27,8 @@ from tests.integration.cluster.real_farm import PLAYABLE_KINDS, RealFarm, real_f
 from tests.integration.farm.jobs.desk import count, waiting_queues
 from tests.support.cluster import Cluster
 from tests.support.farm import FarmProcess
-from tests.unit.scheduler.simulation.properties import MAX_REQUESTS_IN_A_ROW, MAX_STALL_SECONDS
-from tests.unit.scheduler.simulation.schedule import (
+from tests.support.scheduler.simulation.properties import MAX_REQUESTS_IN_A_ROW, MAX_STALL_SECONDS
+from tests.support.scheduler.simulation.schedule import (
     NODES,
     POOLS,
     Fault,

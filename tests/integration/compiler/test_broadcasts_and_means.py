@@ -5,15 +5,16 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import S3, draw_samples, find_wrong_outputs, run_on_s3
-from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.integration.compiler.test_vector_unit import run_on_host, source_of
-from tests.integration.compiler.test_xtensa import with_tools
+from tests.integration.compiler.cores import MAIN_CORES, TARGETS
 from tests.integration.compiler.vector_layers import Layers, random_layers
+from tests.integration.compiler.vector_unit_runs import run_on_host, source_of
+from tests.support.compiler.int8_graphs import draw_samples, find_wrong_outputs, run_on_s3
+from tests.support.compiler.operators.options import MulOptions, ReducerOptions
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import T
+from tests.support.compiler.operators.simulate import CORES, simulate
+from tests.support.compiler.xtensa_tools import with_tools
 from tests.support.updatable import build_updatable, run_with_weights_of
-from tests.unit.compiler.operators.options import MulOptions, ReducerOptions
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import T
 from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.front_ends.stream import StreamRequest
@@ -26,8 +27,6 @@ from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native import plugin
 
-TARGETS = CORES | {"s3": S3}
-MAIN_CORES = ["m4", "m55", pytest.param("s3", marks=with_tools)]
 OTHER_CORES = [pytest.param(core, marks=pytest.mark.slow) for core in ("m0+", "m7", "rv32")]
 KINDS = ("prelu", "prelu", "repeated_operand", "repeated_operand", "mean_of_any_axes")
 SCALAR = ("tk_lines_of_prelu(net", "tk_lines_of_mul(net", "tk_lines_of_add(net")

@@ -9,7 +9,7 @@ import pytest
 
 import tinymlaas
 from benchmarks import features
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.compiler.cycle_estimate import estimate_cycles, estimate_front_end_cycles
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.tensors import DType, TensorSpec

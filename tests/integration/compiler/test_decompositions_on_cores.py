@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 from tests.integration.compiler.measuring import measure
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.graph.from_onnx.test_decompositions import decoder, transformer
+from tests.support.compiler.onnx_networks import Net
+from tests.support.graph.from_onnx.transformers import decoder, transformer
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateStatus

@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.integration.compiler.chain_graphs import (
+from tests.support.compiler.chain_graphs import (
     TARGETS,
     Chain,
     compare,
@@ -16,11 +16,11 @@ from tests.integration.compiler.chain_graphs import (
     draw_samples,
     random_graph,
 )
+from tests.support.compiler.operators.options import AddOptions, VarHandleOptions
+from tests.support.compiler.operators.random_cases import merged
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.optional import optional
-from tests.unit.compiler.operators.options import AddOptions, VarHandleOptions
-from tests.unit.compiler.operators.random_cases import merged
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.build import assemble
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.compiler.operators.simulate import NAME, compile_for
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.simulate import NAME, compile_for
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog

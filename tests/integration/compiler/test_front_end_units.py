@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.test_front_ends import computed, end_of
+from tests.support.compiler.signal_front_ends import computed, end_of
 from tests.support.optional import optional
 from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.samples.features.extraction import Extractor

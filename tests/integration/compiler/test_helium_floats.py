@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.simulate import CORES, simulate
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
 

@@ -5,10 +5,10 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import simulate
+from tests.support.compiler import rounded_networks as networks
+from tests.support.compiler.operators.simulate import simulate
 from tests.support.optional import optional
-from tests.unit.compiler import rounded_networks as networks
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect

@@ -3,11 +3,11 @@
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.unit.compiler.onnx_networks import NETWORKS, Net, quantised, samples
-from tests.unit.compiler.operators.running import HOST
-from tests.unit.compiler.test_float_layers import layers
-from tests.unit.graph.from_onnx.test_quantised_onnx import FORMS, ONNX
+from tests.support.cli.runner import Cli
+from tests.support.compiler.float_builds import layers
+from tests.support.compiler.onnx_networks import NETWORKS, Net, quantised, samples
+from tests.support.compiler.operators.running import HOST
+from tests.support.graph.from_onnx.quantised_forms import FORMS, ONNX
 from tinymlaas.compiler.integer_io import with_integer_io
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models import quantising

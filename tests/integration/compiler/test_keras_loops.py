@@ -7,10 +7,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.integration.quantise.models import with_tensorflow
-from tests.integration.workers.compilers.tvm import harness
+from tests.support.compiler.operators.simulate import CORES, simulate
 from tests.support.optional import needs
+from tests.support.quantise.models import with_tensorflow
+from tests.support.workers.compilers.tvm import harness
 
 needs("tensorflow", "quantize")
 pytestmark = pytest.mark.slow

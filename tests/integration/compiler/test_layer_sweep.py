@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.compiler.lower.plain import COMPARISONS
 from tinymlaas.compiler.lower.table import FURTHER, OPERATORS
 from tinymlaas.contract.tensors import DType

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests.integration.compiler.cores import shared, slow_but
 from tests.integration.compiler.measuring import measure
-from tests.integration.compiler.test_on_cores import shared, slow_but
-from tests.unit.compiler.memory.tall_networks import Network
+from tests.support.compiler.memory.tall_networks import Network
 from tinymlaas.workers.compilers.native import plugin as native
 
 M4 = "nucleo-l4r5zi"

@@ -8,8 +8,8 @@ import subprocess
 import numpy as np
 import pytest
 
+from tests.integration.compiler.dense_models import dense_model
 from tests.integration.compiler.measuring import measure
-from tests.integration.compiler.test_small_cores import dense_model
 from tinymlaas.compiler.kernels.common.library import inline_library_files
 from tinymlaas.scheduler.rules.board_options import board_options
 from tinymlaas.targets import catalog

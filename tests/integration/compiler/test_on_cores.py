@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks import mlperf
+from tests.integration.compiler.cores import M4, shared, slow_but
 from tests.integration.compiler.measuring import measure
 from tests.integration.compiler.twins import twin
-from tests.integration.workers.compilers.tvm.test_models import FOLDER
-from tests.unit.compiler.operators.test_dynamic_range import CASES
-from tests.unit.compiler.test_float_layers import ALL
-from tests.unit.graph.from_onnx.test_quantised_onnx import assert_every_layer_within_one_step
+from tests.support.compiler.float_builds import ALL
+from tests.support.compiler.operators.hybrid_cases import CASES
+from tests.support.graph.from_onnx.quantised_forms import assert_every_layer_within_one_step
 from tinymlaas.compiler.integer_io import with_integer_io
 from tinymlaas.workers.compilers.native import plugin as native
 
-M4 = "mps2-an386"
 # Million instructions and bytes of arena that TVM's own scheduled loops need, with fma=on.
 TVM_ALONE = {
     "kws": (6.78, 64_000),
@@ -22,16 +20,6 @@ TVM_ALONE = {
     "ic": (19.0, 131_072),
     "vww": (13.8, 221_184),
 }
-
-
-def slow_but(quick, names):
-    return [pytest.param(name, marks=() if name == quick else pytest.mark.slow) for name in names]
-
-
-def shared(name: str) -> bytes:
-    if not FOLDER.is_dir():
-        pytest.skip(mlperf.MISSING)
-    return (FOLDER / f"{name}.tflite").read_bytes()
 
 
 @pytest.mark.pairwise(each=2)

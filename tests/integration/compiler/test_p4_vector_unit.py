@@ -8,7 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import (
+from tests.integration.compiler.vector_unit_runs import extremes, run_on_host, separable, source_of
+from tests.support.compiler.int8_graphs import (
     P4,
     Network,
     draw_samples,
@@ -16,11 +17,10 @@ from tests.integration.compiler.int8_graphs import (
     random_graph,
     run_on_p4,
 )
-from tests.integration.compiler.operators.simulate import compile_for
-from tests.integration.compiler.test_vector_unit import extremes, run_on_host, separable, source_of
+from tests.support.compiler.operators.random_cases import merged
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.simulate import compile_for
 from tests.support.optional import optional
-from tests.unit.compiler.operators.random_cases import merged
-from tests.unit.compiler.operators.running import Oracle
 from tinymlaas.compiler.kernels.common.pie.p4 import STORE_SUMS
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.front_ends.stream import StreamRequest

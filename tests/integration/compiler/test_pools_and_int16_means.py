@@ -5,16 +5,16 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import S3, draw_samples, find_wrong_outputs, run_on_s3
-from tests.integration.compiler.operators.simulate import compile_for, simulate
-from tests.integration.compiler.test_broadcasts_and_means import MAIN_CORES, TARGETS
-from tests.integration.compiler.test_vector_unit import run_on_host, source_of
-from tests.integration.compiler.test_xtensa import compile_with_gcc, with_tools
+from tests.integration.compiler.cores import MAIN_CORES, TARGETS
 from tests.integration.compiler.vector_layers import Layers, random_layers
+from tests.integration.compiler.vector_unit_runs import run_on_host, source_of
+from tests.support.compiler.int8_graphs import S3, draw_samples, find_wrong_outputs, run_on_s3
+from tests.support.compiler.operators.options import Pool2DOptions, ReducerOptions
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import T
+from tests.support.compiler.operators.simulate import compile_for, simulate
+from tests.support.compiler.xtensa_tools import compile_with_gcc, with_tools
 from tests.support.updatable import build_updatable, run_with_weights_of
-from tests.unit.compiler.operators.options import Pool2DOptions, ReducerOptions
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import T
 from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.models.model import ModelFormat

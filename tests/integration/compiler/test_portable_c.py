@@ -8,16 +8,16 @@ from functools import cache
 
 import pytest
 
-from tests.integration.compiler.operators.test_operators_on_cores import CASES, TARGETS
-from tests.integration.compiler.test_on_cores import shared
+from tests.integration.compiler.cores import shared
+from tests.support.compiler.float_builds import ALL
+from tests.support.compiler.onnx_networks import quantised
+from tests.support.compiler.operators import hybrid_cases, random_int16
+from tests.support.compiler.operators.core_cases import CASES, TARGETS
+from tests.support.compiler.operators.random_cases import draw, merged
+from tests.support.compiler.operators.random_pools_and_sums import add
+from tests.support.compiler.operators.running import Module, Oracle, assert_equal
+from tests.support.project.project import ROOT
 from tests.support.random_trees import Ensembles
-from tests.unit.compiler.onnx_networks import quantised
-from tests.unit.compiler.operators import test_dynamic_range, test_int16
-from tests.unit.compiler.operators.random_cases import draw, merged
-from tests.unit.compiler.operators.running import Module, Oracle, assert_equal
-from tests.unit.compiler.operators.test_pools_and_sums import add
-from tests.unit.compiler.test_float_layers import ALL
-from tests.unit.project.project import ROOT
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.sample_inputs import golden_inputs
@@ -37,10 +37,11 @@ GCC_TUNING = ("-fno-schedule-insns", "-fno-move-loop-invariants")  # for less st
 MODELS = {
     "cnn": lambda: [ALL["residual"](), quantised(ALL["residual"]())],
     "floats": lambda: [make() for make in ALL.values()],
-    "dynamic range": lambda: [case.data() for case in test_dynamic_range.CASES.values()][::3],
+    "dynamic range": lambda: [case.data() for case in hybrid_cases.CASES.values()][::3],
     "int8": lambda: [merged([draw(case, 12)[-1] for case in CASES]).to_bytes()],
     "int16": lambda: [
-        merged([draw(case, 3)[-1] for case in test_int16.CASES[n::3]]).to_bytes() for n in range(3)
+        merged([draw(case, 3)[-1] for case in random_int16.CASES[n::3]]).to_bytes()
+        for n in range(3)
     ],
     "trees": lambda: [
         inspect(Ensembles(seed, 8).model.SerializeToString(), "m").model for seed in (0, 1)

@@ -6,7 +6,14 @@ import re
 
 import pytest
 
-from tests.integration.compiler.int8_graphs import (
+from tests.integration.compiler.vector_layers import random_layers
+from tests.integration.compiler.vector_unit_runs import (
+    ESP32,
+    run_on_host,
+    run_without_vector_unit,
+    source_of,
+)
+from tests.support.compiler.int8_graphs import (
     P4,
     S3,
     Network,
@@ -14,17 +21,10 @@ from tests.integration.compiler.int8_graphs import (
     find_wrong_outputs,
     random_signal_graph,
 )
-from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.integration.compiler.test_vector_unit import (
-    ESP32,
-    run_on_host,
-    run_without_vector_unit,
-    source_of,
-)
-from tests.integration.compiler.test_xtensa import with_tools
-from tests.integration.compiler.vector_layers import random_layers
+from tests.support.compiler.operators.random_cases import merged
+from tests.support.compiler.operators.simulate import CORES, simulate
+from tests.support.compiler.xtensa_tools import with_tools
 from tests.support.updatable import build_updatable, run_with_weights_of
-from tests.unit.compiler.operators.random_cases import merged
 from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.models.model import ModelFormat

@@ -7,10 +7,10 @@ import subprocess
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import P4, S3
-from tests.integration.compiler.test_vector_unit import ESP32
-from tests.integration.compiler.test_xtensa import with_tools
-from tests.unit.compiler.kernels import firmware, reference, windows
+from tests.integration.compiler.vector_unit_runs import ESP32
+from tests.support.compiler.int8_graphs import P4, S3
+from tests.support.compiler.kernels import firmware, reference, windows
+from tests.support.compiler.xtensa_tools import with_tools
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer

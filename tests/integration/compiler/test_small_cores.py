@@ -6,21 +6,20 @@ import numpy as np
 import onnx
 import pytest
 
+from tests.integration.compiler.cores import shared, slow_but
+from tests.integration.compiler.dense_models import dense_model
 from tests.integration.compiler.measuring import measure
-from tests.integration.compiler.operators import test_operators_on_cores
-from tests.integration.compiler.operators.simulate import simulate
-from tests.integration.compiler.test_on_cores import shared, slow_but
-from tests.unit.compiler.onnx_networks import Net, quantised, samples
-from tests.unit.compiler.operators import test_int16, test_weighted_operators
-from tests.unit.compiler.operators.options import FullyConnectedOptions
-from tests.unit.compiler.operators.random_cases import draw, merged, values
-from tests.unit.compiler.operators.running import Module, Oracle, assert_equal, compiled
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.operators.test_dynamic_range import CASES
-from tests.unit.compiler.test_float_layers import ALL
-from tests.unit.graph.from_onnx import test_selection as graphs
-from tests.unit.project.project import DIGITS
-from tests.unit.toolchain.handmade import MSP430
+from tests.support.compiler.float_builds import ALL
+from tests.support.compiler.onnx_networks import Net, quantised, samples
+from tests.support.compiler.operators import core_cases, random_int16, random_weighted_operators
+from tests.support.compiler.operators.hybrid_cases import CASES
+from tests.support.compiler.operators.random_cases import draw, merged, values
+from tests.support.compiler.operators.running import Module, Oracle, assert_equal, compiled
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.simulate import simulate
+from tests.support.graph.from_onnx import onnx_builders as graphs
+from tests.support.project.project import DIGITS
+from tests.support.toolchain.handmade import MSP430
 from tinymlaas.compiler.integer_io import with_integer_io
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import DoesNotFit, UnsupportedModel
@@ -31,7 +30,7 @@ from tinymlaas.workers.compilers.native.with_tvm import generate
 
 MEGA, UNO = "arduino-mega2560", "arduino-uno"
 MSP = "msp-exp430fr5994"
-INTEGER_CASES = [*test_operators_on_cores.CASES, *test_int16.CASES]
+INTEGER_CASES = [*core_cases.CASES, *random_int16.CASES]
 AVR = CapabilityClass(core=Core.AVR, cpu="atmega1284p")
 
 
@@ -39,16 +38,6 @@ def test_digits_model_runs_in_the_ram_of_an_arduino_uno(cache):
     found = measure(native, (DIGITS / "digits_int8.tflite").read_bytes(), UNO, cache)
     assert found.error == 0
     assert found.ram < found.arena + 250
-
-
-def dense_model(channels: int, taps: int, weight_scale: float) -> bytes:
-    """Return a TFLite file with one int8 dense layer, which has random weights and no bias."""
-    model, rng, shape = Model(), np.random.default_rng(0), (channels, taps)
-    weights = model.add(T(shape, scale=weight_scale, data=rng.integers(-127, 128, shape)))
-    inputs = [model.input(T((1, taps), scale=0.1, zero=5)), weights, -1]
-    options = FullyConnectedOptions(0, 0, False)
-    model.outputs.append(model.op("FULLY_CONNECTED", inputs, T((1, channels), scale=0.1), options))
-    return model.to_bytes()
 
 
 def test_avr_weights_may_lie_beyond_64_kb_and_exceed_the_array_limit(cache):
@@ -90,7 +79,7 @@ def test_float_weights_stay_in_flash(name, cache):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("case", test_weighted_operators.CASES, ids=lambda case: case.__name__)
+@pytest.mark.parametrize("case", random_weighted_operators.CASES, ids=lambda case: case.__name__)
 def test_random_layers_equal_tflm_in_the_kernels_for_avr(case, tmp_path):
     """On this machine, by their plain C."""
     rng = np.random.default_rng(0)

@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import S3, draw_samples, find_wrong_outputs
-from tests.integration.compiler.operators.simulate import CORES, simulate
+from tests.support.compiler.int8_graphs import S3, draw_samples, find_wrong_outputs
+from tests.support.compiler.operators.options import SoftmaxOptions
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.simulate import CORES, simulate
 from tests.support.optional import optional
-from tests.unit.compiler.operators.options import SoftmaxOptions
-from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.targets import xtensa
 
 _NEEDS_XTENSA = pytest.mark.skipif(

@@ -6,9 +6,9 @@ import subprocess
 
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES, NAME, compile_for
-from tests.unit.compiler.memory.tall_networks import Network
-from tests.unit.compiler.operators.running import assert_equal
+from tests.support.compiler.memory.tall_networks import Network
+from tests.support.compiler.operators.running import assert_equal
+from tests.support.compiler.operators.simulate import CORES, NAME, compile_for
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain import c_interface
 from tinymlaas.toolchain.static_library import build_library

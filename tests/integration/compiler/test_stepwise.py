@@ -8,12 +8,12 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.integration.compiler.test_on_cores import M4, shared
+from tests.integration.compiler.cores import M4, shared
 from tests.integration.compiler.twins import twin
-from tests.integration.workers.build.networks import build_with
-from tests.integration.workers.build.test_layers import InThisProcess
-from tests.unit.compiler.onnx_networks import NETWORKS, Net, quantised
-from tests.unit.graph.from_onnx.test_quantised_onnx import FORMS
+from tests.support.compiler.onnx_networks import NETWORKS, Net, quantised
+from tests.support.graph.from_onnx.quantised_forms import FORMS
+from tests.support.workers.build.in_process import InThisProcess
+from tests.support.workers.build.networks import build_with
 from tinymlaas.compiler import pipeline
 from tinymlaas.compiler.layers import ConvLayer, DequantizeLayer
 from tinymlaas.contract.errors import VerificationError

@@ -6,12 +6,12 @@ import numpy as np
 import pytest
 from tflite import ActivationFunctionType as Activation
 
-from tests.integration.compiler.chain_graphs import TARGETS, Chain, draw_samples
+from tests.support.compiler.chain_graphs import TARGETS, Chain, draw_samples
+from tests.support.compiler.operators.options import MulOptions
+from tests.support.compiler.operators.running import HOST, Oracle
+from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import optional
 from tests.support.updatable import build_updatable, run_with_weights_of
-from tests.unit.compiler.operators.options import MulOptions
-from tests.unit.compiler.operators.running import HOST, Oracle
-from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches

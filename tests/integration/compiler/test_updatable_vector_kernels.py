@@ -7,13 +7,13 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import P4, S3
-from tests.integration.compiler.test_xtensa import ESP32, with_tools
+from tests.support.compiler.int8_graphs import P4, S3
+from tests.support.compiler.kernels import later_weights as any_weights
+from tests.support.compiler.kernels import random_layers, reference, windows
+from tests.support.compiler.kernels import unusual_layers as unusual
+from tests.support.compiler.operators.running import HOST
+from tests.support.compiler.xtensa_tools import ESP32, with_tools
 from tests.support.updatable import build_updatable, program_of, run_with_weights_of
-from tests.unit.compiler.kernels import random_layers, reference, windows
-from tests.unit.compiler.kernels import test_any_weights as any_weights
-from tests.unit.compiler.kernels import test_unusual_weights as unusual
-from tests.unit.compiler.operators.running import HOST
 from tinymlaas.compiler.kernels.choice import worth
 from tinymlaas.compiler.layers import DepthwiseS16Layer, PoolLayer, ScalingS16
 from tinymlaas.compiler.memory import kernel_choice

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import S3, Network
-from tests.integration.compiler.operators.simulate import compile_for
+from tests.support.compiler.int8_graphs import S3, Network
+from tests.support.compiler.operators.simulate import compile_for
 from tests.support.optional import optional
 from tinymlaas.compiler.kernels.common.pie.assembly import write_statement
 from tinymlaas.targets import xtensa

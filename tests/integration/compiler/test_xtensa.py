@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import numpy as np
@@ -10,42 +9,29 @@ import pytest
 from elftools.elf.elffile import ELFFile
 
 from tests.integration.compiler.measuring import measure
-from tests.integration.compiler.operators.simulate import compile_for, simulate
-from tests.integration.compiler.operators.test_operators_on_cores import CASES
-from tests.support.optional import optional
-from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.random_cases import draw, merged, values
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model
-from tests.unit.compiler.test_float_layers import ALL
+from tests.support.compiler.float_builds import ALL
+from tests.support.compiler.operators import random_weighted_operators as weighted
+from tests.support.compiler.operators.core_cases import CASES
+from tests.support.compiler.operators.random_cases import draw, merged, values
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import Model
+from tests.support.compiler.operators.simulate import compile_for, simulate
+from tests.support.compiler.xtensa_tools import ESP32, with_tools
 from tinymlaas.compiler.memory import kernel_choice
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import xtensa
-from tinymlaas.targets.cores import XTENSA_LIBC, record_of
 from tinymlaas.toolchain.cross_compilers import archiver_for
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.toolchain.xtensa import compile_object
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin as native
 
-ESP32 = CapabilityClass(core=Core.XTENSA_LX6, fpu=Fpu.SINGLE)
-with_tools = pytest.mark.skipif(
-    not xtensa.tools_installed(), reason=optional("this distribution has no clang-22")
-)
-
 
 @pytest.fixture
 def all_layers_large(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(kernel_choice, "is_worth_fast_kernel", lambda *_: True)
-
-
-def compile_with_gcc(folder: Path, flags: str) -> str:
-    """Return gcc's assembly of the module in `folder`. Debian's assembler would not know it."""
-    gcc = [f"{record_of(ESP32.core).tools.prefix}gcc", f"-isystem{XTENSA_LIBC}/include"]
-    command = [*gcc, "-Wall", "-Wextra", "-Werror", *flags.split(), "-S", "-o-", "out/model.c"]
-    return subprocess.check_output(command, cwd=folder, text=True)
 
 
 def _samples(model: Model) -> list[list[np.ndarray]]:

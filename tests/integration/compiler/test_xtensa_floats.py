@@ -5,11 +5,11 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import compile_for, simulate
-from tests.integration.compiler.test_fpu_kernels import assert_like, cells, check, convolutions
-from tests.integration.compiler.test_xtensa import ESP32, compile_with_gcc, with_tools
-from tests.unit.compiler.onnx_networks import Net, samples
-from tests.unit.compiler.operators.running import Module
+from tests.integration.compiler.fpu_layers import assert_like, cells, check, convolutions
+from tests.support.compiler.onnx_networks import Net, samples
+from tests.support.compiler.operators.running import Module
+from tests.support.compiler.operators.simulate import compile_for, simulate
+from tests.support.compiler.xtensa_tools import ESP32, compile_with_gcc, with_tools
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.sandbox import job_files

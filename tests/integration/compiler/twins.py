@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from tests.unit.compiler.onnx_networks import Net, quantised
+from tests.support.compiler.onnx_networks import Net, quantised
 from tinymlaas.graph import Tensor, from_tflite
 
 

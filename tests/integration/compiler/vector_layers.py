@@ -7,8 +7,8 @@ from math import prod
 
 import numpy as np
 
-from tests.unit.compiler.operators import draws, networks, options
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.operators import draws, networks, options
+from tests.support.compiler.operators.schema import Model, T
 
 KINDS = ("binary", "matmul", "mean", "table", "resize", "conv_s16", "dense_s16", "transposed_s16")
 _NONE, _RELU, _RELU6 = 0, 1, 3

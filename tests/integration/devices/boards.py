@@ -12,7 +12,7 @@ from pathlib import Path
 
 from aiocoap import Message
 
-from tests.integration.devices.lines import Line, pumping
+from tests.support.devices.lines import Line, pumping
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.devices.simulation import AGENT, key_as_hex
 from tinymlaas.signing.keys import PublicKey

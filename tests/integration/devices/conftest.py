@@ -10,7 +10,7 @@ import pytest
 from tests.integration.devices.fleets import Site
 from tests.integration.devices.lives.product import Product
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.devices.simulation import compile_simulator
 
 RELEASED_AGENTS = {"6a0176d7": "devices/agent", "43a7133e": "tinymlaas/devices/agent"}

@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 
 from aiocoap import Code, Message, Type
 
-from tests.integration.devices.lines import Line, pumping
+from tests.support.devices.lines import Line, pumping
 
 _numbers = itertools.count(30_000)
 

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli, Ran
 from tests.integration.scheduler.services import dense
+from tests.support.cli.runner import Cli, Ran
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import flash_layout
 from tinymlaas.devices.management.covered_journal import warn_of_covered_journal

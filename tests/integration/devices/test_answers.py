@@ -13,12 +13,12 @@ import numpy as np
 import onnx
 import pytest
 
-from tests.integration.cli.runner import Cli, Ran
 from tests.integration.devices.fleets import Site
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER
-from tests.unit.project.project import ROOT
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.cli.runner import Cli, Ran
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER
+from tests.support.project.project import ROOT
+from tests.support.web.api.served_api import ACME, served
 from tinymlaas import HttpClient
 from tinymlaas.client.fleet_images import ImageMaker
 from tinymlaas.client.http import fleet as http_fleet

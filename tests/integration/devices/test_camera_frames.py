@@ -11,9 +11,9 @@ import pytest
 
 import tinymlaas
 from benchmarks import mlperf
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.devices.bench import SIGNER
-from tests.unit.devices.images import signed
+from tests.support.compiler.onnx_networks import Net
+from tests.support.devices.bench import SIGNER
+from tests.support.devices.images import signed
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.devices.export import export_agent_sources

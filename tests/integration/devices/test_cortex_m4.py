@@ -13,9 +13,9 @@ import pytest
 
 from tests.integration.devices.boards import Board, firmware
 from tests.integration.devices.fleets import Site
-from tests.integration.module.image.test_images import module
+from tests.support.devices.images import signed
+from tests.support.module.image.compiled_digits import module
 from tests.support.optional import optional
-from tests.unit.devices.images import signed
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.workers.build.delivery.device_image import make_image
 

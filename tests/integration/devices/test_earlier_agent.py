@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.devices.changed_images import with_longer_input
 from tests.integration.devices.fleets import Site
-from tests.integration.devices.test_trust import with_longer_input
-from tests.unit.devices import images
+from tests.support.devices import images
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 

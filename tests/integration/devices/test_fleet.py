@@ -9,8 +9,8 @@ import pytest
 from aiocoap import Message
 
 from tests.integration.devices.fleets import Site
-from tests.integration.devices.lines import Line, SecureLine, relay
-from tests.unit.devices import images
+from tests.support.devices import images
+from tests.support.devices.lines import Line, SecureLine, relay
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.devices.simulation import compile_simulator

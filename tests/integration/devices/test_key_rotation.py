@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.devices.fleets import Site
-from tests.unit.devices import images
-from tests.unit.devices.owners import Owner, ReadyMaker
+from tests.support.devices import images
+from tests.support.devices.owners import Owner, ReadyMaker
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.devices.management.fleet import Fleet

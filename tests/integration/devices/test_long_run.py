@@ -30,8 +30,8 @@ from tests.integration.devices.lives.life import (
 )
 from tests.integration.devices.lives.product import Keyring, Product, with_wrong_last_answer
 from tests.integration.devices.lives.story import find_broken_properties, live
-from tests.unit.devices.bench import SIGNER
-from tests.unit.devices.images import signed
+from tests.support.devices.bench import SIGNER
+from tests.support.devices.images import signed
 from tinymlaas.client.fleet_images import ImageMaker
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options

@@ -18,13 +18,13 @@ import pytest
 from paho.mqtt.client import CallbackAPIVersion, Client, MQTTMessage
 
 from tests.integration.devices.fleets import Site
+from tests.support.devices import images
+from tests.support.devices.key_lists import ROOT as ROOT_KEY
+from tests.support.devices.key_lists import SECOND, listing
+from tests.support.devices.updater_device import SOURCES
 from tests.support.ports import reserve_port
-from tests.unit.devices import images
-from tests.unit.devices.test_agent_keys import ROOT as ROOT_KEY
-from tests.unit.devices.test_agent_keys import SECOND, listing
-from tests.unit.devices.updater_device import SOURCES
-from tests.unit.project.project import ROOT
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.project.project import ROOT
+from tests.support.web.api.served_api import ACME, served
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.devices.management.fleet import Fleet

@@ -11,8 +11,8 @@ from unittest.mock import Mock
 import pika
 import pytest
 
-from tests.integration.workers.build.networks import five_layers
 from tests.support.farm import farm
+from tests.support.workers.build.networks import five_layers
 from tinymlaas import Client, HttpClient, RolloutPlan
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ToolchainError

@@ -11,10 +11,10 @@ import pytest
 from aiocoap import Code
 
 from tests.integration.devices.fleets import Site
-from tests.integration.devices.lines import Line
 from tests.integration.devices.others import Other
-from tests.integration.devices.test_protocol import ask
-from tests.unit.devices import images
+from tests.support.devices import images
+from tests.support.devices.coap_requests import ask
+from tests.support.devices.lines import Line
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import Command, RolloutState

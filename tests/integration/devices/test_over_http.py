@@ -7,11 +7,11 @@ from types import SimpleNamespace
 from typing import Any
 
 from tests.integration.devices.fleets import Site
+from tests.support.devices import images
 from tests.support.http_api import Http
-from tests.unit.devices import images
-from tests.unit.web.api.test_requests import ACME, served
-from tests.unit.web.status.facts import Farm
-from tests.unit.web.status.test_pages import text_of
+from tests.support.web.api.served_api import ACME, served
+from tests.support.web.status.facts import Farm
+from tests.support.web.status.page_text import text_of
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.web.status.fleets import FleetCache
 

@@ -6,7 +6,6 @@ RFC 7641 (observe); RFC 6347 (DTLS); LwM2M 1.2 core, "Bootstrap Operations", and
 
 from __future__ import annotations
 
-import itertools
 import json
 import random
 from collections.abc import Iterator
@@ -15,30 +14,15 @@ import pytest
 from aiocoap import Code, Message, Type
 
 from tests.integration.devices.fleets import Site
-from tests.integration.devices.lines import Line, SecureLine
 from tests.integration.devices.others import confirmable, reply
-
-_numbers = itertools.count(1)
+from tests.support.devices.coap_requests import ask, request
+from tests.support.devices.lines import Line, SecureLine
 
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
     with Site(tmp_path_factory.mktemp("site")) as made:
         yield made
-
-
-def request(path: str, *query: str, code: Code = Code.POST, links: bytes = b"") -> bytes:
-    message = Message(code=code, uri_path=path.split("/"), uri_query=query, payload=links)
-    message.mtype, message.mid = Type.NON, next(_numbers)
-    message.token = message.mid.to_bytes(2)
-    return message.encode()
-
-
-def ask(line: Line, path: str, *query: str, **more: object) -> Message:
-    line.send(request(path, *query, **more))
-    while not (answer := Message.decode(line.receive(60))).code.is_response():
-        pass
-    return answer
 
 
 def secure(site: Site, name: str, **how: object) -> SecureLine:

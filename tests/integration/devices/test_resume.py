@@ -10,8 +10,8 @@ import pytest
 from aiocoap import Message
 
 from tests.integration.devices.fleets import Site
-from tests.integration.devices.lines import Line, relay
-from tests.unit.devices import images
+from tests.support.devices import images
+from tests.support.devices.lines import Line, relay
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 
 BYTES = 40_000

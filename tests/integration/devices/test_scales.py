@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.integration.devices.fleets import Site
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER
-from tests.unit.devices.test_scales import OTHER_INPUT, scaled
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER
+from tests.support.devices.scaled_images import OTHER_INPUT, scaled
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module import image
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.devices.fleets import Site
-from tests.unit.devices import images
+from tests.support.devices import images
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutStatus
 from tinymlaas.signing.keys import LocalSigner
 

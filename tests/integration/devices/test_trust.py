@@ -6,20 +6,20 @@ import os
 import subprocess
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from aiocoap import Message
 
+from tests.integration.devices.changed_images import with_longer_input
 from tests.integration.devices.fleets import Site
-from tests.integration.devices.lines import Line, relay
-from tests.unit.devices import images
-from tests.unit.devices.test_firmware_file import mcuboot_image
+from tests.support.devices import images
+from tests.support.devices.firmware_files import mcuboot_image
+from tests.support.devices.lines import Line, relay
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
-from tinymlaas.module.image import HEADER_BYTES, Image
+from tinymlaas.module.image import Image
 from tinymlaas.signing.keys import LocalSigner
 
 GROUPS = ("1", "100%")
@@ -41,11 +41,6 @@ def cli(site: Site) -> Command:
         return done.returncode, " ".join((done.stdout + done.stderr).split())
 
     return run
-
-
-def with_longer_input(net: Image) -> Image:
-    at = net.tensors - HEADER_BYTES + 4  # the input's size; the module reads only its first 4
-    return replace(net, content=net.content[:at] + b"\x08" + net.content[at + 1 :])
 
 
 def test_a_module_that_fails_only_on_real_inputs_stays_at_the_canary(

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.devices.esp32.chip import build_firmware
 from tests.integration.devices.lives.product import write_jolt_model
 from tests.integration.devices.lives.releases import RELEASES, Release
+from tests.support.cli.runner import Cli
 from tests.support.optional import optional
 from tinymlaas.signing.keys import LocalSigner, PublicKey
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.integration.devices.lines import SecureLine
+from tests.support.devices.lines import SecureLine
 from tests.support.farm import RunningFarm, farm
 from tests.support.ports import reserved_port
 from tests.support.running import amqp_url

@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests.integration.devices.fleets import Site
-from tests.integration.farm.versions.released import released
-from tests.unit.devices import images, weights_device
-from tests.unit.devices.updater_device import KEY, SIGNER
-from tests.unit.devices.weights import NET, OTHER, RETRAINED, Code
+from tests.support.devices import images, weights_device
+from tests.support.devices.updater_device import KEY, SIGNER
+from tests.support.devices.weights import NET, OTHER, RETRAINED, Code
+from tests.support.farms.versions.released import released
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.device_report import Action
 from tinymlaas.contract.fleets.devices import LINKED_VERSION

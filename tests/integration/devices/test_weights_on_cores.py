@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from ai_edge_litert.interpreter import Interpreter, OpResolverType
 
-from tests.integration.cli.runner import Cli
 from tests.integration.devices.weights_rig import Crashed, Rig
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.project.project import ROOT
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 

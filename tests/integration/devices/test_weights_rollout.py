@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli, Ran
-from tests.integration.cli.test_new_weights import compile_module, predict
-from tests.integration.cli.test_weights_limits import X, Y, compile_with_limits
 from tests.integration.devices.fleets import Site
 from tests.support import retrained_models as models
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.cli.limited_modules import X, Y, compile_with_limits
+from tests.support.cli.retraining import compile_module, predict
+from tests.support.cli.runner import Cli, Ran
+from tests.support.web.api.served_api import ACME, served
 from tinymlaas.client.http.client import HttpClient
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.fleets.devices import LINKED_VERSION

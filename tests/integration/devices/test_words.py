@@ -9,11 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.devices.boards import Board, firmware
 from tests.integration.devices.fleets import Site
-from tests.unit.devices.images import signed
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.devices.images import signed
+from tests.support.project.project import ROOT
 from tinymlaas.module.archive import read_archive
 from tinymlaas.workers.build.delivery.device_image import make_image
 

@@ -10,9 +10,9 @@ from collections.abc import Iterator
 import pytest
 
 from tests.integration.devices.fleets import Site
-from tests.integration.devices.lines import Line
 from tests.integration.devices.zephyr_client import DOWNLOADING, Zephyr, small_records
-from tests.unit.devices.test_firmware_file import mcuboot_image
+from tests.support.devices.firmware_files import mcuboot_image
+from tests.support.devices.lines import Line
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 
 FILE = mcuboot_image(2, 0, 0)

@@ -14,8 +14,8 @@ from pathlib import Path
 
 import numpy as np
 
-from tests.unit.devices.images import signed
-from tests.unit.devices.updater_device import SIGNER, SOURCES
+from tests.support.devices.images import signed
+from tests.support.devices.updater_device import SIGNER, SOURCES
 from tinymlaas.devices.export import trusted_keys_header
 from tinymlaas.devices.linked_code import updatable_sources
 from tinymlaas.devices.simulation import AGENT, WEIGHTS_ONLY

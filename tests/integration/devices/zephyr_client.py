@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 
 from aiocoap import Code, Message, Type
 
-from tests.integration.devices.lines import Line, pumping
 from tests.integration.devices.others import confirmable, reply
+from tests.support.devices.lines import Line, pumping
 
 Answer = tuple[Code, dict[str, object]]
 IDLE, DOWNLOADING, DOWNLOADED = range(3)

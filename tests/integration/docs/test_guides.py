@@ -4,13 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.integration.docs.pages import (
-    SECONDS,
-    environment_of,
-    newcomer,
-    read_page,
-    run,
-)
+from tests.support.docs.pages import SECONDS, environment_of, newcomer, read_page, run
 from tinymlaas.system import guardian
 
 

@@ -9,7 +9,7 @@ import pytest
 
 from examples.motion.recordings import write_logs
 from tests.integration.docs import own_files
-from tests.integration.docs.pages import (
+from tests.support.docs.pages import (
     SECONDS,
     environment_of,
     newcomer,

@@ -12,7 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.docs.pages import (
+from tests.support.checks.gate.git_history import commit
+from tests.support.docs.pages import (
     SECONDS,
     blocks,
     environment_of,
@@ -22,9 +23,8 @@ from tests.integration.docs.pages import (
     run,
     steps,
 )
+from tests.support.project.project import ROOT
 from tests.support.waiting import alive
-from tests.unit.checks.gate.test_gate import commit
-from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian
 
 
@@ -62,7 +62,7 @@ def test_a_page_that_times_out_stops_its_background_commands(tmp_path: Path) -> 
 def test_a_page_times_out_although_a_command_ignores_sigterm(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tests.integration.docs.pages.STOP_SECONDS", 0.1)
+    monkeypatch.setattr("tests.support.docs.pages.STOP_SECONDS", 0.1)
     page = "```console\n$ (trap '' TERM; exec sleep 60) & echo $! > pid\n$ wait\n```\n"
     with pytest.raises(subprocess.TimeoutExpired):
         run(page, tmp_path, environment_of(tmp_path), 3)

@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 from tests.support.optional import needs
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.module.archive import read_archive
 
 needs("tvm", "tvm")

@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
+from tests.support.compiler.stream.running import Module
 from tests.support.optional import needs
-from tests.unit.compiler.stream.running import Module
 from tinymlaas.contract.codes import Code
 from tinymlaas.frameworks.pytorch import convert_to_onnx
 from tinymlaas.frameworks.pytorch_batches import warn_of_mixed_rows

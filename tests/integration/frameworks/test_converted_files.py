@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.integration.quantise.models import with_tensorflow
 from tests.support.optional import needs
+from tests.support.quantise.models import with_tensorflow
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection
 

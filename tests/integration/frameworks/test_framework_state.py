@@ -11,7 +11,7 @@ import pytest
 from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
-from tests.integration.quantise.models import with_tensorflow
+from tests.support.quantise.models import with_tensorflow
 from tinymlaas.compression.judging import measure_loss
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel

@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.integration.quantise.models import with_tensorflow
 from tests.support.optional import needs
+from tests.support.quantise.models import with_tensorflow
 from tinymlaas.contract.codes import Code, fields_of
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.inputs.model_files import serialise_model

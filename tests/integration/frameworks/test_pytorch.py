@@ -10,7 +10,7 @@ import onnx
 import pytest
 
 import tinymlaas
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 from tinymlaas.client.orders import load_job_model
 from tinymlaas.contract.codes import fields_of
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError

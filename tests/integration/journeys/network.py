@@ -11,7 +11,7 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from tests.integration.journeys.sensor import CLASSES
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
 
 FFT = 16
 _FILTERS = 24

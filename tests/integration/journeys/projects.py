@@ -13,9 +13,9 @@ import numpy as np
 
 import tinymlaas
 from scripts.reference_journeys import Delivery, Input, Journey, Numbers, Source
-from tests.integration.cli.runner import Cli
 from tests.integration.journeys.network import FFT, Network, compute_motion_features
 from tests.integration.journeys.sensor import AXES, CLASSES, RATE_HZ, WINDOW, Recording, Sensor
+from tests.support.cli.runner import Cli
 
 _STREAM_HOP = 8
 

@@ -14,7 +14,6 @@ import pytest
 
 from scripts import reference_journeys as table
 from scripts.reference_journeys import Delivery, Gap, Input, Journey, Numbers, Source
-from tests.integration.cli.runner import Cli
 from tests.integration.journeys.deliveries import run_firmware
 from tests.integration.journeys.projects import (
     ModelProject,
@@ -23,6 +22,7 @@ from tests.integration.journeys.projects import (
     start_project,
 )
 from tests.integration.journeys.sensor import WINDOW
+from tests.support.cli.runner import Cli
 from tests.support.optional import needs
 
 MIN_SAME_CLASS = 0.9

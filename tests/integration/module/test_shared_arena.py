@@ -8,11 +8,11 @@ import subprocess
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_weights_section import QEMU
-from tests.integration.docs.pages import blocks, read_page
-from tests.unit.compiler.stream.networks import keywords
-from tests.unit.project.project import DIGITS
+from tests.integration.module.exports.builds import QEMU
+from tests.support.cli.runner import Cli
+from tests.support.compiler.stream.networks import keywords
+from tests.support.docs.pages import blocks, read_page
+from tests.support.project.project import DIGITS
 
 GCC = (
     "arm-none-eabi-gcc -mthumb -mcpu=cortex-m4 -mfpu=fpv4-sp-d16 -mfloat-abi=hard -O2 "

@@ -7,8 +7,8 @@ import re
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
 from tinymlaas.module import image
 
 ONE_BUILD = ("--compiler", "native", "--option", "objective=latency", "--export", "cmake", "--json")

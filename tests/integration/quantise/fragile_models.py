@@ -8,8 +8,8 @@ from typing import NamedTuple
 import numpy as np
 from onnx import helper
 
-from tests.integration.quantise.models import onnx_model
-from tests.integration.quantise.test_onnx_translation import chain, step
+from tests.integration.quantise.onnx_chains import chain, step
+from tests.support.quantise.models import onnx_model
 
 node = helper.make_node
 MEAN, SPREAD = np.float32([21, 45, 101325]), np.float32([2, 8, 100])

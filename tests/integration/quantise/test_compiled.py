@@ -3,10 +3,10 @@
 import numpy as np
 import pytest
 
-from tests.integration.quantise.models import onnx_model
-from tests.integration.quantise.test_onnx_translation import chain, normal, step
-from tests.unit.compiler.operators.running import UNOPTIMISED, compiled
-from tests.unit.samples.readers.files import npz
+from tests.integration.quantise.onnx_chains import chain, normal, step
+from tests.support.compiler.operators.running import UNOPTIMISED, compiled
+from tests.support.quantise.models import onnx_model
+from tests.support.samples.readers.files import npz
 from tinymlaas.compiler.supported import tflite_operators
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelFormat

@@ -6,9 +6,9 @@ import sys
 
 import numpy as np
 
-from tests.integration.docs.pages import blocks, missing
+from tests.support.docs.pages import blocks, missing
 from tests.support.optional import needs
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
 
 needs("tvm", "tvm")
 needs("tflite_micro", "tflm")

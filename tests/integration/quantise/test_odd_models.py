@@ -4,11 +4,11 @@ import numpy as np
 import pytest
 from onnx import helper
 
-from tests.integration.quantise.models import onnx_model, quantised
+from tests.support.compiler.operators.options import FullyConnectedOptions
+from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import needs
-from tests.unit.compiler.operators.options import FullyConnectedOptions
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.samples.readers.files import npz
+from tests.support.quantise.models import onnx_model, quantised
+from tests.support.samples.readers.files import npz
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.tensors import DType
 

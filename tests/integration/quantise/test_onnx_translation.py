@@ -4,36 +4,16 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from onnx import helper
 
-from tests.integration.quantise.models import onnx_model
-from tests.unit.samples.readers.files import npz
+from tests.integration.quantise.onnx_chains import chain, normal, step
+from tests.support.quantise.models import onnx_model
+from tests.support.samples.readers.files import npz
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 IMAGE, SEQUENCE = (1, 4, 8, 6), (1, 4, 12)
-_generator = np.random.default_rng(3)
-
-
-def normal(*shape):
-    return _generator.normal(size=shape).astype(np.float32)
-
-
-def chain(shape, *steps):
-    """Each step is an operator, its inputs after the last result (arrays or "x"), attributes."""
-    nodes, weights, last = [], {}, "x"
-    for number, (operator, more, attributes) in enumerate(steps):
-        names = [v if isinstance(v, str) else f"w{number}_{i}" for i, v in enumerate(more)]
-        weights |= {n: np.asarray(v) for n, v in zip(names, more, strict=True) if n[:1] == "w"}
-        nodes.append(helper.make_node(operator, [last, *names], [f"y{number}"], **attributes))
-        last = f"y{number}"
-    return shape, nodes, weights
-
-
-def step(operator, *more, **attributes):
-    return operator, more, attributes
 
 
 SAME = step("Conv", normal(4, 4, 3, 3), pads=[1] * 4)

@@ -7,7 +7,7 @@ import sys
 import pytest
 
 from tests.support.optional import needs
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 pytestmark = pytest.mark.slow
 needs("tensorflow", "quantize")

@@ -5,10 +5,10 @@ import sys
 import numpy as np
 import pytest
 
-from tests.integration.quantise.models import quantised, rgb_model, train
 from tests.support.optional import needs
-from tests.unit.project.project import DIGITS, ROOT
-from tests.unit.samples.readers.files import npz
+from tests.support.project.project import DIGITS, ROOT
+from tests.support.quantise.models import quantised, rgb_model, train
+from tests.support.samples.readers.files import npz
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.model import ModelFormat

@@ -7,8 +7,8 @@ import pytest
 from onnx import helper
 
 import tinymlaas
-from tests.integration.quantise.models import onnx_model
-from tests.unit.compiler.operators.running import (
+from tests.support.compiler.loop_models import looping
+from tests.support.compiler.operators.running import (
     HOST,
     UNOPTIMISED,
     Module,
@@ -16,8 +16,8 @@ from tests.unit.compiler.operators.running import (
     assert_equal,
     compiled,
 )
-from tests.unit.compiler.test_loops import looping
-from tests.unit.samples.readers.files import npz
+from tests.support.quantise.models import onnx_model
+from tests.support.samples.readers.files import npz
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.pipeline import to_c, to_program, unroll_while_loops
 from tinymlaas.compiler.switches import parse

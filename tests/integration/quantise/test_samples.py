@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from tests.support.optional import needs
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 
 needs("tflite_micro", "tflm")
 

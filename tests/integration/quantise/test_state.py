@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.running import Module
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.stream.running import Module
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.evaluate.limits import check_default_limits

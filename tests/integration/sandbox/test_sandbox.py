@@ -10,24 +10,32 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.integration.sandbox import jobs
+from tests.integration.sandbox.sandbox_checks import (
+    SMALL,
+    check_child_processes_end_with_their_sandbox_job,
+    check_corrupting_sandbox_job_does_not_affect_the_next,
+    check_leftover_noisy_process_does_not_keep_a_sandbox_job_alive,
+    check_sandbox_enforces_the_memory_limit,
+    check_sandbox_job_sees_only_its_own_resources,
+    check_sandbox_limits_the_thread_count,
+    check_sandbox_memory_limit_includes_kernel_held_memory,
+    check_sandbox_reports_errors_and_crashes_accurately,
+    facts,
+    job,
+)
+from tests.support.project.project import ROOT
 from tests.support.waiting import eventually
-from tests.unit.project.project import ROOT
 from tinymlaas import sandbox
-from tinymlaas.contract.errors import CompilerCrashed, Failure, UnsupportedModel
+from tinymlaas.contract.errors import CompilerCrashed, Failure
 from tinymlaas.sandbox import WorkKind, calls
 from tinymlaas.sandbox.step_limits import DEFAULTS
 
 pytestmark = pytest.mark.sandbox
-_MIB = 1 << 20
-SMALL = replace(
-    DEFAULTS[WorkKind.LINK], memory=256 * _MIB, files=32 * _MIB, answer=16 * _MIB, seconds=20
-)
 
 
 @pytest.fixture(params=["sandbox", "bare", "plain"])
@@ -47,60 +55,18 @@ def small() -> Iterator[None]:
     sandbox.configure(before)
 
 
-def job(name: str, *args: object, returns: object = None, **more: object):
-    where = f"tests.integration.sandbox.jobs:{name}"
-    facts = {
-        "step": WorkKind.LINK,
-        "what": "the job",
-        "log": Path(os.devnull),
-        "readable": (ROOT / "tests",),
-    }
-    return sandbox.call(where, *args, returns=returns, **(facts | more))
-
-
-def facts() -> dict[str, str]:
-    return job("facts", returns=dict[str, str])
-
-
 def test_sandbox_job_sees_only_its_own_resources(
     small: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "planted")
-    found = facts()
-    assert found["here"] == "/job/work"
-    assert found["files"] == ""
-    assert set(found["environment"].split()) <= {
-        "PATH", "LANG", "HOME", "TMPDIR", "PYTHONPATH", "PYTHONHASHSEED", "PYTHONDONTWRITEBYTECODE",
-        "ORT_DISABLE_TELEMETRY",
-    }  # fmt: skip
-    assert found["others"] == ""
-    assert found["capabilities"] == " ".join(["0" * 16] * 5)
-    assert found["descriptors"] == "0 1 2 3"
-    assert found["network"] == "lo"
+    check_sandbox_job_sees_only_its_own_resources(monkeypatch)
 
 
 def test_corrupting_sandbox_job_does_not_affect_the_next(small: None) -> None:
-    before = facts()
-    for _ in range(2):
-        with pytest.raises(CompilerCrashed, match="was killed by SIGSEGV"):
-            job("corrupt")
-        assert facts() == before
+    check_corrupting_sandbox_job_does_not_affect_the_next()
 
 
 def test_sandbox_reports_errors_and_crashes_accurately(unsafe: bool, tmp_path: Path) -> None:
-    with pytest.raises(UnsupportedModel, match=r"^no such operator$"):
-        job("refuse")
-    with pytest.raises(CompilerCrashed, match="AttributeError"):
-        job("is_not_there")
-    with pytest.raises(CompilerCrashed, match="a str in place of int"):
-        job("wrong", returns=int)
-    with pytest.raises(CompilerCrashed, match=r"^the job took longer than 1 s and was stopped$"):
-        job("nap", 60.0, seconds=1)
-    with pytest.raises(CompilerCrashed, match="answered with more than 16 MiB"):
-        job("flood", returns=bytes)
-    log = tmp_path / "log"
-    job("chatter", log=log)
-    assert log.stat().st_size == SMALL.log
+    check_sandbox_reports_errors_and_crashes_accurately(tmp_path)
 
 
 def test_refused_syscall_is_logged_unless_it_is_qemus_probe(small: None, tmp_path: Path) -> None:
@@ -121,12 +87,7 @@ def test_sandbox_call_takes_a_function_and_validates_its_return_type(small: None
 
 
 def test_sandbox_enforces_the_memory_limit(small: None) -> None:
-    with pytest.raises(CompilerCrashed, match=r"ran out of memory|more than 256 MiB of memory"):
-        job("hunger")
-    with pytest.raises(CompilerCrashed, match="more than 256 MiB of memory"):
-        job("share_hunger")
-    with pytest.raises(CompilerCrashed, match="No space left on device"):
-        job("fill")
+    check_sandbox_enforces_the_memory_limit()
 
 
 def test_only_a_job_that_asks_for_it_may_have_a_larger_file_than_its_step(small: None) -> None:
@@ -166,13 +127,11 @@ def test_sandbox_refuses_allocations_hidden_from_memory_accounting(small: None) 
 
 @pytest.mark.parametrize("name", ["headless_hunger", "table_hunger"])
 def test_sandbox_memory_limit_includes_kernel_held_memory(small: None, name: str) -> None:
-    with pytest.raises(CompilerCrashed, match="more than 256 MiB of memory"):
-        job(name)
+    check_sandbox_memory_limit_includes_kernel_held_memory(name)
 
 
 def test_sandbox_limits_the_thread_count(small: None) -> None:
-    with pytest.raises(CompilerCrashed, match=r"more than 1024 threads|can't start new thread"):
-        job("many_threads")
+    check_sandbox_limits_the_thread_count()
 
 
 def test_no_signal_of_a_job_reaches_its_supervisor(small: None) -> None:
@@ -180,23 +139,11 @@ def test_no_signal_of_a_job_reaches_its_supervisor(small: None) -> None:
 
 
 def test_leftover_noisy_process_does_not_keep_a_sandbox_job_alive(small: None) -> None:
-    job("leave_noise", seconds=15)
-
-
-def sleeping(seconds: int) -> list[str]:
-    found = subprocess.run(
-        ["pgrep", "-f", f"^sleep {seconds}$"], check=False, capture_output=True, text=True
-    )
-    return found.stdout.split()
-
-
-def gone(seconds: int) -> bool:
-    return eventually(lambda: not sleeping(seconds), 20)
+    check_leftover_noisy_process_does_not_keep_a_sandbox_job_alive()
 
 
 def test_child_processes_end_with_their_sandbox_job(small: None) -> None:
-    job("daemon")
-    assert gone(618)
+    check_child_processes_end_with_their_sandbox_job()
 
 
 def test_a_zygote_that_was_killed_is_replaced(small: None) -> None:
@@ -210,7 +157,7 @@ def test_a_zygote_that_was_killed_is_replaced(small: None) -> None:
 def test_killing_the_parent_leaves_no_sandbox_behind() -> None:
     tmp_path = Path(tempfile.mkdtemp(prefix="kill-"))  # short, for sockets lie in it
     code = (
-        "from tests.integration.sandbox.test_sandbox import job\n"
+        "from tests.integration.sandbox.sandbox_checks import job\n"
         "print('begun', flush=True); job('nap', 611.0)\n"
     )
     process = subprocess.Popen(
@@ -238,7 +185,7 @@ def test_killing_the_parent_leaves_no_sandbox_behind() -> None:
 def test_a_tmpdir_may_be_longer_than_the_path_of_a_socket(tmp_path: Path) -> None:
     folder = tmp_path / ("as build systems name them " * 6)
     folder.mkdir()
-    code = "from tests.integration.sandbox.test_sandbox import job; job('nap', 0.0)"
+    code = "from tests.integration.sandbox.sandbox_checks import job; job('nap', 0.0)"
     environment = {**os.environ, "TMPDIR": str(folder)}
     subprocess.run([sys.executable, "-c", code], cwd=ROOT, env=environment, check=True)
     assert eventually(lambda: not any(folder.iterdir()), 20)

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.sandbox import test_sandbox as forked
-from tests.integration.sandbox.test_sandbox import SMALL, facts, job
-from tests.unit.project.project import ROOT
+from tests.integration.sandbox import sandbox_checks
+from tests.integration.sandbox.sandbox_checks import SMALL, facts, job
+from tests.support.project.project import ROOT
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.sandbox import WorkKind, calls
@@ -45,7 +45,7 @@ def restricted(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 
 
 def test_sandbox_job_sees_only_its_own_resources(monkeypatch: pytest.MonkeyPatch) -> None:
-    forked.test_sandbox_job_sees_only_its_own_resources(None, monkeypatch)
+    sandbox_checks.check_sandbox_job_sees_only_its_own_resources(monkeypatch)
 
 
 def test_standalone_sandbox_job_writes_only_to_its_own_folders() -> None:
@@ -54,7 +54,7 @@ def test_standalone_sandbox_job_writes_only_to_its_own_folders() -> None:
 
 
 def test_sandbox_enforces_the_memory_limit() -> None:
-    forked.test_sandbox_enforces_the_memory_limit(None)
+    sandbox_checks.check_sandbox_enforces_the_memory_limit()
 
 
 def test_standalone_sandbox_limits_the_file_count() -> None:
@@ -68,16 +68,16 @@ def test_syscalls_are_filtered_and_the_supervisor_is_unreachable() -> None:
 
 
 def test_child_processes_end_with_their_sandbox_job() -> None:
-    forked.test_child_processes_end_with_their_sandbox_job(None)
+    sandbox_checks.check_child_processes_end_with_their_sandbox_job()
 
 
 @pytest.mark.slow
 def test_standalone_sandbox_has_the_limits_and_errors_of_the_forked_one(tmp_path: Path) -> None:
     before = facts()
-    forked.test_sandbox_reports_errors_and_crashes_accurately(False, tmp_path)
-    forked.test_corrupting_sandbox_job_does_not_affect_the_next(None)
-    forked.test_sandbox_limits_the_thread_count(None)
-    forked.test_leftover_noisy_process_does_not_keep_a_sandbox_job_alive(None)
+    sandbox_checks.check_sandbox_reports_errors_and_crashes_accurately(tmp_path)
+    sandbox_checks.check_corrupting_sandbox_job_does_not_affect_the_next()
+    sandbox_checks.check_sandbox_limits_the_thread_count()
+    sandbox_checks.check_leftover_noisy_process_does_not_keep_a_sandbox_job_alive()
     for name in ("headless_hunger", "table_hunger"):
-        forked.test_sandbox_memory_limit_includes_kernel_held_memory(None, name)
+        sandbox_checks.check_sandbox_memory_limit_includes_kernel_held_memory(name)
     assert facts() == before

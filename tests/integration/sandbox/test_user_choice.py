@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.unit.project.project import DIGITS
+from tests.support.cli.runner import Cli
+from tests.support.project.project import DIGITS
 from tinymlaas.farm import scheduler, worker
 from tinymlaas.settings import sandbox as sandbox_settings
 

@@ -7,8 +7,8 @@ import numpy as np
 from onnx import helper
 
 from benchmarks import mlperf
-from tests.unit.models.builders import float_onnx
-from tests.unit.project.project import PLUGIN
+from tests.support.models.builders import float_onnx
+from tests.support.project.project import PLUGIN
 from tinymlaas.client.compilation import CompileOutcome, compile_here
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.settings import Settings

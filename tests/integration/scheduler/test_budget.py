@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tests.integration.scheduler.services import relu, service, slow
-from tests.unit.project.project import PLUGIN
+from tests.support.project.project import PLUGIN
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.history import RaceRecord

@@ -17,9 +17,9 @@ from typing import Any
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.farm.chaos.takeover import is_active
 from tests.integration.farm.jobs.desk import Desk
+from tests.support.cli.runner import Cli
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
 from tests.support.http_api import Http
 from tests.support.stub_compiler import Stub, install

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.project.project import DIGITS
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
+from tests.support.project.project import DIGITS
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ from tests.integration.scheduler.measuring import (
     key,
 )
 from tests.integration.scheduler.services import MLPERF, Laptop
-from tests.integration.workers.build.networks import five_layers
+from tests.support.workers.build.networks import five_layers
 from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.requests.options import Options

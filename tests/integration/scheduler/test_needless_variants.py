@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from benchmarks.variants import ROOT, RaceComparison, build_and_compare, random_graphs
-from tests.integration.compiler.chain_graphs import Chain
 from tests.integration.scheduler.services import MLPERF, Laptop
-from tests.integration.workers.build.networks import five_layers
+from tests.support.compiler.chain_graphs import Chain
+from tests.support.workers.build.networks import five_layers
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, name_of
 

@@ -8,7 +8,7 @@ import pytest
 from onnx import helper
 
 from tests.integration.scheduler.services import service
-from tests.unit.models.builders import float_onnx
+from tests.support.models.builders import float_onnx
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, Objective
 

@@ -7,10 +7,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import Laptop, planted, relu
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.project.project import DIGITS, PLUGIN
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
+from tests.support.project.project import DIGITS, PLUGIN
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.requests.options import Options

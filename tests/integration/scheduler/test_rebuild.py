@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import dense, planted, relu
+from tests.support.cli.runner import Cli
 from tinymlaas.module.archive import read_archive, write_archive
 from tinymlaas.rebuild.module_rebuild import differences
 

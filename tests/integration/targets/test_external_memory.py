@@ -9,13 +9,13 @@ from pathlib import Path
 import pytest
 from elftools.elf.elffile import ELFFile
 
-from tests.integration.cli.runner import Cli
-from tests.integration.compiler.int8_graphs import Network
-from tests.integration.compiler.test_xtensa import with_tools
 from tests.integration.module.exports.builds import run
 from tests.integration.module.exports.cross import QUIET
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.compiler.int8_graphs import Network
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.xtensa_tools import with_tools
+from tests.support.project.project import ROOT
 from tinymlaas.targets import catalog
 from tinymlaas.targets.machines import XTENSA_SIM
 from tinymlaas.toolchain import xtensa

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import tinymlaas
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import read_archive

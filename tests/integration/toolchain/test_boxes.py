@@ -6,7 +6,7 @@ from itertools import product
 import numpy as np
 import pytest
 
-from tests.integration.module.exports.test_strict_warnings import STRICT_WARNINGS
+from tests.integration.module.exports.flag_sets import STRICT_WARNINGS
 from tests.support.detectors import EXPORTS, make_export
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled

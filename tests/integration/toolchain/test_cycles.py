@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from tests.unit.toolchain.handmade import M4F, NAME, TARGETS, body
+from tests.support.toolchain.handmade import M4F, NAME, TARGETS, body
 from tinymlaas.contract.module.timing import CACHE_BYTES
 from tinymlaas.verify import run as running
 

@@ -2,16 +2,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.toolchain.handmade import (
-    DENSE,
-    HOST,
-    M4F,
-    NAME,
-    TARGETS,
-    body,
-    memory,
-    region,
-)
+from tests.support.toolchain.handmade import DENSE, HOST, M4F, NAME, TARGETS, body, memory, region
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.contract.module.manifest import Level

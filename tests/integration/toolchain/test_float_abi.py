@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.toolchain.handmade import (
+from tests.support.toolchain.handmade import (
     DENSE,
     INTEGER,
     M4F,

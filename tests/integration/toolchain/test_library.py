@@ -2,7 +2,7 @@ import subprocess
 
 import pytest
 
-from tests.unit.toolchain.handmade import (
+from tests.support.toolchain.handmade import (
     DENSE,
     HOST,
     INTEGER,

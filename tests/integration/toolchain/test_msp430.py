@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from tests.unit.toolchain.handmade import MSP430, NAME, Handmade, compiled, tensor
+from tests.support.toolchain.handmade import MSP430, NAME, Handmade, compiled, tensor
 from tinymlaas.contract.tensors import DType
 from tinymlaas.toolchain.board_fit import link
 from tinymlaas.verify.run import RunFailed, run_module

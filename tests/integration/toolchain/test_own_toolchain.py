@@ -9,31 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.project.project import ROOT
+from tests.support.toolchain.marked_toolchain import GCC, MARK, VERSION, toolchain
 from tinymlaas.contract.errors import ToolchainError, UsageError
 from tinymlaas.system import tool_paths, tools
 from tinymlaas.toolchain.cross_compilers import cores_by_toolchain
-
-GCC = "arm-none-eabi-gcc"
-VERSION = f"{GCC} (Vendor) 99.1.0"
-MARK = b"built by the vendor's gcc"
-
-
-def toolchain(root: Path) -> Path:
-    """Make a toolchain of the system's gcc that needs its own `lib`, and marks its objects."""
-    (root / "lib" / "gcc").mkdir(parents=True)
-    (root / "lib" / "gcc" / "mark.h").write_text(
-        f'#ifndef __ASSEMBLER__\n__asm__(".ident \\"{MARK.decode()}\\"");\n#endif\n'
-    )
-    gcc = root / "bin" / GCC
-    gcc.parent.mkdir()
-    gcc.write_text(
-        f'#!/bin/sh\n[ "$1" = --version ] && echo "{VERSION}" && exit\n'
-        f'exec /usr/bin/{GCC} -include {root}/lib/gcc/mark.h "$@"\n'
-    )
-    gcc.chmod(0o755)
-    return root
 
 
 def test_the_chosen_toolchain_builds_and_one_on_the_path_does_not(tmp_path: Path) -> None:

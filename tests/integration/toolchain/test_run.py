@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from tests.support import processes
-from tests.unit.toolchain.handmade import (
+from tests.support.toolchain.handmade import (
     DENSE,
     HOST,
     INTEGER,
@@ -19,6 +19,7 @@ from tests.unit.toolchain.handmade import (
     compiled,
     tensor,
 )
+from tests.support.toolchain.handwritten_runs import integer_samples, number
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.tensors import DType
@@ -59,10 +60,6 @@ def _with_alike_slow(cores):
     ]
 
 
-def number(value):
-    return [np.array([value], np.int32)]
-
-
 @pytest.fixture
 def run(tmp_path, cache):
     def run(module, target, samples, **more):
@@ -70,17 +67,6 @@ def run(tmp_path, cache):
         return run_module(library, NAME, target, module.compiled, samples, cache=cache, **more)
 
     return run
-
-
-def integer_samples():
-    generator = np.random.default_rng(3)
-    return [
-        [
-            generator.integers(-128, 128, (4, 4), np.int8),
-            generator.integers(-5000, 5000, 4, np.int32),
-        ]
-        for _ in range(7)
-    ]
 
 
 def integer_reference(x, bias):

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tests.fuzz import stack as random_graphs
-from tests.unit.toolchain.handmade import NAME, STACK, TARGETS, body
+from tests.support.toolchain.handmade import NAME, STACK, TARGETS, body
 from tinymlaas.verify import run
 from tinymlaas.verify.run_job import StackUse
 

@@ -9,12 +9,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.models import small_onnx, write
-from tests.integration.cli.runner import Cli
-from tests.integration.workers.compilers.tflm import fake_tree
-from tests.integration.workers.compilers.tflm.test_tflm import model as reshape
-from tests.unit.compiler.operators.options import FullyConnectedOptions
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.cli.models import small_onnx, write
+from tests.support.cli.runner import Cli
+from tests.support.compiler.operators.options import FullyConnectedOptions
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.workers.compilers.tflm import fake_tree
+from tests.support.workers.compilers.tflm.small_model import model as reshape
 
 BOARD = "nucleo-l4r5zi"
 CORE = ("-mcpu=cortex-m4", "-mthumb", "-mfpu=fpv4-sp-d16", "-mfloat-abi=hard")

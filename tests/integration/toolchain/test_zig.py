@@ -13,11 +13,11 @@ import pytest
 
 from benchmarks import mlperf, toolchains
 from tests.fuzz.graphs import cases, routes
-from tests.integration.cli import test_features, test_streams
-from tests.integration.cli.runner import Cli
+from tests.support.cli import spoken_words, streamed_signal
+from tests.support.cli.runner import Cli
 from tests.support.optional import needs
-from tests.unit.project.project import DIGITS
-from tests.unit.toolchain.handmade import DENSE, INTEGER, M4F, NAME, TARGETS, body, unpacked
+from tests.support.project.project import DIGITS
+from tests.support.toolchain.handmade import DENSE, INTEGER, M4F, NAME, TARGETS, body, unpacked
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import ToolNotInstalled
 from tinymlaas.system.tool_paths import VARIABLE
@@ -33,7 +33,7 @@ BARE_METAL["rv32imafc"] = CapabilityClass(
 
 
 STANDALONE = routes.ROUTES[1]
-words, scores = test_features.words, test_streams.scores  # fixtures
+words, scores = spoken_words.words, streamed_signal.scores  # fixtures
 
 
 def random_samples(module) -> list[list[np.ndarray]]:
@@ -131,13 +131,13 @@ def test_zig_makes_device_images_and_rebuilds_the_same_bytes(cli: Cli, model, bo
 @pytest.mark.slow
 def test_zig_and_unicorn_verify_a_float_front_end(cli: Cli, words) -> None:
     cli.environment |= STANDALONE
-    test_features.test_float_audio_module_matches_python_features(cli, words)
+    spoken_words.check_float_audio_module_matches_python_features(cli, words)
 
 
 @pytest.mark.slow
 def test_zig_and_unicorn_verify_a_fixed_point_front_end(cli: Cli, words) -> None:
     cli.environment |= STANDALONE
-    test_features.test_quantised_module_uses_fixed_point_features_without_an_fpu(
+    spoken_words.check_quantised_module_uses_fixed_point_features_without_an_fpu(
         cli, words, "words"
     )
 
@@ -145,7 +145,7 @@ def test_zig_and_unicorn_verify_a_fixed_point_front_end(cli: Cli, words) -> None
 @pytest.mark.slow
 def test_zig_and_unicorn_verify_a_stream(cli: Cli, scores) -> None:
     cli.environment |= STANDALONE
-    test_streams.test_a_stream_is_timed_and_runs_a_recording(cli, scores)
+    streamed_signal.check_a_stream_is_timed_and_runs_a_recording(cli, scores)
 
 
 @pytest.mark.slow

@@ -15,12 +15,12 @@ import numpy as np
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.module.exports.kernel_models import RECIPES
-from tests.integration.toolchain import test_thorough
-from tests.integration.toolchain.test_run import integer_samples, number
+from tests.support.module.exports.kernel_models import RECIPES
 from tests.support.optional import needs
-from tests.unit.project.project import ROOT
-from tests.unit.toolchain.handmade import DENSE, INTEGER, LOOP, M4F, NAME, STACK, TARGETS, body
+from tests.support.project.project import ROOT
+from tests.support.toolchain import handwritten_runs
+from tests.support.toolchain.handmade import DENSE, INTEGER, LOOP, M4F, NAME, STACK, TARGETS, body
+from tests.support.toolchain.handwritten_runs import integer_samples, number
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import ToolNotInstalled, UsageError
 from tinymlaas.contract.module.compiler import CompiledLayer
@@ -204,7 +204,7 @@ FAULTS = {
     "deep stack on RV32": ("rv32imac", STACK, "the stack is deeper"),
     "an error": ("m4f", "return 7;", "invoke returned 0x00000007"),
     "endless loop": ("m4f", 'for (;;) { __asm volatile(""); }', "did not finish on mps2-an386"),
-    **{name: ("m4f", *fault) for name, fault in test_thorough.FAULTS.items()},
+    **{name: ("m4f", *fault) for name, fault in handwritten_runs.FAULTS.items()},
 }
 _QUICK = ("wild write", "trap on RV32", "unaligned ldrd", "a float without an FPU")
 
@@ -245,8 +245,8 @@ def test_unicorn_reports_a_stack_that_runs_out_of_the_ram(run):
 def test_unicorn_carries_and_resets_state(run):
     samples = [number(n) for n in (1, 2, 3)]
     for sequence, sums in ((True, [1, 3, 6]), (False, [1, 2, 3])):
-        ran = run("unicorn", test_thorough.summing(), "m4f", samples, sequence=sequence)
-        assert test_thorough.numbers(ran) == sums
+        ran = run("unicorn", handwritten_runs.summing(), "m4f", samples, sequence=sequence)
+        assert handwritten_runs.numbers(ran) == sums
 
 
 def test_qemu_is_preferred_and_unicorn_is_in_the_digest(monkeypatch):

@@ -20,8 +20,7 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
 from tests.integration.web.conftest import API_TOKENS, TOKEN
-from tests.integration.web.test_page_for_people import downloaded, drop, shown, sign_in
-from tests.integration.web.test_status_page import press, text, until
+from tests.integration.web.keyboard import downloaded, drop, press, shown, sign_in, text, until
 from tests.support.browser import chromium, console, requests_of
 from tests.support.certificates import Authority, Identity
 from tests.support.farm import farm

@@ -5,17 +5,17 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.web.test_page_for_people import shown
-from tests.integration.web.test_page_journeys import (  # noqa: F401 - two fixtures
+from tests.integration.web.keyboard import (
     activate,
     assert_presentable,
     await_result,
     choose,
-    own_browser,
-    page,
+    own_browser,  # noqa: F401 - two fixtures
+    page,  # noqa: F401 - two fixtures
+    shown,
+    tab_to,
     type_into,
 )
-from tests.integration.web.test_status_page import tab_to
 from tests.support.detectors import colour_detector
 
 pytestmark = pytest.mark.slow

@@ -17,13 +17,25 @@ import requests
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-from tests.integration.cli.runner import Cli
 from tests.integration.web.conftest import API_TOKENS, Place
-from tests.integration.web.test_status_page import overflow, press, tab_to, text, until
+from tests.integration.web.keyboard import (
+    COMPILE_SECONDS,
+    downloaded,
+    drop,
+    overflow,
+    press,
+    rows,
+    shown,
+    sign_in,
+    tab_to,
+    text,
+    until,
+)
 from tests.support.browser import chromium, console, emulate, requests_of, tree
+from tests.support.cli.runner import Cli
 from tests.support.stub_compiler import FAST, model
-from tests.unit.web.status.evaluations import EVALUATED
-from tests.unit.web.status.facts import order
+from tests.support.web.status.evaluations import EVALUATED
+from tests.support.web.status.facts import order
 from tinymlaas import Client
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.module.archive import read_archive
@@ -34,13 +46,6 @@ from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 
 MARKUP = "<img src=x id=planted><b>"
-COMPILE_SECONDS = 400.0  # for a farm whose toolchain cache is empty
-SAVED = (".zip", ".jsonl", ".json", ".pack")  # a download has another suffix until it is whole
-DROP = """
-const data = new DataTransfer();
-data.items.add(new File([Uint8Array.from(atob(arguments[0]), c => c.charCodeAt(0))], arguments[1]));
-document.body.dispatchEvent(new DragEvent("drop", {dataTransfer: data, bubbles: true}));
-"""
 
 
 @pytest.fixture(scope="module")
@@ -55,32 +60,6 @@ def page(own_browser: Any, place: Place, tmp_path: Path):
     sign_in(own_browser, place.standby, tmp_path)
     yield own_browser
     own_browser.execute_script("sessionStorage.clear()")
-
-
-def sign_in(page: Any, url: str, downloads: Path) -> None:
-    saving = {"behavior": "allow", "downloadPath": str(downloads)}
-    page.execute_cdp_cmd("Browser.setDownloadBehavior", saving)
-    page.get(f"{url}/app")
-    until(lambda: "Your token" in text(page))
-    press(page, API_TOKENS["acme"], Keys.ENTER)
-    until(lambda: "New job" in text(page))
-
-
-def shown(page: Any, id: str) -> str:
-    return str(page.find_element(By.ID, id).text)
-
-
-def rows(page: Any, table: str = "candidates") -> list[dict[str, str]]:
-    """Return the rows of a table, each as its texts by the names of their columns."""
-    return page.execute_script(
-        "return [...document.getElementById(arguments[0]).rows].map(row => Object.fromEntries("
-        "[...row.cells].map(cell => [cell.dataset.name ?? 'name', cell.textContent])))",
-        table,
-    )
-
-
-def drop(page: Any, data: bytes, name: str) -> None:
-    page.execute_script(DROP, base64.b64encode(data).decode(), name)
 
 
 def search_board(page: Any, query: str) -> None:
@@ -100,14 +79,6 @@ def submitted_order(page: Any, client: Client) -> CompileOrder:
     found = client.order(job_id)
     assert found is not None
     return found
-
-
-def downloaded(page: Any, button: str, folder: Path, element: str = "button") -> Path:
-    before = set(folder.iterdir())
-    tab_to(page, f"{element} {button}")
-    press(page, Keys.ENTER)
-    (file,) = until(lambda: {f for f in folder.iterdir() if f.suffix in SAVED} - before)
-    return file
 
 
 def test_web_app_compiles_and_exports_a_dropped_model_by_keyboard(page, place, tmp_path):

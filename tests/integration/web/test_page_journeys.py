@@ -5,9 +5,6 @@ Each test leaves a screenshot in its temporary folder.
 
 from __future__ import annotations
 
-import base64
-import json
-import re
 import zipfile
 from pathlib import Path
 from typing import Any
@@ -22,47 +19,37 @@ from selenium.webdriver.support.select import Select
 
 import tinymlaas
 from examples.motion.recordings import write_logs
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_train_index import correct_index, write_unsorted_takes
-from tests.integration.web.test_page_for_people import (
+from tests.integration.web.keyboard import (
     COMPILE_SECONDS,
+    WIDTH,
+    activate,
+    assert_presentable,
+    await_result,
+    choose,
     downloaded,
+    focused,
+    own_browser,
+    page,
+    press,
     rows,
     shown,
-    sign_in,
+    tab_to,
+    text,
+    type_into,
+    until,
 )
-from tests.integration.web.test_status_page import focused, press, tab_to, text, until
-from tests.support.browser import chromium, console, emulate
-from tests.unit.project.project import DIGITS
-from tests.unit.samples.readers.logs import noise, to_lines, write
+from tests.support.browser import emulate
+from tests.support.cli.runner import Cli
+from tests.support.cli.unsorted_takes import correct_index, write_unsorted_takes
+from tests.support.project.project import DIGITS
+from tests.support.samples.readers.logs import noise, to_lines, write
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.reports.training import describe_doubts
 
+__all__ = ["own_browser", "page"]  # pytest finds them by name
+
 pytestmark = pytest.mark.slow
-WIDTH = 360
-
-
-@pytest.fixture(scope="module")
-def own_browser():
-    with chromium() as driver:
-        yield driver
-
-
-@pytest.fixture
-def page(own_browser: Any, real_farm: str, tmp_path: Path):
-    emulate(own_browser, WIDTH, 740)
-    sign_in(own_browser, real_farm, tmp_path)
-    own_browser.execute_cdp_cmd("Page.setInterceptFileChooserDialog", {"enabled": True})
-    yield own_browser
-    own_browser.execute_script("sessionStorage.clear()")
-    picture = own_browser.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True})
-    (tmp_path / "page.png").write_bytes(base64.b64decode(picture["data"]))
-
-
-def activate(page: Any, element: str) -> None:
-    tab_to(page, element)
-    press(page, Keys.ENTER)
 
 
 def go_back_to(page: Any, element: str) -> None:
@@ -72,36 +59,6 @@ def go_back_to(page: Any, element: str) -> None:
         if focused(page) == element:
             return press(page, Keys.ENTER)
     raise AssertionError(f"{element} is not reached by Shift and Tab")
-
-
-def type_into(page: Any, id: str, *keys: str) -> None:
-    for _ in range(120):
-        press(page, Keys.TAB)
-        if page.execute_script("return document.activeElement.id") == id:
-            return press(page, *keys)
-    raise AssertionError(f"{id} is not reached by Tab")
-
-
-def choose(page: Any, button: str, *paths: Path, into: str = "order") -> None:
-    """Open the system's dialog by keyboard, and answer it with `paths`."""
-
-    def find_dialogs() -> list[dict[str, Any]]:
-        events = (json.loads(each["message"])["message"] for each in page.get_log("performance"))
-        return [each["params"] for each in events if each["method"] == "Page.fileChooserOpened"]
-
-    activate(page, f"button {button}")
-    (dialog,) = until(find_dialogs)
-    answer = {"backendNodeId": dialog["backendNodeId"], "files": [*map(str, paths)]}
-    page.execute_cdp_cmd("DOM.setFileInputFiles", answer)
-    until(lambda: paths[0].stem in shown(page, into))
-
-
-def await_result(page: Any) -> None:
-    def has_ended() -> bool:
-        return bool(shown(page, "problem") or shown(page, "reasons") or shown(page, "charts"))
-
-    until(has_ended, seconds=COMPILE_SECONDS)
-    assert re.search("fits the board.*verified against", shown(page, "standing")), text(page)
 
 
 def await_comparison(page: Any, jobs: int) -> list[dict[str, str]]:
@@ -119,12 +76,6 @@ def read_matrix(page: Any) -> list[list[int]]:
         "return [...document.querySelectorAll('.confusion tr')].slice(1).map(row =>"
         " [...row.querySelectorAll('td[class]')].map(cell => Number(cell.textContent)))"
     )
-
-
-def assert_presentable(page: Any) -> None:
-    assert page.execute_script("return document.documentElement.scrollWidth") <= WIDTH
-    assert not re.findall(r"--[a-z].*", text(page))
-    assert console(page) == []
 
 
 def read_members(path: Path) -> dict[str, bytes]:

@@ -9,13 +9,12 @@ import pytest
 from selenium.webdriver.common.by import By
 
 from tests.integration.web.conftest import API_TOKENS
-from tests.integration.web.test_page_for_people import shown, sign_in
-from tests.integration.web.test_status_page import until
+from tests.integration.web.keyboard import shown, sign_in, until
 from tests.support.browser import chromium
 from tests.support.farm import farm
 from tests.support.http_api import Http
+from tests.support.project.project import ROOT
 from tests.support.stub_compiler import install
-from tests.unit.project.project import ROOT
 
 NOTES = {"compile": "cannot read Keras files", "train": "cannot train"}
 

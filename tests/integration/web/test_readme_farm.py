@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_train import MODULE, QUICK, write_tones
 from tests.integration.web.conftest import API_TOKENS
+from tests.support.cli.runner import Cli
+from tests.support.cli.tones import MODULE, QUICK, write_tones
 from tests.support.farm import farm
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas.system import guardian
 
 

@@ -14,8 +14,8 @@ import yaml
 from tests.integration.deploy.kubernetes.api_server import api_server
 from tests.integration.deploy.kubernetes.programs import output
 from tests.support.http_api import Http
-from tests.unit.web.api.test_requests import served
-from tests.unit.web.api.test_sign_in import recipe
+from tests.support.web.api.served_api import served
+from tests.support.web.api.sign_in_recipes import recipe
 from tinymlaas import HttpClient
 from tinymlaas.web.api import own_cluster
 

@@ -5,60 +5,26 @@ The tests go on from one another, as a person would: one farm and one browser se
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
-import time
 import urllib.request
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
-from selenium.common.exceptions import NoSuchElementException, StaleElementReferenceException
-from selenium.webdriver.common.action_chains import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.remote.webdriver import WebDriver
 
 from tests.integration.web.conftest import TOKEN, Place
+from tests.integration.web.keyboard import SECONDS, focused, overflow, press, tab_to, text, until
 from tests.support.browser import console, emulate, requests_of, tree
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
 from tinymlaas.client import Job
 
-SECONDS = 60.0
-
-
-def until(
-    holds: Callable[[], Any], said: str = "it did not come about", seconds: float = SECONDS
-) -> Any:
-    """Return what `holds` does as soon as it is anything; a page may go away while it looks."""
-    start = time.monotonic()
-    while True:
-        with contextlib.suppress(StaleElementReferenceException, NoSuchElementException):
-            if found := holds():
-                return found
-        waited = time.monotonic() - start
-        assert waited < seconds, said
-        time.sleep(min(0.05 + waited / 20, 2))  # asking a browser takes the farm's processor time
-
 
 def submit(client: Client, name: str, does: str = "work", milliseconds: int = 0) -> Job:
     options = {"does": does, "milliseconds": str(milliseconds)}
     return client.submit(model(), board=FAST, compiler="stub", options=options, name=name)
-
-
-def text(browser: WebDriver) -> str:
-    return str(browser.execute_script("return document.querySelector('main')?.innerText ?? ''"))
-
-
-def press(browser: WebDriver, *keys: str) -> None:
-    ActionChains(browser).send_keys(*keys).perform()
-
-
-def focused(browser: WebDriver) -> str:
-    script = "const e = document.activeElement; return `${e?.localName} ${e?.innerText}`"
-    return str(browser.execute_script(script)).strip()
 
 
 def unfinished(browser: WebDriver) -> list[str]:
@@ -68,29 +34,6 @@ def unfinished(browser: WebDriver) -> list[str]:
         ".map(e => e.textContent)"
     )
     return [each.strip().removesuffix("…") for each in shown]
-
-
-def tab_to(browser: WebDriver, wanted: str) -> None:
-    """Press Tab until `wanted` has the focus, and see that one can see it there."""
-    for _ in range(120):
-        press(browser, Keys.TAB)
-        if focused(browser) == wanted:
-            script = "return getComputedStyle(document.activeElement).outlineStyle"
-            ring = browser.execute_script(script)
-            assert ring != "none", f"nobody sees that {wanted} has the focus"
-            return
-    raise AssertionError(f"{wanted} is not reached by Tab")
-
-
-def overflow(browser: WebDriver) -> list[str]:
-    """Return what is wider than the screen."""
-    return browser.execute_script(
-        "const wide = document.documentElement.clientWidth;"
-        "return [...document.querySelectorAll('body *')].filter(e => !e.closest('pre') &&"
-        " !e.closest('.hidden, thead') && e.getBoundingClientRect().right > wide + 1)"
-        ".map(e => e.outerHTML.slice(0, 80))"
-        ".concat(document.documentElement.scrollWidth > wide ? ['the page'] : [])"
-    )
 
 
 def test_status_page_follows_a_job_by_keyboard_alone(

@@ -19,7 +19,7 @@ from tests.security.forged.world import (
     sampled_flips,
     verified,
 )
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import MANIFEST_PATH, encode_manifest, read_archive
 from tinymlaas.module.sbom import SBOM_PATH

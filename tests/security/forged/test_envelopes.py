@@ -34,7 +34,7 @@ from tests.security.forged.world import (
     trusting,
     verified,
 )
-from tests.unit.signing.keyrings import entry
+from tests.support.signing.keyrings import entry
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keyring import KEYRING_TYPE

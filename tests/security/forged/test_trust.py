@@ -25,7 +25,7 @@ from tests.security.forged.world import (
     trusting,
     verified,
 )
-from tests.unit.signing.keyrings import DAY, NOW, ROOT, entry, keyring, retiring, revoked
+from tests.support.signing.keyrings import DAY, NOW, ROOT, entry, keyring, retiring, revoked
 from tinymlaas.contract.digest import canonical_json
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.signing import dsse

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from tests.unit.module import modules
-from tests.unit.signing.keyrings import NOW, entry, keyring
+from tests.support.module import modules
+from tests.support.signing.keyrings import NOW, entry, keyring
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack

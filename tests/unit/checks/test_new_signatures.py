@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.storage.stored_modules import BUILDER, Stored, store_module
+from tests.support.storage.stored_modules import BUILDER, Stored, store_module
 from tinymlaas.checks.audit.new_signatures import sign_pinned
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.results.store_report import SigningReport

@@ -5,7 +5,7 @@ import sys
 
 import typer
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.cli.app import app
 
 HEAVY = {"ai_edge_litert", "elftools", "numpy", "onnx", "onnxruntime", "tflite", "tvm"}

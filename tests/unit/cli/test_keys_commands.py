@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from typer.testing import CliRunner
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.cli.app import app
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.signing.key_folder import signing_key

@@ -13,7 +13,7 @@ import pytest
 from onnx import TensorProto, helper, numpy_helper
 from onnx.external_data_helper import convert_model_to_external_data
 
-from tests.unit.models.builders import cnn, tiny_onnx, tiny_tflite
+from tests.support.models.builders import cnn, tiny_onnx, tiny_tflite
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 # The first signal is answered slowly, so that a second one comes in between. Naps are short: Python
 # answers a signal that came just before a sleep after it.

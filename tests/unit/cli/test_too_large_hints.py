@@ -6,23 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.models import small_onnx, write
-from tests.unit.models.tflite.test_signatures import signed
+from tests.support.cli.large_results import LARGE, ended
+from tests.support.cli.models import small_onnx, write
+from tests.support.models.tflite.unusual_files import signed
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.reports import hints as compile_hints
 from tinymlaas.targets import profile_files
-
-
-def ended(status: str, *reports: dict[str, object]) -> CompileResult:
-    plain = {"compiler": "a", "kernels": "", "status": status, "reasons": ("in any words",)}
-    return CompileResult.model_validate(
-        {"status": status, "candidates": [plain | each for each in reports]}
-    )
-
-
-LARGE = ended("rejected", {"reason_code": "too-large"}, {"reason_code": "needs-int8"})
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from types import SimpleNamespace
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.client.new_weights import IGNORED_OPTIONS, _as_first_job
 from tinymlaas.client.orders import make_order
 from tinymlaas.contract.module.module_record import ModuleRecord, Origin, OriginStep, UpdatableCode

@@ -7,7 +7,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.unit.devices.weights import NET
+from tests.support.devices.weights import NET
 from tinymlaas.client.fleet_images import ImageMaker
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.fleets.devices import DeviceFacts

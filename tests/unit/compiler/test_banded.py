@@ -7,12 +7,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.unit.compiler.banded_models import BandedModel, draw_banded
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import Module, Oracle, assert_equal
-from tests.unit.compiler.stream import running as streams
-from tests.unit.compiler.updatable.running import Updated, lowered
+from tests.support.compiler.banded_models import BandedModel, draw_banded
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import Module, Oracle, assert_equal
+from tests.support.compiler.operators.simulate import CORES, simulate
+from tests.support.compiler.stream import running as streams
+from tests.support.compiler.updatable.running import Updated, lowered
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.banded import BandedProduct
 from tinymlaas.compiler.switches import parse

@@ -8,8 +8,8 @@ import sys
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.project.project import ROOT
+from tests.support.compiler.operators.running import Oracle
+from tests.support.project.project import ROOT
 from tinymlaas.graph import from_tflite
 
 

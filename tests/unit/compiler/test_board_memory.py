@@ -8,9 +8,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.integration.workers.build.planted import forest
-from tests.unit.compiler.operators.networks import KIND, conv, depthwise, weights_of
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.wide_networks import wide_layers
+from tests.support.workers.build.planted import forest
 from tinymlaas.compiler.board_memory import MemoryNeeds, WatchedMemory, available_bytes, has_room
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import MemoryKind, MemoryRegion
@@ -20,16 +19,6 @@ from tinymlaas.workers.compilers.native.compile_model import build
 
 TARGET = catalog.get("nucleo-l4r5zi").capability_class()
 PLENTY = 1 << 24
-
-
-def wide_layers() -> bytes:
-    """An int8 network that needs about 36 KiB of RAM, unless it is computed in strips."""
-    model = Model()
-    image = model.input(T((1, 48, 48, 1), *KIND))
-    one = conv(model, image, weights_of((16, 3, 3, 1)), (1, 48, 48, 16))
-    two = depthwise(model, one, weights_of((1, 3, 3, 16)), (1, 48, 48, 16))
-    model.outputs.append(conv(model, two, weights_of((1, 1, 1, 16), 2), (1, 48, 48, 1)))
-    return model.to_bytes()
 
 
 def memory_of(flash: int, *rams: int) -> tuple[MemoryRegion, ...]:

@@ -8,9 +8,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import HOST, Module
-from tests.unit.compiler.test_float_layers import checked
+from tests.support.compiler.float_builds import checked
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import HOST, Module
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat

@@ -10,44 +10,19 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.tvm import harness
-from tests.unit.compiler.onnx_networks import NETWORKS, Net, recurrent, samples
-from tests.unit.compiler.operators.options import FullyConnectedOptions
-from tests.unit.compiler.operators.running import HOST, Module
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.float_builds import ALL, WAYS, checked, layers
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.options import FullyConnectedOptions
+from tests.support.compiler.operators.running import HOST, Module
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.workers.compilers.tvm import harness
 from tinymlaas.compiler.lower.lowering import lower
-from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.with_tvm import generate
-
-ALL = {**NETWORKS, "recurrent": recurrent}
-# The C for a core without an FPU is plain, so this machine can run it.
-WAYS = {
-    "tiles": (HOST, "latency"),
-    "soft": (CapabilityClass(core=Core.RV32IMC), "latency"),
-    "small": (HOST, "flash"),
-}
-
-
-def layers(built) -> list[str]:
-    return [
-        type(step.layer).__name__.removesuffix("Layer") for _, step, _ in built.module.live_steps()
-    ]
-
-
-def checked(model: bytes, folder: Path, target=HOST, objective="latency"):
-    built = generate(model, ModelFormat.ONNX, target, "m", {"objective": objective})
-    module = Module(built, folder)
-    for x in samples(model, 2):
-        for got, wanted in zip(
-            module.run([x]), open_reference(model, ModelFormat.ONNX).run([x]), strict=True
-        ):
-            np.testing.assert_allclose(got.reshape(wanted.shape), wanted, rtol=1e-5, atol=2e-6)
-    return built
 
 
 @pytest.mark.wide(
@@ -102,7 +77,7 @@ def test_peepholes_and_clipped_gates_use_native_kernels(way, tmp_path):
 def test_an_ordinary_network_does_not_start_tvm():
     program = """
 import sys
-from tests.unit.compiler.test_float_layers import ALL, HOST, ModelFormat, generate
+from tests.support.compiler.float_builds import ALL, HOST, ModelFormat, generate
 generate(ALL["classifier"](), ModelFormat.ONNX, HOST).source
 sys.exit("tvm" in sys.modules)
 """

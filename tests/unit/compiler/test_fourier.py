@@ -6,9 +6,9 @@ import numpy as np
 import onnx
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import HOST, Module
-from tests.unit.compiler.test_float_layers import layers
+from tests.support.compiler.float_builds import layers
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import HOST, Module
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import OnnxReference

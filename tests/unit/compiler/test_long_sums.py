@@ -7,8 +7,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import HOST, Module
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import HOST, Module
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 from tinymlaas.compiler.passes.summation_order import keep_summation_order
 from tinymlaas.contract.device import CapabilityClass, Core

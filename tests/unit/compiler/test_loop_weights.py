@@ -7,92 +7,21 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.options import (
-    AddOptions,
-    FullyConnectedOptions,
-    GatherOptions,
-    WhileOptions,
-)
-from tests.unit.compiler.operators.running import UNOPTIMISED, Module, assert_equal
-from tests.unit.compiler.operators.schema import Model, Op, T
-from tests.unit.compiler.updatable.running import Updated, lowered
+from tests.support.compiler.loop_models import Recurrence
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import UNOPTIMISED, Module
+from tests.support.compiler.operators.simulate import CORES
+from tests.support.compiler.updatable.running import Updated, lowered
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.macs import macs_of
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.models.reference import IntegerReference, OnnxReference, TfliteReference
+from tinymlaas.models.reference import OnnxReference
 from tinymlaas.workers.compilers.native.compile_model import build
 
-_COUNT = T((), "int32")
 _CELLS = (("LSTM", {}), ("GRU", {}), ("GRU", {"linear_before_reset": 1}))
-
-
-class Recurrence:
-    """h = tanh(relu(W x[t]) + U h), and as a second output the last W x[t].
-
-    With `gate`, the loop itself also reads x[t], which is then added to a third state.
-    """
-
-    def __init__(self, dtype, turns=24, batch=1, depth=32, units=40, *, gate=False, seed=0):
-        self.rng = np.random.default_rng(seed)
-        self.dtype = dtype
-        self.input_macs = turns * batch * depth * units
-        self.state_macs = turns * batch * units * units
-        state = self._tensor(batch, units, scale=1 / 128)
-        product = self._tensor(batch, units)
-        row = self._tensor(batch, depth)
-        kinds = (_COUNT, state, product, row, self._tensor(turns, batch, depth))
-        whole, test, body = Model(), Model(), Model()
-        count, *_ = [test.input(each) for each in kinds]
-        test.outputs.append(test.op("LESS", [count, self._count(test, turns)], T((), "bool")))
-        count, hidden, _, total, sequence = [body.input(each) for each in kinds]
-        following = body.op("ADD", [count, self._count(body, 1)], _COUNT, AddOptions())
-        x = body.op("GATHER", [sequence, count], row, GatherOptions())
-        terms = [self._dense(body, x, product, 1), self._dense(body, hidden, product, 0)]
-        hidden = body.op("TANH", [body.op("ADD", terms, product, AddOptions())], state)
-        total = body.op("ADD", [total, x if gate else total], row, AddOptions())
-        body.outputs += [following, hidden, terms[0], total, sequence]
-        inputs = (self._count(whole, 0), *map(whole.input, kinds[1:]))
-        outputs = [whole.add(each) for each in kinds]
-        whole.operators.append(Op("WHILE", inputs, tuple(outputs), WhileOptions(1, 2)))
-        whole.outputs += outputs[1:4]
-        whole.others += [test, body]
-        self.file = whole.to_bytes()
-        self._shapes = [each.shape for each in kinds[1:]]
-
-    def _tensor(self, *shape: int, scale: float = 0.02) -> T:
-        return T(shape, self.dtype, None if self.dtype == "float32" else scale)
-
-    def _count(self, model: Model, value: int) -> int:
-        return model.add(T((), "int32", data=np.array(value)))
-
-    def _dense(self, model: Model, x: int, result: T, activation: int) -> int:
-        shape = (result.shape[1], model.tensors[x].shape[1])
-        steps = self.rng.integers(-127, 128, shape)
-        weights = T(shape, "int8", 0.002, 0, steps)
-        if self.dtype == "float32":
-            weights = T(shape, "float32", data=steps * self.rng.uniform(0.001, 0.002, shape))
-        options = FullyConnectedOptions(activation)
-        return model.op("FULLY_CONNECTED", [x, model.add(weights), -1], result, options)
-
-    def build(self, core: str = "m4", **options: object) -> BuiltModule:
-        switches = parse({name.replace("_", "-"): str(value) for name, value in options.items()})
-        return build(self.file, "m_run", CORES[core], switches)
-
-    def check(self, module: Module) -> None:
-        for _ in range(2):
-            if self.dtype == "int8":
-                inputs = [self.rng.integers(-99, 99, x).astype(np.int8) for x in self._shapes]
-                assert_equal(module.run(inputs), IntegerReference(self.file).run(inputs))
-                continue
-            inputs = [self.rng.normal(size=x).astype(np.float32) for x in self._shapes]
-            wanted = TfliteReference(self.file).run(inputs)
-            for got, want in zip(module.run(inputs), wanted, strict=True):
-                np.testing.assert_allclose(got, want, rtol=1e-4, atol=1e-4)
 
 
 def count_loop_macs(built: BuiltModule) -> int:

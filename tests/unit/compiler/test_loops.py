@@ -7,18 +7,17 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.tvm import harness
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.loop_models import _COUNT, _ROWS, _STATE, _TURNS, _constant, looping
+from tests.support.compiler.operators.options import (
     AddOptions,
     ConcatenationOptions,
-    FullyConnectedOptions,
-    GatherOptions,
     UnidirectionalSequenceLSTMOptions,
     WhileOptions,
 )
-from tests.unit.compiler.operators.running import HOST, Oracle, compiled
-from tests.unit.compiler.operators.schema import Model, Op, T
-from tests.unit.compiler.small_graphs import STEPS, int8_recurrence
+from tests.support.compiler.operators.running import HOST, Oracle, compiled
+from tests.support.compiler.operators.schema import Model, Op, T
+from tests.support.compiler.small_graphs import STEPS, int8_recurrence
+from tests.support.workers.compilers.tvm import harness
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
@@ -29,45 +28,6 @@ from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.loop_shapes import set_shapes_by_running
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.workers.compilers.native.with_tvm import generate
-
-_TURNS, _COUNT = 5, T((), "int32")
-_STATE, _ROWS = T((1, 3), "float32"), T((_TURNS, 1, 3), "float32")
-
-
-def _constant(model: Model, data: object, dtype: str = "int32") -> int:
-    array = np.asarray(data, dtype)
-    return model.add(T(array.shape, dtype, data=array))
-
-
-def looping(*, first_row: int = 0, end: int | None = _TURNS) -> Model:
-    """h = tanh(W h + x[t] + c), and all h. Without an `end`, an input says how many turns."""
-    whole, test, body = Model(), Model(), Model()
-    kinds = (_COUNT, _COUNT, _ROWS, _STATE, _ROWS, _STATE)
-    count, last, *_ = [test.input(each) for each in kinds]
-    test.outputs.append(test.op("LESS", [count, last], T((), "bool")))
-
-    count, last, rows, state, given, offset = [body.input(each) for each in kinds]
-    following = body.op("ADD", [count, _constant(body, 1)], _COUNT, AddOptions())
-    weights = _constant(body, np.random.default_rng(0).normal(0, 0.5, (3, 3)), "float32")
-    x = body.op("FULLY_CONNECTED", [state, weights, -1], _STATE, FullyConnectedOptions())
-    place = body.op("ADD", [count, _constant(body, first_row)], _COUNT, AddOptions())
-    for term in (body.op("GATHER", [given, place], _STATE, GatherOptions()), offset):
-        x = body.op("ADD", [x, term], _STATE, AddOptions())
-    x = body.op("TANH", [x], _STATE)
-    row = body.op("RESHAPE", [x, _constant(body, [1, 1, 3])], T((1, 1, 3), "float32"))
-    at = body.op("RESHAPE", [count, _constant(body, [1])], T((1,), "int32"))
-    three = T((3,), "int32")
-    at = body.op("CONCATENATION", [at, _constant(body, [0, 0])], three, ConcatenationOptions())
-    rows = body.op("DYNAMIC_UPDATE_SLICE", [rows, row, at], _ROWS)
-    body.outputs += [following, last, rows, x, given, offset]
-
-    inputs = [_constant(whole, 0), whole.input(_COUNT) if end is None else _constant(whole, end)]
-    inputs += [_constant(whole, np.zeros(_ROWS.shape), "float32"), *map(whole.input, kinds[3:])]
-    outputs = [whole.add(each) for each in kinds]
-    whole.operators.append(Op("WHILE", tuple(inputs), tuple(outputs), WhileOptions(1, 2)))
-    whole.outputs += [outputs[0], *outputs[2:4], outputs[5]]
-    whole.others += [test, body]
-    return whole
 
 
 def test_while_loop_matches_litert(tmp_path: Path) -> None:

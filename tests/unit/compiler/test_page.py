@@ -1,7 +1,7 @@
 """The page on adding an operator quotes the code as it is."""
 
-from tests.integration.docs.pages import blocks
-from tests.unit.project.project import ROOT
+from tests.support.docs.pages import blocks
+from tests.support.project.project import ROOT
 
 
 def test_add_operator_page_excerpts_match_the_sources():

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from onnx.helper import make_node as node
 
-from tests.integration.workers.compilers.tvm.onnx_models import build
-from tests.unit.compiler.operators import test_state
-from tests.unit.compiler.operators.running import HOST
+from tests.support.compiler.operators import random_state
+from tests.support.compiler.operators.running import HOST
+from tests.support.workers.compilers.tvm.onnx_models import build
 from tinymlaas.compiler.build import assemble
 from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.compiler.layers.steps import Program
@@ -170,7 +170,7 @@ def test_invalid_memory_layout_is_detected(fault: str) -> None:
 
 
 def test_layout_that_overwrites_state_is_detected() -> None:
-    module = build_tflite(test_state.streaming().to_bytes(), "m_run", HOST, Switches()).module
+    module = build_tflite(random_state.streaming().to_bytes(), "m_run", HOST, Switches()).module
     layout, kept = module.layout, min(module.layout.persistent.values())
     planted = replace(layout, values={**layout.values, module.program.outputs[0]: kept})
     with pytest.raises(Failure, match=r"overwrites .*variable"):

@@ -3,12 +3,12 @@
 import numpy as np
 import pytest
 
-from tests.integration.compiler.chain_graphs import Chain
-from tests.integration.compiler.int8_graphs import P4
+from tests.support.compiler.chain_graphs import Chain
+from tests.support.compiler.int8_graphs import P4
+from tests.support.compiler.operators.networks import conv
+from tests.support.compiler.operators.options import MulOptions
+from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import optional
-from tests.unit.compiler.operators.options import MulOptions
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.passes.test_passes import conv
 from tinymlaas.compiler.emit.layer_list import layer_list
 from tinymlaas.compiler.kernels.common.isa import isa_of
 from tinymlaas.compiler.switches import parse

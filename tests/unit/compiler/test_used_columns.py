@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net, samples
-from tests.unit.compiler.stream.running import Module
+from tests.support.compiler.onnx_networks import Net, samples
+from tests.support.compiler.stream.running import Module
 from tinymlaas.compiler import pipeline
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.models.reference import open_reference

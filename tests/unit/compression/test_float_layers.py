@@ -5,7 +5,7 @@ import warnings
 import numpy as np
 import pytest
 
-from tests.unit.compression.networks import npz
+from tests.support.compression.networks import npz
 from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.codes import Code

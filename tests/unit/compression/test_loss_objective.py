@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from tests.unit.compression.networks import by_litert, dense, npz
+from tests.support.compression.networks import by_litert, dense, npz
 from tinymlaas.compression import divergence, rare_classes, running
 from tinymlaas.compression.network import OutputKind, from_graph
 from tinymlaas.compression.request import CompressionRequest

@@ -5,8 +5,17 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compression.networks import SAME, VALID, Builder, by_litert, npz
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compression.networks import (
+    SAME,
+    VALID,
+    Builder,
+    by_litert,
+    in_groups,
+    npz,
+    shared,
+    transposed,
+)
 from tinymlaas.compression import channels, distillation, divergence, running
 from tinymlaas.compression.network import from_graph
 from tinymlaas.compression.request import CompressionRequest
@@ -136,25 +145,6 @@ def test_distillation_repairs_grouped_and_transposed_but_not_shared_weights():
         for n in mended.nodes
         if n.owner is not None
     ] == [True] * 2
-
-
-def in_groups(n):
-    x = n("Relu", n.conv("x", 66, 4, 1, 1))
-    x = n("Relu", n.conv(x, 105, 22, 3, 3, group=3, pads=[1] * 4))
-    return n.dense(n("Flatten", n("GlobalAveragePool", x)), 2, 105)
-
-
-def transposed(n):
-    """None of its channels can be pruned."""
-    x = n("ConvTranspose", "x", n.weights(4, 128, 6, 6), strides=[2, 2], pads=[2] * 4)
-    return n("Flatten", n("GlobalAveragePool", n("Relu", x)))
-
-
-def shared(n):
-    x, weights = n("Tanh", n.dense(n("Flatten", "x"), 144, 16)), n.weights(144, 144)
-    for _ in range(2):
-        x = n("Tanh", n("Gemm", x, weights))
-    return n.dense(x, 2, 144)
 
 
 def compressed(model, x, tmp_path, **goal):

@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compression.networks import Builder, by_litert, npz
+from tests.support.compression.networks import Builder, by_litert, npz
 from tinymlaas.compression import plain
 from tinymlaas.graph import constant, to_tflite
 from tinymlaas.workers.build.models import quantised_model

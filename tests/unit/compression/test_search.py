@@ -5,13 +5,14 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compression.networks import (
-    Builder,
-    autoencoder,
-    by_litert,
-    npz,
-    wave_classifier,
-    waves,
+from tests.support.compression.networks import Builder, autoencoder, by_litert, npz, wave_classifier
+from tests.unit.compression.labelled_task import (
+    LABELS,
+    TARGET,
+    X,
+    accuracy,
+    by_onnxruntime,
+    request,
 )
 from tinymlaas.compression.request import CompressionRequest, Watcher
 from tinymlaas.compression.search import search_variants
@@ -19,28 +20,6 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compression import Goal, Measure
 from tinymlaas.graph import Tensor, to_tflite
-from tinymlaas.models.onnx.ort import ort
-from tinymlaas.targets import catalog
-
-TARGET = catalog.get("nucleo-l4r5zi").capability_class()
-X, LABELS = waves(300, 2)
-
-
-def request(model=None, **goal):
-    files = model or wave_classifier(), "waves.onnx", npz(x=waves(300, 1)[0]), "fit.npz"
-    data = npz(x=X, labels=LABELS)
-    return CompressionRequest(
-        *files, TARGET, Goal(**goal), data, "check.npz", effort=0.02, judge=True
-    )
-
-
-def accuracy(model):
-    return np.mean(by_litert(model, X).argmax(axis=1) == LABELS)
-
-
-def by_onnxruntime(model):
-    session = ort.InferenceSession(model)
-    return np.concatenate([session.run(None, {"x": x[None]})[0] for x in X])
 
 
 @pytest.fixture(scope="module")

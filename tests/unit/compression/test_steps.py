@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compression.networks import RELU, Builder, by_litert, of_all_kinds
+from tests.support.compression.networks import RELU, Builder, by_litert, of_all_kinds
 from tinymlaas.compression import (
     bit_allocation,
     channels,

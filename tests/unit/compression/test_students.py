@@ -4,13 +4,19 @@ import re
 from dataclasses import replace
 
 import numpy as np
-import onnx
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compression.networks import Builder, by_litert, npz, wave_classifier, waves
-from tests.unit.compression.test_search import LABELS, X, accuracy, by_onnxruntime, request
-from tests.unit.project.project import ROOT
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compression.networks import (
+    Builder,
+    by_litert,
+    npz,
+    renamed,
+    wave_classifier,
+    waves,
+)
+from tests.support.project.project import ROOT
+from tests.unit.compression.labelled_task import LABELS, X, accuracy, by_onnxruntime, request
 from tinymlaas.compression import distillation, divergence, running, search, source
 from tinymlaas.compression.architectures import DESIGNS, Generator
 from tinymlaas.compression.compressor import Compressor
@@ -291,16 +297,6 @@ def test_given_student_in_the_originals_place_takes_its_ending(theirs, ours, tmp
     assert by_litert(task.student, x)[0] == pytest.approx(want, abs=1e-4)
     assert task.student.heads[0].kind is task.original.heads[0].kind
     assert not [each for each in task.notes if each.startswith("output ")]
-
-
-def renamed(model, old, new):
-    file = onnx.load_from_string(model)
-    for node in file.graph.node:
-        for names in (node.input, node.output):
-            names[:] = [new if each == old else each for each in names]
-    for value in (*file.graph.input, *file.graph.output):
-        value.name = new if value.name == old else value.name
-    return file.SerializeToString()
 
 
 def test_compiled_student_without_a_softmax_gives_probabilities_by_the_originals_name(tmp_path):

@@ -7,11 +7,11 @@ import re
 
 import jsonschema
 import pytest
-import yaml
 
 from scripts.schemas import SCHEMAS
-from tests.unit.project.project import ROOT
-from tests.unit.scheduler.world import World, request
+from tests.support.contract.published_schemas import API, MESSAGES, payload
+from tests.support.project.project import ROOT
+from tests.support.scheduler.world import World, request
 from tinymlaas.broker.topology import (
     CANCEL_KEY,
     COMPILE_KEY,
@@ -26,13 +26,7 @@ from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import TaskStatus
 
-API = yaml.safe_load((ROOT / "asyncapi.yaml").read_text())
-MESSAGES = API["components"]["messages"]
 EVENTS = {n: m for n, m in SCHEMAS.items() if issubclass(m, Event)}
-
-
-def payload(name: str) -> dict:
-    return json.loads((ROOT / MESSAGES[name]["payload"]["$ref"]).read_text())
 
 
 def test_every_event_is_described_with_its_type_and_schema() -> None:

@@ -17,7 +17,7 @@ import yaml
 from pydantic import BaseModel
 
 from scripts.schemas import SCHEMAS
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas import code_of
 from tinymlaas.contract.additions import EACH
 from tinymlaas.contract.coded_model import CodedModel

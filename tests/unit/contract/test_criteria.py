@@ -7,26 +7,15 @@ from typing import Any
 
 import pytest
 
-from tinymlaas.client.orders import make_farm_order
+from tests.unit.contract.evaluated_orders import messages, order
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
-from tinymlaas.contract.job.order import CompileOrder
-from tinymlaas.contract.job.pool_messages import PoolTask, TaskSent
 from tinymlaas.contract.job.task_kinds import QUANTISE
 from tinymlaas.contract.models.evaluation import Criteria, Meaning, MetricLimit, MetricName
 from tinymlaas.contract.requests.options import Options, flag
-from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.scheduler.work_items import WorkItem, make_quantise_task
+from tinymlaas.scheduler.work_items import make_quantise_task
 
-SAMPLES = UserFile.of(b"samples", "samples.npz")
 ALL = {"meanings": "logits", "limits": "recall:fault=90%", "accept_loss": True}
 NEW_WORDS = ("meanings", "metrics", "accept_loss", "criteria")
-
-
-def order(**options: Any) -> CompileOrder:
-    return make_farm_order("acme", b"model", Options("host", **{"calibration": SAMPLES} | options))[
-        0
-    ]
 
 
 @pytest.mark.parametrize(
@@ -68,15 +57,6 @@ def test_a_malformed_option_is_refused(options: dict[str, Any], message: str) ->
 def test_evaluation_limit_requires_samples() -> None:
     with pytest.raises(UsageError, match="needs samples to measure it on"):
         order(calibration=None, limits="recall=90%")
-
-
-def messages(given: CompileOrder) -> tuple[JobEnded, TaskSent]:
-    end = JobEnd(tenant="acme", job_id="a" * 32, state=JobState.REJECTED, order=given)
-    item = WorkItem.of(make_quantise_task(given), "prepare", "1")
-    task = PoolTask(
-        task_id="a" * 32, action=item.digest, pool=item.pool, service="1", seconds=1, work=item.work
-    )
-    return JobEnded(id="1", source="test", data=end), TaskSent(id="1", source="test", data=task)
 
 
 def test_messages_omit_unset_evaluation_options() -> None:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from pydantic import BaseModel, ValidationError
 
-from tests.unit.module import modules, test_record
+from tests.support.module import example_record, modules
 from tinymlaas.checks.audit import evidence
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError, VerificationError
@@ -40,7 +40,9 @@ MEMBERS = stored_zip.read(modules.archive())
 STATEMENT = encode_statement(
     build_statement(read_archive(modules.archive()), modules.asked(), Builder())
 )
-RECORD = stored_zip.read(add_job_facts(test_record.built_module(), test_record.FACTS))[RECORD_PATH]
+RECORD = stored_zip.read(add_job_facts(example_record.built_module(), example_record.FACTS))[
+    RECORD_PATH
+]
 GOLDEN = {
     "samples": 1,
     "inputs": [{"name": "x", "dtype": "int8", "shape": [2], "file": "x.bin"}],
@@ -85,7 +87,7 @@ FORMATS: dict[str, tuple[bytes, Callable[[bytes], object]]] = {
     "manifest": (MEMBERS[MANIFEST_PATH], decode_manifest),
     "module's record": (
         RECORD,
-        lambda data: read_record(test_record.module_with({RECORD_PATH: data})),
+        lambda data: read_record(example_record.module_with({RECORD_PATH: data})),
     ),
     "provenance": (STATEMENT, decode_statement),
     "golden index": (json.dumps(GOLDEN).encode(), read_golden),

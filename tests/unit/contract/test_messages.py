@@ -10,7 +10,7 @@ import pytest
 from pydantic import ValidationError
 
 from scripts.schemas import FOLDER
-from tests.unit.contract.malformed import MODEL, sound
+from tests.support.contract.malformed import MODEL, sound
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import (
     CompileRequested,

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError

@@ -14,7 +14,7 @@ import pytest
 
 from scripts.schemas import FOLDER, SCHEMAS
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.report import RunReport

@@ -10,11 +10,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.support.devices.counting_fleet import Counting
+from tests.support.project.project import ROOT
 from tests.support.rewording import MARK, reword_messages
-from tests.unit.devices.test_rollout_evaluation import Counting
-from tests.unit.project.project import ROOT
-from tests.unit.scheduler import test_compiler_selection, test_compression, test_operator_faults
-from tests.unit.scheduler.world import BOARD, World, ended
+from tests.support.scheduler import compressing_farm, outages, races
+from tests.support.scheduler.world import BOARD, World, ended
 from tinymlaas.checks.doctor import trial_jobs
 from tinymlaas.contract.codes import Code, code_of, fields_of
 from tinymlaas.contract.errors import DoesNotFit, Failure
@@ -80,15 +80,15 @@ def test_each_usable_candidate_has_a_code_for_why_it_won_or_lost(wording: None) 
 
 
 def test_only_details_show_the_compilers_that_did_not_race(wording: None) -> None:
-    world = test_compiler_selection.farm({"tvm": {"sits_out": (SitsOut(why="too slow"),)}})
-    assert test_compiler_selection.raced(world) == ["native/portable"]
+    world = races.farm({"tvm": {"sits_out": (SitsOut(why="too slow"),)}})
+    assert races.raced(world) == ["native/portable"]
     notes = received_end(world).user_notes
     assert (len(notes_to_show(notes, details=True)), notes_to_show(notes, details=False)) == (1, [])
 
 
 def test_a_compressed_module_wins_and_its_note_is_left_to_the_summary(wording: None) -> None:
-    world = test_compression.Farm()
-    world.submit(test_compression.lossy("1", 5000))
+    world = compressing_farm.Farm()
+    world.submit(compressing_farm.lossy("1", 5000))
     end, candidates = ended(world)
     assert (end.state, candidates[end.result.chosen].compression.name) == ("done", "middle")
     notes = received_end(world).user_notes
@@ -97,9 +97,9 @@ def test_a_compressed_module_wins_and_its_note_is_left_to_the_summary(wording: N
 
 
 def test_doctor_gives_up_on_a_job_that_waits_for_the_operator(wording: None) -> None:
-    world = test_operator_faults.begun(World())
-    test_operator_faults.deny(world)
-    test_operator_faults.wait(world, 1)
+    world = outages.begun(World())
+    outages.deny(world)
+    outages.wait(world, 1)
     world.core.answer_status_query(JobName(tenant="a", job_id="1"), Reply("reply.me"))
     world.settle()
     standing = parse_stored(world.replies[-1][1].to_json(), JobChanged).data

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.web.status.facts import NOW, record, report
+from tests.support.web.status.facts import NOW, record, report
 from tinymlaas.contract.job.client_messages import CandidateStanding, JobEnded, JobState
 from tinymlaas.contract.job.job_status import JobStatus, finished_job_status
 from tinymlaas.contract.job.queue_messages import summarise

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 import tinymlaas
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.checks.gate.config import ModelEntry
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.errors import UsageError

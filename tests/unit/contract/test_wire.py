@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.contract.malformed import kinds, sound
+from tests.support.contract.malformed import kinds, sound
 from tinymlaas.contract.job.client_messages import CompileRequested
 from tinymlaas.contract.wire import MAX_BYTES, MalformedMessage, loads, parse
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
-from tests.unit.contract.test_criteria import messages, order
-from tests.unit.scheduler.test_candidates import _digest
+from tests.support.scheduler.facts import _digest
+from tests.unit.contract.evaluated_orders import messages, order
 from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded
 from tinymlaas.contract.job.jobs import ModuleSettings
 from tinymlaas.contract.wire import MalformedMessage, parse

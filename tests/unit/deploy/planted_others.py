@@ -1,6 +1,14 @@
 """Mistakes between objects: selectors, networks, operators."""
 
-from tests.unit.deploy.planting import SCHEDULER, WORKER, drop_policy, find, metadata, pod, renamed
+from tests.support.deploy.planting import (
+    SCHEDULER,
+    WORKER,
+    drop_policy,
+    find,
+    metadata,
+    pod,
+    renamed,
+)
 
 # What is changed in which overlay; at which object and field it is told; words of the reason.
 OTHERS = {

@@ -1,6 +1,6 @@
 """Mistakes in what a pod is, takes and may do."""
 
-from tests.unit.deploy.planting import (
+from tests.support.deploy.planting import (
     SCHEDULER,
     WORKER,
     alone,

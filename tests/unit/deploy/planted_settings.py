@@ -1,6 +1,6 @@
 """Mistakes in what a container is told, and in its times, probes and image."""
 
-from tests.unit.deploy.planting import (
+from tests.support.deploy.planting import (
     SCHEDULER,
     WORKER,
     container,

@@ -14,8 +14,8 @@ from deploy.check.__main__ import check
 from deploy.check.model import name_of
 from deploy.check.references import BY_HAND
 from deploy.check.settings import environment_of
-from tests.unit.deploy.planting import SCHEDULER, WORKER, container, find, pod
-from tests.unit.project.project import ROOT
+from tests.support.deploy.planting import SCHEDULER, WORKER, container, find, pod
+from tests.support.project.project import ROOT
 
 NODE = ROOT / "deploy" / "node"
 

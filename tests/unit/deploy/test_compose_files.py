@@ -17,7 +17,7 @@ from deploy.check import render
 from deploy.compose import from_manifests, relay, state
 from deploy.compose.__main__ import main
 from deploy.secrets import POOLS
-from tests.unit.deploy.planting import WORKER, container, find
+from tests.support.deploy.planting import WORKER, container, find
 from tinymlaas.contract.errors import Failure, UsageError
 
 COMPOSE = yaml.safe_load(state.COMPOSE_FILE.read_text())

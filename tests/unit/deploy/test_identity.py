@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from urllib.parse import parse_qsl
 
 from deploy.check.settings import environment_of
-from tests.unit.deploy.planting import WORKER, container, find
+from tests.support.deploy.planting import WORKER, container, find
 
 ANSWER = b"""<AssumeRoleWithWebIdentityResponse><AssumeRoleWithWebIdentityResult><Credentials>
 <AccessKeyId>temporary</AccessKeyId><SecretAccessKey>secret</SecretAccessKey>

@@ -13,7 +13,7 @@ from packaging.utils import canonicalize_name
 from deploy.check.model import name_of
 from deploy.images import check_imports
 from scripts import image_locks
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.targets import catalog, cores, xtensa
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.source_trees import arm_tree

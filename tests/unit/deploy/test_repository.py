@@ -14,7 +14,7 @@ from deploy import generate, secrets, set_images
 from deploy.check import components, render, schemas, sizes, variables
 from deploy.check.__main__ import check, main, report
 from deploy.check.model import Overlay
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.errors import Failure, UsageError
 
 

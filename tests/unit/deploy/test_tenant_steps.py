@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from deploy import secrets
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 RUN = ["--out", "farm-secrets"]
 CREDENTIALS = ("password", "s3-secret-access-key", "api-token")

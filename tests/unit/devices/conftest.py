@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.devices import images, updater_device
-from tests.unit.devices.bench import SIGNER, Device, compile_bench
+from tests.support.devices import images, updater_device
+from tests.support.devices.bench import SIGNER, Device, compile_bench
 from tinymlaas.module.image import Image
 
 

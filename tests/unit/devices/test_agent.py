@@ -13,8 +13,8 @@ from aiocoap.optiontypes import BlockOption
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import FLASH_BYTES, SIGNER, Device, PowerCut
+from tests.support.devices import images
+from tests.support.devices.bench import FLASH_BYTES, SIGNER, Device, PowerCut
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.devices import delta
 from tinymlaas.module.image import Image

@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER
-from tests.unit.devices.updater_device import UpdaterDevice
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER
+from tests.support.devices.updater_device import UpdaterDevice
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module import image

@@ -12,10 +12,10 @@ import pytest
 from aiocoap import Code
 
 from benchmarks.default_rollouts import GAPS, CompareRows
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER, Device
-from tests.unit.devices.test_agent_trial import with_tensor
-from tests.unit.devices.updater_device import FLASH, UpdaterDevice
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER, Device
+from tests.support.devices.updater_device import FLASH, UpdaterDevice
+from tests.unit.devices.trial_modules import with_tensor
 from tinymlaas.contract.fleets.device_report import decode_state
 from tinymlaas.module.image import Image
 

@@ -11,9 +11,9 @@ import numpy as np
 import pytest
 from aiocoap import Code
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import FLASH_BYTES, SIGNER, Device
-from tests.unit.devices.test_agent_trial import counters, with_tensor
+from tests.support.devices import images
+from tests.support.devices.bench import FLASH_BYTES, SIGNER, Device
+from tests.unit.devices.trial_modules import counters, with_tensor
 from tinymlaas.module import image, image_meaning
 from tinymlaas.module.image import HEADER_BYTES, Image
 

@@ -8,9 +8,9 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER
-from tests.unit.devices.updater_device import OK, UpdaterDevice
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER
+from tests.support.devices.updater_device import OK, UpdaterDevice
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.module import image

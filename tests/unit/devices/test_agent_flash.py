@@ -10,8 +10,8 @@ from collections.abc import Callable
 import pytest
 from aiocoap import Code
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER, Device, PowerCut
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER, Device, PowerCut
 from tinymlaas.devices import delta
 from tinymlaas.module.image import Image
 

@@ -9,8 +9,8 @@ from collections.abc import Callable
 import pytest
 from aiocoap import Code, Message, Type
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER, Device
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER, Device
 from tinymlaas.devices import resources
 from tinymlaas.module.image import Image
 

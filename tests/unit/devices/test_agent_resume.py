@@ -12,39 +12,22 @@ from pathlib import Path
 import pytest
 from aiocoap import Code, Message
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER, Device, PowerCut
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER, Device, PowerCut
+from tests.unit.devices.interrupted_packages import (
+    BLOCK,
+    FIRMWARE,
+    begin,
+    held,
+    large,
+    rest,
+    runs,
+)
 from tinymlaas.devices import delta
 from tinymlaas.devices.simulation import AGENT, key_as_hex
 from tinymlaas.module.image import Image
 
-MODULE, FIRMWARE = 0, 1
-BLOCK = 512
 URI = b"coap://server/p/x"
-
-
-def large(net: Image, version: int = 1) -> bytes:
-    content = net.content + random.Random(version).randbytes(8000)
-    return images.signed(net, SIGNER, version, content=content)
-
-
-def held(device: Device, package: bytes, which: int = MODULE) -> int:
-    """Return how much the device says that it holds, which must be the start of `package`."""
-    found = device.ask(Code.GET, "26241/0/31").payload
-    count, crc = struct.unpack_from("<II", found, 8 * which)
-    assert crc == zlib.crc32(package[:count])
-    return count
-
-
-def rest(package: bytes, count: int) -> bytes:
-    return b"TMLR" + struct.pack("<I", count) + package[count:]
-
-
-def begin(device: Device, package: bytes, blocks: int, path: str = "9/0/2", kind: int = 42) -> None:
-    for number in range(blocks):
-        part = package[number * BLOCK : (number + 1) * BLOCK]
-        answer = device.ask(Code.PUT, path, part, block1=(number, True, 5), content_format=kind)
-        assert answer.code == Code.CONTINUE
 
 
 def serve(device: Device, path: str, package: bytes, blocks: int = 1000) -> None:
@@ -62,12 +45,6 @@ def serve(device: Device, path: str, package: bytes, blocks: int = 1000) -> None
         for _ in range(6):  # a request and its repetitions
             device.after(40)
         device.sent.clear()
-
-
-def runs(device: Device) -> int:
-    for resource in ("4", "10"):
-        assert device.ask(Code.POST, f"9/0/{resource}").code == Code.CHANGED
-    return device.settle()
 
 
 def written(device: Device) -> bytes:

@@ -9,10 +9,9 @@ from collections.abc import Callable, Iterator
 import pytest
 from aiocoap import Code
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER, Device
-from tests.unit.devices.test_agent_resume import begin, held, large, rest, runs
-from tests.unit.devices.updater_device import (
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER, Device
+from tests.support.devices.updater_device import (
     FIRMWARE_INTERFACE,
     FIRMWARE_KEYS,
     FIRMWARE_VERSION,
@@ -22,6 +21,7 @@ from tests.unit.devices.updater_device import (
     SLOT_BYTES,
     UpdaterDevice,
 )
+from tests.unit.devices.interrupted_packages import begin, held, large, rest, runs
 from tinymlaas.module.image import Image
 
 DAMAGED = 8

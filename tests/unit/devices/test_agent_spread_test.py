@@ -6,10 +6,10 @@ import ctypes
 
 import pytest
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER
-from tests.unit.devices.weights import NET
-from tests.unit.devices.weights_device import Device, compile_library
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER
+from tests.support.devices.weights import NET
+from tests.support.devices.weights_device import Device, compile_library
 from tinymlaas.module.image_sequence import with_sequence
 
 SEEDED, STORED = 12, 8

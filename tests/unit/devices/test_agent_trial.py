@@ -11,8 +11,9 @@ import numpy as np
 import pytest
 from aiocoap import Code
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER, Device
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER, Device
+from tests.unit.devices.trial_modules import COUNTERS, counters, with_tensor
 from tinymlaas.devices import resources
 from tinymlaas.module import image
 from tinymlaas.module.image import HEADER_BYTES, Image
@@ -21,7 +22,6 @@ Maker = Callable[..., Device]
 CRASHES, FAILS = bytes([1, 2, 3, 0]), bytes([4, 5, 6, 0])
 MAX_RESETS = 3
 PAUSED = (0, 0, 2, 1)  # the standing of a device whose only module, version 1, has crashed
-COUNTERS = struct.Struct("<6I2BH16H8H")
 
 
 def on_trial(device: Device, net: Image) -> Device:
@@ -36,10 +36,6 @@ def on_trial(device: Device, net: Image) -> Device:
 
 def crash(device: Device) -> None:
     device.crash_in_module(CRASHES)
-
-
-def counters(device: Device) -> tuple[int, ...]:
-    return COUNTERS.unpack_from(device.ask(Code.GET, "26241/0/24").payload)
 
 
 def test_ten_good_inferences_confirm_the_module_and_notify_the_server(
@@ -284,12 +280,6 @@ def test_replacement_failing_its_self_test_does_not_stop_crash_counting(
     for _ in range(2 * MAX_RESETS):
         crash(device)
     assert (device.infer(), device.standing()) == (0, (0, 0, 2, 2))
-
-
-def with_tensor(net: Image, index: int, *row: float) -> Image:
-    at = net.tensors - HEADER_BYTES + 20 * index
-    content = net.content[:at] + struct.pack("<IIIfi", *row) + net.content[at + 20 :]
-    return replace(net, content=content)
 
 
 def test_module_with_a_different_interface_needs_an_explicit_override(

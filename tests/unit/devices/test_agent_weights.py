@@ -9,10 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from tests.integration.farm.versions.released import released
-from tests.unit.devices import images
-from tests.unit.devices.test_agent_keys import listing
-from tests.unit.devices.updater_device import (
+from tests.support.devices import images
+from tests.support.devices.key_lists import listing
+from tests.support.devices.updater_device import (
     FLASH,
     NOT_NEWER,
     NOT_SIGNED,
@@ -23,8 +22,9 @@ from tests.unit.devices.updater_device import (
     SLOT_BYTES,
     UpdaterDevice,
 )
-from tests.unit.devices.weights import NET, OTHER, RETRAINED, Code
-from tests.unit.devices.weights_device import Device, compile_library
+from tests.support.devices.weights import NET, OTHER, RETRAINED, Code
+from tests.support.devices.weights_device import Device, compile_library
+from tests.support.farms.versions.released import released
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.devices.tally import decode_counters
 from tinymlaas.module.image import Image

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from aiocoap import Code
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import Device, compile_bench
+from tests.support.devices import images
+from tests.support.devices.bench import Device, compile_bench
 from tinymlaas.devices import delta
 from tinymlaas.signing.keys import LocalSigner
 

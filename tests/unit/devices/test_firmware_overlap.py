@@ -10,7 +10,7 @@ import pytest
 import unicorn
 from unicorn import arm_const
 
-from tests.unit.devices.weights import NET
+from tests.support.devices.weights import NET
 from tinymlaas.devices import flash_layout
 from tinymlaas.devices.export import export_agent_sources, flash_layout_notes
 from tinymlaas.module import image

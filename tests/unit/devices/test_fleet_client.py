@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.devices.images import signed
-from tests.unit.devices.test_image_format import IMAGE
+from tests.support.devices.documented_image import IMAGE
+from tests.support.devices.images import M55, signed
 from tinymlaas import RolloutPlan
 from tinymlaas.cli.fleet_options import parse_share, split_pairs
 from tinymlaas.client import UnknownDevice, UnknownRollout
@@ -26,8 +26,6 @@ from tinymlaas.targets import catalog
 from tinymlaas.targets.reported import profile_of
 
 SIGNER = LocalSigner.generate()
-M55 = {"core": "cortex-m55", "fpu": "double", "mve": "float", "dsp": True, "newest": 3}
-M55 |= {"slot_bytes": 4096, "arena_bytes": 4096}
 
 
 @pytest.fixture

@@ -10,11 +10,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.devices.images import signed
-from tests.unit.devices.owners import Owner, ReadyMaker
-from tests.unit.devices.test_fleet_client import M55
-from tests.unit.devices.test_image_format import IMAGE
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.devices.documented_image import IMAGE
+from tests.support.devices.images import M55, signed
+from tests.support.devices.owners import Owner, ReadyMaker
+from tests.support.web.api.served_api import ACME, served
 from tinymlaas import HttpClient
 from tinymlaas.cli import device_keys
 from tinymlaas.cli.output import Output

@@ -6,9 +6,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.support.devices.firmware_files import mcuboot_image, uf2
 from tests.support.http_api import Http
-from tests.unit.devices.test_firmware_file import mcuboot_image, uf2
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.web.api.served_api import ACME, served
 from tinymlaas import HttpClient, RolloutPlan
 from tinymlaas.client import UnknownRollout
 from tinymlaas.contract.errors import Rejection

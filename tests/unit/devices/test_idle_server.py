@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 
 import pytest
 
+from tests.support.devices.rollout_world import IMAGE
 from tests.support.ports import reserve_port
-from tests.unit.devices.test_rollout import IMAGE
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus, Registration
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder
 from tinymlaas.devices.management.fleet import Fleet

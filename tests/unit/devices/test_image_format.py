@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import hashlib
-import re
 import subprocess
 
 import pytest
 
-from tests.unit.project.project import ROOT
-from tinymlaas.contract.device import CapabilityClass
+from tests.support.devices.documented_image import FIELDS, IMAGE, NUMBERS
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import TensorSpec
@@ -19,18 +17,6 @@ from tinymlaas.signing import dsse, image_signature
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.permission import SigningPolicy, SigningRefused
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
-
-PAGE = (ROOT / "docs" / "device-image-format.md").read_text()
-FIELDS = [(int(a), int(n), f) for a, n, f in re.findall(r"\| (\d+) \| (\d+) \| `(\w+)`", PAGE)]
-NUMBERS = {name: 0x100 + at for at, _, name in FIELDS if 76 <= at <= 112}
-IMAGE = image.Image(
-    name="net",
-    target=CapabilityClass(core="cortex-m55", fpu="double", mve="integer", dsp=True),
-    model_digest="ab" * 32,
-    content=b"content",
-    signature=bytes(range(64)),
-    **NUMBERS,
-)
 
 
 def test_image_bytes_match_the_documented_layout() -> None:

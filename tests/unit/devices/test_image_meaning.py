@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.module import image, image_meaning

@@ -8,9 +8,10 @@ from types import SimpleNamespace
 import pytest
 from aiocoap import Code
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER, Device
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER, Device
+from tests.support.web.api.served_api import ACME, served
+from tests.unit.devices.journal_layout import JOURNAL, PAGE_BYTES, SLOT_BYTES, start_with
 from tinymlaas import HttpClient
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.devices.flash_layout import find_firmware_room, layout_for_board
@@ -22,24 +23,12 @@ from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
 
-SLOT_BYTES = 1 << 16
-JOURNAL = 2 * SLOT_BYTES
-PAGE_BYTES = 256
 ON_TRIAL = 2
 FAILED_SELFTEST = 1
 CRASHED = 2
 OVERLAP = 13
 VECTORS = bytes.fromhex("00000220 01000108") * 50
 CODE = random.Random(0).randbytes(60_000)
-
-
-def start_with(device: Device, contents: dict[int, bytes]) -> None:
-    device.stop()
-    with device.flash.open("r+b") as flash:
-        for address, content in contents.items():
-            flash.seek(address)
-            flash.write(content)
-    device.start()
 
 
 @pytest.mark.parametrize("newer_slot", [0, SLOT_BYTES])

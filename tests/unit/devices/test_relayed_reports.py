@@ -9,11 +9,11 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.support.devices import images
+from tests.support.devices.key_lists import listing
+from tests.support.devices.updater_device import KEY, OK, ROOT, SIGNER, SLOT_BYTES, UpdaterDevice
 from tests.support.http_api import Http
-from tests.unit.devices import images
-from tests.unit.devices.test_agent_keys import listing
-from tests.unit.devices.updater_device import KEY, OK, ROOT, SIGNER, SLOT_BYTES, UpdaterDevice
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.web.api.served_api import ACME, served
 from tinymlaas.contract.errors import Rejection, VerificationError
 from tinymlaas.contract.fleets.device_report import Action, LastReport, ReportAnswer, decode_report
 from tinymlaas.contract.fleets.devices import DeviceList

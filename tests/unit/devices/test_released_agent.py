@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from aiocoap import Code
 
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER, Device, compile_bench
+from tests.support.devices.key_lists import PORT, SECOND, expected, listing, report, send
 from tests.support.optional import optional
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER, Device, compile_bench
-from tests.unit.devices.test_agent_keys import PORT, SECOND, expected, listing, report, send
-from tests.unit.devices.test_lost_journal import JOURNAL, PAGE_BYTES, start_with
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
+from tests.unit.devices.journal_layout import JOURNAL, PAGE_BYTES, start_with
 from tinymlaas.devices import delta
 from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.module.image import Image

@@ -10,37 +10,18 @@ import pytest
 
 from benchmarks import default_rollouts, trained_world
 from benchmarks.default_rollouts import CompareRows
-from tests.unit.devices.test_rollout import IMAGE, World, held
-from tests.unit.devices.test_rollout_evaluation import Counting
+from tests.support.devices.counting_fleet import Counting
+from tests.support.devices.rollout_world import World, held
+from tests.unit.devices.compared_answers import CLASSIFIER, DAY, of_values
 from tinymlaas.contract.fleets.device_report import decode_state
 from tinymlaas.contract.fleets.devices import DeviceStatus
-from tinymlaas.contract.fleets.field import LIMITS, AnswerComparison, Moments
+from tinymlaas.contract.fleets.field import LIMITS, AnswerComparison
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder
 from tinymlaas.contract.fleets.rollout_status import Command, Step
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.devices import tally
 from tinymlaas.devices.answers import judge_answers
 from tinymlaas.devices.rollout import Rollout
-
-CLASSIFIER = IMAGE.model_copy(update={"meaning": Meaning.PROBABILITIES})
-DAY = 86_400
-
-
-def of_values(former: np.ndarray, new: np.ndarray, **more: object) -> AnswerComparison:
-    former, new = former.reshape(len(former), -1), new.reshape(len(new), -1)
-    sums = former.mean(0), former.var(0), new.mean(0), new.var(0), ((new - former) ** 2).mean(0)
-    was, now = (
-        each.argmax(1) if each.shape[1] > 1 else each[:, 0] >= 0.5 for each in (former, new)
-    )
-    bins = (np.bincount(each, minlength=16).tolist() for each in (was, now, was[was == now]))
-    return AnswerComparison(
-        **{"version": 2, "former": 1, "running": True, "until": DAY, "compared": len(former)}
-        | more,
-        **dict(zip(("former_classes", "classes", "kept"), bins, strict=True)),
-        changed=(was != now).sum(),
-        elements=former.shape[1],
-        values=tuple(Moments(*row) for row in np.transpose(sums).tolist()),
-    )
 
 
 def of_classes(count: int, change: Callable[[np.ndarray], np.ndarray]) -> AnswerComparison:

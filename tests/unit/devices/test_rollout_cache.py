@@ -6,7 +6,7 @@ import asyncio
 import time
 from pathlib import Path
 
-from tests.unit.devices.test_rollout import IMAGE
+from tests.support.devices.rollout_world import IMAGE
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder
 from tinymlaas.contract.fleets.rollout_status import Gates, RolloutStatus
 from tinymlaas.devices.registry import Registry

@@ -10,9 +10,9 @@ from scipy import stats
 
 from benchmarks import labelled_rollouts
 from benchmarks.labelled_world import BETTER
-from tests.unit.devices.test_rollout import World, held
-from tests.unit.devices.test_rollout_answers import CLASSIFIER, DAY, of_values
-from tests.unit.devices.test_rollout_evaluation import Counting, evidence
+from tests.support.devices.counting_fleet import Counting, evidence
+from tests.support.devices.rollout_world import World, held
+from tests.unit.devices.compared_answers import CLASSIFIER, DAY, of_values
 from tinymlaas.contract.fleets.devices import DeviceFacts, Registration
 from tinymlaas.contract.fleets.field import Counters, FieldReport, Signal
 from tinymlaas.contract.fleets.rollout_status import RolloutStatus

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.devices.test_rollout import IMAGE, World
-from tests.unit.devices.test_rollout_evaluation import Counting, evidence
+from tests.support.devices.counting_fleet import Counting, evidence
+from tests.support.devices.rollout_world import IMAGE, World
 from tinymlaas.cli import rollout_view as view
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.fleets.rollout_status import Command, DeviceCounts

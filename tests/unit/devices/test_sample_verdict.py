@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.devices.test_rollout_answers import of_values
+from tests.unit.devices.compared_answers import of_values
 from tinymlaas.contract.fleets.field import LIMITS
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices.answers import judge_answers

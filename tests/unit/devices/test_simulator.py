@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER
 from tinymlaas.devices.simulation import SimulatedFleet, compile_simulator
 from tinymlaas.module.image import Image
 

@@ -6,8 +6,8 @@ from types import SimpleNamespace as Fields
 
 import pytest
 
-from tests.unit.devices import images
-from tests.unit.devices.bench import SIGNER
+from tests.support.devices import images
+from tests.support.devices.bench import SIGNER
 from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
 from tinymlaas.contract.results.report import find_task
 from tinymlaas.module import image, image_meaning

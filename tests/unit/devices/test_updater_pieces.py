@@ -10,9 +10,8 @@ import random
 
 import pytest
 
-from tests.unit.devices.test_agent_keys import listing
-from tests.unit.devices.test_agent_resume import large
-from tests.unit.devices.updater_device import (
+from tests.support.devices.key_lists import listing
+from tests.support.devices.updater_device import (
     NOT_NEWER,
     NOT_SIGNED,
     OK,
@@ -21,6 +20,7 @@ from tests.unit.devices.updater_device import (
     SIGNER,
     UpdaterDevice,
 )
+from tests.unit.devices.interrupted_packages import large
 from tinymlaas.module.image import Image
 
 

@@ -6,9 +6,9 @@ import ctypes
 
 import pytest
 
-from tests.unit.devices.images import signed
-from tests.unit.devices.test_agent_keys import listing
-from tests.unit.devices.updater_device import (
+from tests.support.devices.images import signed
+from tests.support.devices.key_lists import listing
+from tests.support.devices.updater_device import (
     FLASH,
     NOT_NEWER,
     NOT_SIGNED,

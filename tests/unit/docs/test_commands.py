@@ -10,7 +10,7 @@ import pytest
 import typer
 
 from scripts.docs_links import markdown_files
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.cli.app import app
 
 # The code itself writes the generated pages.

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas import Features, ImageFeatures
 
 

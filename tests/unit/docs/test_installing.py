@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tests.unit.project.project import ROOT, tracked
+from tests.support.project.project import ROOT, tracked
 
 _INSTALLS = r"\b(?:pip3?|pipx|conda|uv(?: pip| tool)?|poetry) (?:install|add|run)\b|\buvx\b"
 _NAME = r"""[ '"]tinymlaas(?:\[[^\]]*\])?(?![\w/\[-]|\s*@)"""

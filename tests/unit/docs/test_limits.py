@@ -7,7 +7,7 @@ import re
 import pytest
 
 from scripts import reference_limits
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.sandbox.step_limits import DEFAULTS
 

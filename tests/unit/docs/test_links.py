@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from scripts import docs_links
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 PAGE = """# One page
 

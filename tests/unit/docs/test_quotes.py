@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 FOLDERS = ("tinymlaas", "broker", "scheduler", "storage", "workers")
 RUNBOOKS = (ROOT / "docs/observability.md").read_text(encoding="utf-8").partition("## Runbooks")[2]

@@ -20,7 +20,7 @@ from scripts import (
     reference_python,
 )
 from scripts.schemas import SCHEMAS
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.job.client_messages import CompileRequested
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.farm.up import METRICS_PREFIX

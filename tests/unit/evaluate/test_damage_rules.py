@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.unit.evaluate.test_evaluation import of
+from tests.unit.evaluate.evaluations import of
 from tinymlaas.contract.models.evaluation import (
     Evaluation,
     Interval,

@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 from sklearn import metrics as sklearn
 
+from tests.unit.evaluate.evaluations import metric, of, softmax
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Evaluation, Meaning, MetricLimit, MetricName
 from tinymlaas.evaluate import intervals, limits, text
@@ -14,19 +15,6 @@ from tinymlaas.evaluate.meanings import Context, infer_meanings
 @pytest.fixture
 def rng():
     return np.random.default_rng(0)
-
-
-def of(original, module, **context) -> Evaluation:
-    return evaluate(None if original is None else [original], [module], Context(["y"], **context))
-
-
-def metric(evaluation, name, part=None):
-    (found,) = (each for each in evaluation.metrics if (each.name, each.part) == (name, part))
-    return found
-
-
-def softmax(x, axis=-1):
-    return np.exp(x) / np.exp(x).sum(axis, keepdims=True)
 
 
 def detections(rng):

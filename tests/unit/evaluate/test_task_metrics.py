@@ -4,9 +4,9 @@ import numpy as np
 import pytest
 from sklearn import metrics as sklearn
 
-from tests.integration.accuracy.task_kinds import RECIPES
+from tests.support.accuracy.task_kinds import RECIPES
 from tests.support.outside_metrics import coco_map, peak_f1
-from tests.unit.evaluate.test_evaluation import metric, of, softmax
+from tests.unit.evaluate.evaluations import metric, of, softmax
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.models.evaluation import Evaluation, Meaning, MetricLimit, TaskName
 from tinymlaas.contract.models.heads import Head

@@ -6,7 +6,7 @@ import sys
 import numpy as np
 import pytest
 
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 HEAVY = {"ai_edge_litert", "numpy", "onnx", "onnxruntime", "tensorflow", "tflite", "tvm"}
 CODE = """

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import policy
 from tinymlaas.farm.policy import STANDARD, read_policy

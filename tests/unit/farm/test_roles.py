@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.broker.rights import make_definitions
 from tinymlaas.broker.topology import Names, topology
 from tinymlaas.farm.roles import Role, build_roles, roles_report

@@ -6,7 +6,7 @@ import signal
 import subprocess
 import sys
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 CODE = """
 import sys, threading, time

@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 CODE = """
 import json, sys, threading

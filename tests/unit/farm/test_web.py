@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 from starlette.requests import Request
 
+from tests.support.farms.http_requests import SECONDS, get, spoken
 from tests.support.waiting import eventually, until
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import http_server
@@ -24,16 +25,6 @@ from tinymlaas.farm.http_server import serve
 from tinymlaas.web.status import application
 from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.web.status.http import TEXT, HttpResponse, text_answer
-
-SECONDS = 120.0  # which no test takes unless something is wrong
-
-
-def get(url: str) -> tuple[int, str, str]:
-    try:
-        with urllib.request.urlopen(url, timeout=SECONDS) as answer:
-            return answer.status, answer.headers["Content-Type"], answer.read().decode()
-    except urllib.error.HTTPError as error:
-        return error.code, error.headers["Content-Type"], error.read().decode()
 
 
 def test_server_serves_metrics_and_health_endpoints() -> None:
@@ -154,14 +145,6 @@ def test_streamed_response_is_sent_in_chunks_and_closed() -> None:
         assert (found.headers["Content-Length"], found.read()) == ("4", b"")
     until(lambda: pieces.closed >= 2)
     assert pieces.closed == 2
-
-
-def spoken(url: str, request: bytes) -> bytes:
-    """Return what a server answers to these bytes."""
-    host, port = url.removeprefix("http://").split(":")
-    with socket.create_connection((host, int(port)), SECONDS) as connection:
-        connection.sendall(request)
-        return b"".join(iter(lambda: connection.recv(65536), b""))
 
 
 def test_oversized_form_is_refused() -> None:

@@ -13,12 +13,12 @@ import pytest
 
 from tests.fuzz.graphs.cases import RIGHT, WRONG, Case, verdict
 from tests.fuzz.graphs.extreme_sums import KINDS, draw_graph, draw_network
-from tests.unit.compiler.onnx_networks import Net, quantised, run_quantize_static
-from tests.unit.compiler.operators.options import FullyConnectedOptions
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.operators.test_refusals import lstm, svdf
-from tests.unit.compiler.stream.running import Module
+from tests.support.compiler.onnx_networks import Net, quantised, run_quantize_static
+from tests.support.compiler.operators.options import FullyConnectedOptions
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.well_formed import lstm, svdf
+from tests.support.compiler.stream.running import Module
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph import Affine, Graph, Tensor, constant, from_tflite, to_tflite

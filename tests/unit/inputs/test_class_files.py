@@ -13,7 +13,7 @@ from google.protobuf import text_encoding
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.cli.test_options import from_command_line, from_http, from_python, from_toml
+from tests.support.cli.option_forms import from_command_line, from_http, from_python, from_toml
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract import wire
 from tinymlaas.contract.errors import UsageError

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.c_arrays import extract_tflite

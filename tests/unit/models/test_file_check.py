@@ -9,7 +9,7 @@ import onnx
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.unit.models.builders import cnn, onnx_model, tiny_onnx, tiny_tflite
+from tests.support.models.builders import cnn, onnx_model, tiny_onnx, tiny_tflite
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.file_check import check_format

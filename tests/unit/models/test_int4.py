@@ -3,7 +3,7 @@
 import numpy as np
 from ai_edge_litert import schema_py_generated as schema
 
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack

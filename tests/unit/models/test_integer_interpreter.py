@@ -7,18 +7,18 @@ import itertools
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators import (
+from tests.support.compiler.operators import (
     options,
-    test_int16,
-    test_pools_and_sums,
-    test_single_input_operators,
-    test_state,
-    test_weighted_operators,
+    random_int16,
+    random_pools_and_sums,
+    random_single_input_operators,
+    random_state,
+    random_weighted_operators,
 )
-from tests.unit.compiler.operators.random_cases import Case, describe, draw, merged, values
-from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.operators.test_dilation_uint8_and_detection import DILATED, dilated
+from tests.support.compiler.operators.litert_cases import DILATED, dilated
+from tests.support.compiler.operators.random_cases import Case, describe, draw, merged, values
+from tests.support.compiler.operators.running import Oracle, assert_equal
+from tests.support.compiler.operators.schema import Model, T
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
@@ -37,11 +37,11 @@ from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.compilers.native import plugin as native
 
 _MODULES = (
-    test_int16,
-    test_pools_and_sums,
-    test_single_input_operators,
-    test_state,
-    test_weighted_operators,
+    random_int16,
+    random_pools_and_sums,
+    random_single_input_operators,
+    random_state,
+    random_weighted_operators,
 )
 CASES = [case for module in _MODULES for case in module.CASES]
 _CASES_A_MODEL = 20
@@ -84,7 +84,7 @@ def assert_same_as_tflm(data: bytes, runs: int = 3) -> None:
         ours.reset()
 
 
-@pytest.mark.parametrize("case", test_state.CASES, ids=lambda case: case.__name__)
+@pytest.mark.parametrize("case", random_state.CASES, ids=lambda case: case.__name__)
 def test_state_matches_tflm_and_is_reset(case: Case) -> None:
     data = merged(draw(case, 5)).to_bytes()
     assert len(list_state_tensor_ids(data, ModelFormat.TFLITE)) >= 5
@@ -155,7 +155,7 @@ def test_svdf_state_on_rounding_ties_matches_tflm() -> None:
 
 def test_convolution_in_pieces_matches_tflm(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tinymlaas.models.integer_interpreter.products._MAX_PATCH_ELEMENTS", 50)
-    assert_same_as_tflm(merged(draw(test_weighted_operators.conv, 5)).to_bytes())
+    assert_same_as_tflm(merged(draw(random_weighted_operators.conv, 5)).to_bytes())
 
 
 @pytest.mark.parametrize("dtype", ["int8", "int16"])

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.unit.compiler.small_graphs import open_subgraph, tensor, write_while
+from tests.support.compiler.small_graphs import open_subgraph, tensor, write_while
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import constant, indices
 from tinymlaas.models.reference import TfliteReference

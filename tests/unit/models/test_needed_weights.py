@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from onnx import helper
 
-from tests.unit.models.builders import float_onnx
+from tests.support.models.builders import float_onnx
 from tinymlaas.models.summary import inspect
 
 W, W2 = (

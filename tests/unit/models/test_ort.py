@@ -6,8 +6,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.unit.models.builders import tiny_onnx
-from tests.unit.project.project import ROOT, tracked
+from tests.support.models.builders import tiny_onnx
+from tests.support.project.project import ROOT, tracked
 
 RUN = """
 import sys

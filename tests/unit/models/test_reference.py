@@ -8,7 +8,7 @@ import pytest
 from onnx import TensorProto, helper
 
 from benchmarks import mlperf
-from tests.unit.models.builders import onnx_model, tflite_builder, tiny_onnx, tiny_tflite
+from tests.support.models.builders import onnx_model, tflite_builder, tiny_onnx, tiny_tflite
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
@@ -110,7 +110,7 @@ def test_output_shape_other_than_declared_is_refused():
 
 _NO_ROOM = """
 import resource, sys
-from tests.unit.models.builders import tiny_tflite
+from tests.support.models.builders import tiny_tflite
 from tinymlaas.models.tflite import tflm_host
 import tflite_micro
 resource.setrlimit(resource.RLIMIT_DATA, (200 << 20, 200 << 20))

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from tests.unit.models.builders import tiny_onnx
+from tests.support.models.builders import tiny_onnx
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.sample_inputs import edge_inputs, golden_inputs

@@ -9,7 +9,7 @@ import pytest
 from ai_edge_litert import schema_py_generated as schema
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.unit.models.builders import (
+from tests.support.models.builders import (
     INT8,
     TfliteBuilder,
     cnn,

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.checks.audit.affected import (
     keep_made_from,
     parse_version_range,

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, VerificationError
 from tinymlaas.contract.module.manifest import MODULE_FORMAT

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tests.unit.storage import processes
 from tinymlaas.contract.errors import Failure
 from tinymlaas.module.archive import read_archive

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
+from tests.support.module.example_image import IMAGE, SIGNER
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
@@ -15,25 +15,6 @@ from tinymlaas.module import image
 from tinymlaas.signing import dsse, image_signature
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.permission import SigningPolicy, SigningRefused
-
-SIGNER = LocalSigner.generate()
-IMAGE = image.Image(
-    name="digits",
-    target=CapabilityClass(core=Core.CORTEX_M55, fpu=Fpu.SINGLE, dsp=True, mve=Mve.FLOAT),
-    version=7,
-    address=image.ANYWHERE,
-    setup=241,
-    run=257,
-    arena_bytes=672,
-    arena_alignment=16,
-    stack_bytes=124,
-    tensors=272,
-    inputs=1,
-    outputs=2,
-    selftest=332,
-    model_digest="ab" * 32,
-    content=b"content!",
-)
 
 
 @pytest.mark.parametrize(

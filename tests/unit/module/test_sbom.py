@@ -6,7 +6,7 @@ from pathlib import Path
 import jsonschema
 import pytest
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas import __version__
 from tinymlaas.contract.digest import sha256
 from tinymlaas.models.float_origin import was_quantised_from_float

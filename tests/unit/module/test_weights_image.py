@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.module.test_image import IMAGE, SIGNER
+from tests.support.module.example_image import IMAGE, SIGNER
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.farm.farm_process import _json_log_message
 from tinymlaas.observability import log_context, logs
 from tinymlaas.observability.log_lines import HIDDEN, LineFormatter, Redactor, as_json, as_text

@@ -17,7 +17,7 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from opentelemetry.trace import INVALID_SPAN, SpanKind, use_span
 
 from tests.support.collector import Collector
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.client import Client
 from tinymlaas.client.jobs.trace_context import current_traceparent, is_valid_traceparent
 from tinymlaas.contract.errors import UsageError

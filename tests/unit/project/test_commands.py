@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 MAKEFILE = (ROOT / "Makefile").read_text()
 

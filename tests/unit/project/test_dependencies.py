@@ -7,7 +7,7 @@ from itertools import chain
 import yaml
 from packaging.requirements import Requirement
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 
 def test_packages_whose_private_names_we_use_have_an_upper_bound() -> None:

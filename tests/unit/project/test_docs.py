@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT, packages, tracked
+from tests.support.project.project import ROOT, packages, tracked
 from tinymlaas import __version__
 
 PAGES = [path for path in tracked() if path.suffix == ".md"]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.cli.errors import explain
 from tinymlaas.contract.errors import Failure
 from tinymlaas.sandbox import error_transfer

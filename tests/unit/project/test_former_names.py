@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 # What the digits example has imported, by either name of the package.
 IMPORTS = """

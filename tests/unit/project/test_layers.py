@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT, copy, packages, tracked
+from tests.support.project.project import ROOT, copy, packages, tracked
 
 LINT_IMPORTS = Path(sys.executable).parent / "lint-imports"
 
@@ -42,8 +42,9 @@ def rules() -> configparser.ConfigParser:
     return parser
 
 
-def lint(folder: Path) -> subprocess.CompletedProcess[str]:
-    command, wide = [str(LINT_IMPORTS), "--no-cache"], os.environ | {"COLUMNS": "300"}  # unwrapped
+def lint(folder: Path, *options: str) -> subprocess.CompletedProcess[str]:
+    command = [str(LINT_IMPORTS), "--no-cache", *options]
+    wide = os.environ | {"COLUMNS": "300"}  # unwrapped
     return subprocess.run(
         command, cwd=folder, env=wide, capture_output=True, text=True, check=False
     )
@@ -124,3 +125,27 @@ def test_import_rule_covers_every_compiler() -> None:
 def test_every_module_of_tinymlaas_has_a_layer(project: Path) -> None:
     (project / "tinymlaas" / "homeless.py").touch()
     assert "tinymlaas.homeless" in lint(project).stdout
+
+
+@pytest.mark.parametrize(
+    ("importer", "imported"),
+    [
+        ("tests.unit.test_planted", "tests.unit.test_other"),
+        ("tests.integration.test_planted", "tests.unit.builders"),
+        ("tests.support.planted", "tests.integration.builders"),
+    ],
+)
+def test_planted_import_between_tests_is_detected(
+    tmp_path: Path, importer: str, imported: str
+) -> None:
+    copy([Path("tests/.importlinter"), Path("scripts/import_contracts.py")], tmp_path)
+    for package in ("scripts", "tests", "tests/unit", "tests/integration", "tests/support"):
+        (tmp_path / package).mkdir(exist_ok=True)
+        (tmp_path / package / "__init__.py").touch()
+    (tmp_path / f"{imported.replace('.', '/')}.py").touch()
+    assert lint(tmp_path, "--config=tests/.importlinter").returncode == 0
+
+    (tmp_path / f"{importer.replace('.', '/')}.py").write_text(f"import {imported}")
+    result = lint(tmp_path, "--config=tests/.importlinter")
+    assert result.returncode != 0
+    assert f"{importer} -> {imported}" in result.stdout

@@ -11,7 +11,7 @@ import sys
 
 import pytest
 
-from tests.integration.farm.versions.released import released
+from tests.support.farms.versions.released import released
 from tinymlaas import Options, RolloutPlan, UnknownJob
 from tinymlaas.former_names import moved
 from tinymlaas.samples.readers.labels import class_labels

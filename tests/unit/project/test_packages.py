@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT, copy, packages, tracked
+from tests.support.project.project import ROOT, copy, packages, tracked
 
 # Modules at the top of the wheel beside `tinymlaas`: `python -m scheduler` and `python -m workers`.
 DOORS = {"scheduler.py", "workers.py"}

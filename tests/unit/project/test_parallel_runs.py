@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.parallel import durations
 from tests.support.parallel.schedule import Schedule, select_shard
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 HEADER = """
 import atexit, os, signal, pytest

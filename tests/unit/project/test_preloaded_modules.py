@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from tests.unit.project.project import ROOT, packages, tracked
+from tests.support.project.project import ROOT, packages, tracked
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 
 _LIST = re.compile(r"^\w+_MODULES = \(([^)]*)\)", re.MULTILINE)

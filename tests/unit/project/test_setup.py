@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT, copy
+from tests.support.project.project import ROOT, copy
 
 FILES = ["pyproject.toml", "constraints.txt"]
 FILES += [f"scripts/{name}" for name in ("setup.sh", "system-packages.sh", "system-packages.txt")]

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 TESTS = """
 import pytest

@@ -3,16 +3,14 @@
 from __future__ import annotations
 
 import itertools
-import os
 import re
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from tests.support import pairwise, time_limits
-from tests.unit.project.project import ROOT, tracked
+from tests.support.project.project import ROOT, tracked
+from tests.unit.project.nested_runs import run_pytest
 
 # Prints the files that pytest would import, and imports none: that would take half a minute.
 _LIST_FILES = """
@@ -28,13 +26,6 @@ def pytest_pycollect_makemodule(module_path, parent):
     return Empty.from_parent(parent, path=module_path)
 """
 _DEFINES_A_TEST = re.compile(r"^(?:(?:async )?def test_|class Test[A-Z])", re.MULTILINE)
-
-
-def run_pytest(folder: Path, plugins: Path, *words: str) -> str:
-    variables = {"PYTHONPATH": os.pathsep.join(map(str, (plugins, ROOT)))}
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", *words]
-    options = {"cwd": folder, "env": os.environ | variables, "text": True}
-    return subprocess.run(command, capture_output=True, check=False, **options).stdout
 
 
 def test_every_file_with_tests_is_collected(tmp_path: Path) -> None:

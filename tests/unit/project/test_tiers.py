@@ -13,8 +13,8 @@ from packaging.utils import canonicalize_name
 
 from tests import tiers
 from tests.support.parallel import durations
-from tests.unit.project.project import ROOT
-from tests.unit.project.test_test_run import run_pytest
+from tests.support.project.project import ROOT
+from tests.unit.project.nested_runs import run_pytest
 
 FILES = [path.relative_to(ROOT).as_posix() for path in (ROOT / "tests").rglob("test_*.py")]
 # On two cores four processes run at once, and get through about so many recorded seconds a minute.

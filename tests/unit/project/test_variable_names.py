@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from scripts.variable_names import SOURCE_FOLDERS, find_refused_names
-from tests.unit.project.project import ROOT, packages
+from tests.support.project.project import ROOT, packages
 
 
 @pytest.mark.parametrize(

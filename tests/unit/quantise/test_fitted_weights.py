@@ -7,12 +7,13 @@ from functools import partial
 import numpy as np
 import pytest
 
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators import options
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.stream.running import M4, Module
+from tests.support.quantise.uneven_inputs import EVEN, LOUDNESS, W
 from tests.support.updatable import stored_layout
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators import options
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.stream.running import M4, Module
-from tests.unit.quantise.test_int8_weights import count_weight_bytes
+from tests.unit.quantise.weight_sizes import count_weight_bytes
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.codes import Code
 from tinymlaas.graph import to_tflite
@@ -26,10 +27,6 @@ from tinymlaas.quantise.source_model import read_float_model
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 from tinymlaas.workers.compilers.native.compile_model import build, encode_model
-
-LOUDNESS = np.geomspace(30, 0.03, 48)
-EVEN = np.random.default_rng(0).normal(0, 0.15, (64, 48))
-W = EVEN / LOUDNESS
 
 
 def onnx_layer(shape, operator, *inputs, **attributes) -> bytes:

@@ -5,9 +5,10 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.fuzz.graphs.test_graph_regressions import tflite
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.running import Module
+from tests.fuzz.graphs.single_graphs import tflite
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.stream.running import Module
+from tests.support.quantise.uneven_inputs import INPUTS, STANDARD, make_model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
@@ -16,9 +17,6 @@ from tinymlaas.quantise.source_model import read_float_model
 from tinymlaas.quantise.typical_inputs import infer_input_ranges
 from tinymlaas.workers.build.models.rounding_estimate import round_and_check
 
-INPUTS = 48
-RANDOM = np.random.default_rng(7)
-STANDARD = RANDOM.normal(size=(300, INPUTS))
 FIRST = np.eye(INPUTS)[0]
 SPREAD = np.geomspace(1e-3, 1e3, INPUTS)
 # The mean and the deviation of each input.
@@ -30,26 +28,6 @@ UNITS = {
     "converter counts": (2048 + 0 * FIRST, 20 + 0 * FIRST),
     "a million apart": (2 * SPREAD, SPREAD),
 }
-
-
-def make_model(mean, deviation, form: str = "Gemm") -> bytes:
-    weights = np.random.default_rng(1).normal(0, INPUTS**-0.5, (32, INPUTS)) / deviation
-    bias = 0.1 - weights @ mean
-    if form == "tflite":
-        t = tflite()
-        y = t("FULLY_CONNECTED", t.input([1, INPUTS]), weights, bias, table="FullyConnected")
-        t.graph.outputs = [t("TANH", y)]
-        return t.graph.file()
-    n = Net(1, INPUTS)
-    if form == "LSTM":
-        x = n("Reshape", "x", np.int64([1, 1, INPUTS]))
-        biases = np.append(bias, 0 * bias)[None]
-        return n.model(n("LSTM", x, weights[None], n.weights(1, 32, 8), biases, hidden_size=8))
-    if form == "linear":
-        return n.model(n("Gemm", "x", weights, bias, transB=1))
-    if form == "MatMul":
-        return n.model(n("Relu", n("Add", bias, n("MatMul", "x", weights.T))))
-    return n.model(n("Relu", n("Gemm", "x", weights, bias, transB=1)))
 
 
 def to_samples(rows: np.ndarray) -> list[list[np.ndarray]]:

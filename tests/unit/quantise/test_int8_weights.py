@@ -6,35 +6,25 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper
 
-from tests.unit.compiler import rounded_networks
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler import rounded_networks
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.options import (
     FullyConnectedOptions,
     UnidirectionalSequenceLSTMOptions,
 )
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.stream.running import Module
-from tests.unit.graph.from_onnx.test_exported_forms import without_shapes
-from tinymlaas.compiler.switches import Switches
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.stream.running import Module
+from tests.support.graph.from_onnx.exported_models import without_shapes
+from tests.unit.quantise.weight_sizes import count_weight_bytes
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.int8_weights import change_matrices, round_rows
 from tinymlaas.models.reference import open_reference
-from tinymlaas.models.summary import inspect
 from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
 from tinymlaas.samples.readers import encode_npz
-from tinymlaas.targets import catalog
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
-from tinymlaas.workers.compilers.native.compile_model import build
-
-
-def count_weight_bytes(model: bytes) -> int:
-    found = inspect(model, "model")
-    target = catalog.get("rpi-pico2").capability_class()
-    built = build(found.model, "m", target, Switches(), fmt=found.format, summary=found.summary)
-    return built.weight_bytes
 
 
 def test_rounding_keeps_zeros_and_the_sum_of_each_row():

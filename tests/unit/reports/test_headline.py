@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.web.status.facts import report
+from tests.support.web.status.facts import report
 from tinymlaas.contract.module.coverage import Coverage
 from tinymlaas.contract.module.manifest import Level, RegionUse
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic

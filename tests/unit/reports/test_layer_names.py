@@ -6,15 +6,13 @@ from typing import Any
 
 import pytest
 
-from tests.unit.project.project import ROOT
-from tests.unit.web.status.facts import report
+from tests.support.reports.released_modules import MODULES
+from tests.support.web.status.facts import report
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.module.archive import read_archive
 from tinymlaas.reports.layer_names import rename_layers
 from tinymlaas.running.profiles import profile_of
 from tinymlaas.targets import catalog
-
-MODULES = ROOT / "tests/integration/stored_modules/2026-12"
 
 
 def list_names(

@@ -7,8 +7,8 @@ import re
 import pytest
 from rich.console import Console
 
-from tests.unit.reports.test_layer_names import MODULES
-from tests.unit.web.status.facts import ARCHIVE, order, report
+from tests.support.reports.released_modules import MODULES
+from tests.support.web.status.facts import ARCHIVE, order, report
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.module.timing import WorstCase
 from tinymlaas.contract.results.report import CompileResult, ResultStatus

@@ -1,12 +1,9 @@
 """Names in a model are anything at all: they must be shown as they are."""
 
-import contextlib
-import io
-
 import pytest
 
-from tests.unit.scheduler.facts import summary_of
-from tinymlaas.cli.output import Output
+from tests.support.scheduler.facts import summary_of
+from tests.unit.reports.rendering import shown
 from tinymlaas.contract.models.model import ModelSummary, OperatorUse
 from tinymlaas.contract.module.manifest import Level, RegionUse
 from tinymlaas.contract.results.report import (
@@ -18,14 +15,6 @@ from tinymlaas.contract.results.report import (
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.reports import report_text
 from tinymlaas.reports.render import reports as render
-
-
-def shown(monkeypatch, *parts: object, columns: int = 80) -> str:
-    monkeypatch.setenv("COLUMNS", str(columns))
-    said = io.StringIO()
-    with contextlib.redirect_stdout(said):
-        Output().show(*parts)
-    return said.getvalue()
 
 
 def summary(name: str) -> ModelSummary:

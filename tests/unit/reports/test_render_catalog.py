@@ -1,7 +1,7 @@
 """Boards and compilers on a terminal of 80 columns: no name is broken."""
 
-from tests.unit.reports.test_render import shown
-from tests.unit.scheduler.facts import compiler
+from tests.support.scheduler.facts import compiler
+from tests.unit.reports.rendering import shown
 from tinymlaas.contract.module.compiler import OperatorSupport
 from tinymlaas.reports.render.catalog import boards_table, compilers_table
 from tinymlaas.targets import catalog, xtensa

@@ -1,6 +1,6 @@
 """The table of boards that can run a model."""
 
-from tests.unit.reports.test_render import shown
+from tests.unit.reports.rendering import shown
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict

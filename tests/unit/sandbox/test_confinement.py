@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tests.unit.sandbox import confined_jobs as jobs
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed

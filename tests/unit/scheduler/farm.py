@@ -9,9 +9,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.memory_ports import MemoryPools, MemoryPublisher
-from tests.unit.scheduler.world import MODEL, SERVICE, board, built
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.memory_ports import MemoryPools, MemoryPublisher
+from tests.support.scheduler.world import MODEL, SERVICE, board, built
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.client_messages import JobEnded, JobState

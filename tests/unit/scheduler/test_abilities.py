@@ -7,11 +7,11 @@ import json
 
 import pytest
 
-from tests.unit.project.project import ROOT
-from tests.unit.scheduler import world as simulated
-from tests.unit.scheduler.facts import compiler, inspection, summary
-from tests.unit.scheduler.test_compiler_selection import raced
-from tests.unit.scheduler.world import World, request
+from tests.support.project.project import ROOT
+from tests.support.scheduler import world as simulated
+from tests.support.scheduler.facts import compiler, inspection, summary
+from tests.support.scheduler.races import raced
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding

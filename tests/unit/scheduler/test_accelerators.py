@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler, inspection, summary
-from tinymlaas.contract.device import Core
+from tests.support.scheduler.facts import compiler, inspection, summary
+from tests.support.scheduler.races import CORES, PLAIN, race
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
 from tinymlaas.contract.job.order import CompileOrder, Payload
@@ -18,15 +18,7 @@ from tinymlaas.targets import catalog, speed
 from tinymlaas.targets.check import check_file
 from tinymlaas.workers.compilers import registry
 
-CORES = (Core.CORTEX_M55, Core.HOST)
-PLAIN = compiler(cores=CORES)
 NPU = compiler("ethos-u", cores=CORES, accelerators=("ethos-u55-256",))
-
-
-def race(board: str, *described, asked: str = "auto") -> list:
-    model = Payload.of(b"model", "t")
-    order = CompileOrder(tenant="t", model=model, board=board, compiler=asked)
-    return make_build_work_items(order, inspection(summary()), described, catalog.get(board), str)
 
 
 def test_accelerator_compiler_does_not_affect_other_boards() -> None:

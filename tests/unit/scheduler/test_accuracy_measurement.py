@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.world import World, ended, request
+from tests.support.scheduler.world import World, ended, request
 from tinymlaas.contract.job.client_messages import CompileRequested, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.order import Payload

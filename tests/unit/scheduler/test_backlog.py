@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.world import START, World, request
+from tests.support.scheduler.world import START, World, request
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.jobs.admission import Policy
 

@@ -1,7 +1,7 @@
 import pytest
 from pydantic import ValidationError
 
-from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
+from tests.support.scheduler.facts import BOARD, _digest, compiler, inspection, summary
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
@@ -196,15 +196,6 @@ def test_weights_always_fit_where_memory_is_not_limited() -> None:
     host = CapabilityClass(core=Core.HOST)
     candidate = Candidate(compiler(cores=(Core.HOST,)), "generated")
     assert reasons_against(candidate, summary(1 << 40, Relu=DType.FLOAT32), host) == []
-
-
-def _digest(**changes: object) -> str:
-    facts = summary(Relu=DType.FLOAT32)
-    described = changes.pop("compiler", compiler())
-    kernels, options = changes.pop("kernels", "generated"), changes.pop("options", {"opt": "1"})
-    found = changes.pop("inspection", inspection(facts))
-    whole = {"name": "net", "target": BOARD, "shapes": {"x": (1, 2)}, "service": "s"} | changes
-    return make_job(Candidate(described, kernels, options), found, **whole).action_digest
 
 
 def test_the_action_digest_covers_all_that_can_change_the_module() -> None:

@@ -1,35 +1,11 @@
 import pytest
 
+from tests.support.scheduler.candidate_reports import BUILT, FAILED, REJECTED, VERIFIED, report
 from tinymlaas.contract.results.report import (
-    CandidateReport,
-    CandidateStatus,
     Objective,
     ResultStatus,
 )
 from tinymlaas.scheduler.rules.race_rules import make_compile_result, rank
-
-VERIFIED, BUILT = CandidateStatus.VERIFIED, CandidateStatus.BUILT
-REJECTED, FAILED = CandidateStatus.REJECTED, CandidateStatus.FAILED
-
-
-def report(
-    status: CandidateStatus = VERIFIED,
-    instructions: int | None = None,
-    flash: int | None = None,
-    ram: int | None = None,
-    compiler: str = "cc",
-    reasons: tuple[str, ...] = (),
-) -> CandidateReport:
-    return CandidateReport(
-        compiler=compiler,
-        kernels="generated",
-        status=status,
-        reasons=reasons,
-        action_digest="a" * 64,
-        instructions=instructions,
-        flash_bytes=flash,
-        ram_bytes=ram,
-    )
 
 
 @pytest.mark.parametrize(

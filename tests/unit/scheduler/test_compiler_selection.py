@@ -1,13 +1,12 @@
 """Who races: spares, compilers that sit out, and former names and pools of ours."""
 
-import json
-
 import pytest
 
-from tests.integration.workers.compilers.tflm import fake_tree
-from tests.unit.scheduler import world as simulated
-from tests.unit.scheduler.facts import compiler, inspection, summary_of
-from tests.unit.scheduler.world import START, World, request
+from tests.support.scheduler import world as simulated
+from tests.support.scheduler.facts import compiler, inspection, summary_of
+from tests.support.scheduler.races import REAL, described, farm, notes, raced
+from tests.support.scheduler.world import START, World, request
+from tests.support.workers.compilers.tflm import fake_tree
 from tinymlaas.contract.device import Core, Fpu, Mve
 from tinymlaas.contract.job.jobs import Inspection, Outcome
 from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
@@ -25,33 +24,6 @@ from tinymlaas.workers.compilers.native import plugin as native
 from tinymlaas.workers.compilers.tflm import plugin as real_tflm
 from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tvm import plugin as tvm
-
-REAL = {"cmsis-nn": cmsis_nn, "native": native, "tvm": tvm}
-
-
-def described(name: str, **changes):
-    """The real compilers' cores, kernels and options, with the simulated model's operators."""
-    real = REAL[name].describe()
-    facts = {"kernels": real.kernels, "options": real.options, "variants": ({},)}
-    return compiler(name).model_copy(update={"cores": real.cores, **facts, **changes})
-
-
-def farm(changes: dict[str, dict] | None = None, pools=("native", "tvm"), **more) -> World:
-    def of(name: str):
-        return described(name, **(changes or {}).get(name, {}))
-
-    return World(pools=dict.fromkeys(pools, 1), described=of, **more)
-
-
-def raced(world: World, job: str = "j", **order) -> list[str]:
-    world.submit(request("t", job, **order))
-    world.beats(2000)
-    world.run()
-    return [f"{c.compiler}/{c.kernels}" for c in world.records["t", job].data.result.candidates]
-
-
-def notes(world: World, job: str = "j") -> list[str]:
-    return json.loads(world.records["t", job].notes or "[]")
 
 
 def refuse_all(world: World, **facts) -> None:

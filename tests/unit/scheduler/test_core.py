@@ -7,9 +7,9 @@ from datetime import timedelta
 
 import pytest
 
-from tests.unit.contract.malformed import kinds
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.world import START, Worker, World, request
+from tests.support.contract.malformed import kinds
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.world import CONTROL, START, Worker, World, request
 from tinymlaas.broker.scheduler_source import REQUESTS_AT_ONCE
 from tinymlaas.contract.job.client_messages import JobEnded, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken, Reply
@@ -19,8 +19,6 @@ from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.dispatch.messages import WAKE_ACTION
 from tinymlaas.scheduler.effects import Effect, SaveFinalRecord
 from tinymlaas.scheduler.jobs.admission import Policy
-
-CONTROL = AckToken("control", 1, 7)
 
 
 def states(world: World) -> dict[str, JobState]:

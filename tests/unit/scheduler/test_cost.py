@@ -10,8 +10,8 @@ from types import FrameType
 
 import pytest
 
+from tests.support.scheduler.world import MODEL, SERVICE, World, request
 from tests.unit.scheduler.farm import Farm, scheduler
-from tests.unit.scheduler.world import MODEL, SERVICE, World, request
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, WorkerSeen, WorkerStanding
 from tinymlaas.scheduler.dispatch.pools import LiveWorkers

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.pool_messages import (

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler
+from tests.support.scheduler.facts import compiler
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 from tinymlaas.contract.job.pool_messages import RollCall, RollCalled, WorkerSeen, WorkerStanding
 from tinymlaas.scheduler import effects as do

@@ -6,9 +6,9 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
-from tests.unit.scheduler.test_choice import report
-from tests.unit.scheduler.world import MODEL, World, request
+from tests.support.scheduler.candidate_reports import report
+from tests.support.scheduler.facts import BOARD, compiler, inspection, summary
+from tests.support.scheduler.world import MODEL, World, request
 from tinymlaas.contract.job.client_messages import JobEnd, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskStatus

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 from tinymlaas.contract.job.order import Payload

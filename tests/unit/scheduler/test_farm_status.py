@@ -7,10 +7,10 @@ import json
 import jsonschema
 import pytest
 
-from tests.unit.contract.test_asyncapi import payload
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.test_training import TrainingFarm
-from tests.unit.scheduler.world import World, request
+from tests.support.contract.published_schemas import payload
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.training_farm import TrainingFarm
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.queue_messages import (

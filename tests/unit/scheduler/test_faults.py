@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobName
 from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus

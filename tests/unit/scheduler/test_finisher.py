@@ -10,24 +10,15 @@ from functools import partial
 import pytest
 from pydantic import ValidationError
 
-from tests.unit.scheduler.world import SERVICE, request
-from tinymlaas.contract.digest import sha256
+from tests.support.scheduler.world import SERVICE, request
+from tests.unit.scheduler.finishing_farm import ARCHIVE, FILES, IMAGE, RESULT
 from tinymlaas.scheduler.runtime import file_memory
 from tinymlaas.scheduler.runtime.busy_time import BusyTime
 from tinymlaas.scheduler.runtime.finisher import StoreWriter
-from tinymlaas.scheduler.runtime.finisher_work import StoreResult
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.observed import ObservedStore
-
-ARCHIVE = keys.module_archive(sha256(b"archive"))
-IMAGE = keys.module_image(sha256(b"archive"), sha256(b"image"))
-ENVELOPE = keys.module_envelope(sha256(b"archive"), "1" * 64)
-FILES = {ARCHIVE: b"archive", IMAGE: b"image", ENVELOPE: b"envelope"}
-RESULT = StoreResult(
-    tenant="a", job_id="1", record=b"\xff{}", module=ARCHIVE.sha256, signers=("1" * 64,)
-)
 
 
 class Replicas:

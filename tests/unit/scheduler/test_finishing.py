@@ -6,51 +6,18 @@ import json
 
 import pytest
 
-from tests.unit.scheduler.world import Worker, World, board, built, ended, request
+from tests.support.scheduler.world import World, board, ended, request
+from tests.unit.scheduler.finishing_farm import BUILT, Finishing
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobEnded, JobState
-from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.order import Calibration, Payload
 from tinymlaas.contract.job.pool_messages import TaskSent, TaskStatus
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.jobs.admission import Policy
 
-BUILT = "e" * 64
 LOGITS = {"meanings": {"*": "logits"}}
-
-
-class Finishing(World):
-    """Its workers know the last step, which ends with `status`."""
-
-    status = TaskStatus.DONE
-    notes: tuple[str, ...] = ()
-
-    def _done(self, worker: Worker) -> None:
-        task = worker.task
-        if task.work.kind == "build":
-            report = built(task).report.model_copy(update={"built_digest": BUILT})
-            self.outcomes[task.action] = Outcome(report=report, archive_digest=BUILT)
-        if task.work.kind != "finish":
-            super()._done(worker)
-        elif self.status is TaskStatus.DONE:
-            digest = sha256(task.work.facts.model_dump_json().encode())
-            named = {"action_digest": task.action, "module_digest": digest, "reasons": self.notes}
-            report = self.outcomes[task.work.job.action_digest].report.model_copy(update=named)
-            self.outcomes[task.action] = Outcome(report=report, archive_digest=digest)
-            self.end(worker, TaskStatus.DONE, outcome=self.outcomes[task.action])
-        else:
-            status, self.status = self.status, TaskStatus.DONE
-            self.end(worker, status, reasons=("no space left",))
-
-    def list_kinds(self) -> list[str]:
-        return [task.work.kind for _, _, task in self.started]
-
-    def run_job(self, job_id: str, **order: object):
-        self.events.clear()
-        self.submit(request("a", job_id, **order))
-        return ended(self)[0]
 
 
 def test_where_builds_are_signed_a_job_without_facts_has_no_last_step() -> None:

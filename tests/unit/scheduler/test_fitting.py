@@ -1,7 +1,7 @@
 import pytest
 
-from tests.unit.scheduler.facts import BOARD, compiler
-from tests.unit.scheduler.test_choice import BUILT, REJECTED, VERIFIED, report
+from tests.support.scheduler.candidate_reports import BUILT, REJECTED, VERIFIED, report
+from tests.support.scheduler.facts import BOARD, compiler
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.module.manifest import Level

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tests.unit.scheduler.world import World, board, request
+from tests.support.scheduler.world import World, board, request
 from tinymlaas.contract.job.client_messages import JobState
 
 

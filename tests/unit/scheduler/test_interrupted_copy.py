@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler.test_finisher import ARCHIVE, FILES, IMAGE, RESULT
+from tests.unit.scheduler.finishing_farm import ARCHIVE, FILES, IMAGE, RESULT
 from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore

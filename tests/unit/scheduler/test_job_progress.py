@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.unit.scheduler.test_quantised_variants import calibrated
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.world import World, request
+from tests.unit.scheduler.calibrated_jobs import calibrated
 from tinymlaas.client.compilation import _follow_farm_job
 from tinymlaas.contract.codes import Message
 from tinymlaas.contract.job.client_messages import (

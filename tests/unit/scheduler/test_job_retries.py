@@ -9,8 +9,8 @@ from unittest.mock import patch
 
 import pytest
 
+from tests.support.scheduler.world import START, World, request
 from tests.unit.scheduler.farm import Farm, scheduler
-from tests.unit.scheduler.world import START, World, request
 from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus

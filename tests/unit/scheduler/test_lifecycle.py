@@ -6,9 +6,9 @@ import re
 from pathlib import Path
 from typing import Any
 
-from tests.unit.scheduler.test_board_timing import MODELLED, Lab, module
-from tests.unit.scheduler.test_compression import Farm, lossy
-from tests.unit.scheduler.world import Worker, ended
+from tests.support.scheduler.compressing_farm import Farm, lossy
+from tests.support.scheduler.world import Worker, ended
+from tests.unit.scheduler.board_lab import MODELLED, Lab, module
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.module.timing import Work

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.scheduler.world import CONTROL, World, request
 from tests.unit.scheduler.farm import Farm, scheduler
-from tests.unit.scheduler.test_core import CONTROL
-from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobName
 from tinymlaas.scheduler.effects import Effect, SaveFinalRecord
 from tinymlaas.scheduler.jobs.admission import Policy

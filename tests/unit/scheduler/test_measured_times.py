@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.world import Worker, World, built, ended, request
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.world import Worker, World, built, ended, request
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding

@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from tests.unit.scheduler import world as worlds
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler import world as worlds
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.job_status import finished_job_status
 from tinymlaas.contract.job.jobs import Inspection

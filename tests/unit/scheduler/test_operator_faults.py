@@ -7,8 +7,8 @@ from datetime import timedelta
 
 import pytest
 
-from tests.unit.scheduler.test_outages import build_all, slow, standing, wait
-from tests.unit.scheduler.world import SERVICE, START, World, built, ended, request
+from tests.support.scheduler.outages import DENIED, begun, build_all, deny, slow, standing, wait
+from tests.support.scheduler.world import SERVICE, START, World, built, ended, request
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.faults import Cause, Fault
 from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
@@ -16,7 +16,6 @@ from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.dispatch.faults import PoolKeys
 from tinymlaas.scheduler.jobs.admission import Policy
 
-DENIED = Fault(cause=Cause.STORE_DENIED, summary="the store denies it")
 UNTRUSTED = Fault(cause=Cause.UNTRUSTED_KEY, summary="the key is unknown")
 NO_START = Fault(cause=Cause.WORKER_START, summary="a worker cannot start: no sandbox")
 KEY = "a" * 64
@@ -31,18 +30,6 @@ class Keys(PoolKeys):
 
     def names(self, pool: str) -> bool:
         return self.named
-
-
-def begun(world: World, **order: object) -> World:
-    slow(world).submit(request("a", "1", **order))
-    world.settle()
-    return world
-
-
-def deny(world: World) -> None:
-    world.end(
-        world.workers[0], TaskStatus.RETRY, fault=DENIED, waits_for=DENIED.waiting_status_text("cc")
-    )
 
 
 def test_operator_fault_persists_during_retries_and_clears_on_success() -> None:

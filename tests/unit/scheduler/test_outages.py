@@ -6,44 +6,17 @@ from datetime import timedelta
 
 import pytest
 
-from tests.unit.scheduler import world as worlds
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.world import SERVICE, START, World, board, ended, request
-from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding, JobState
-from tinymlaas.contract.job.delivery import Reply
+from tests.support.scheduler import world as worlds
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.outages import BROKER, STORE, build_all, slow, standing, wait
+from tests.support.scheduler.world import SERVICE, START, World, board, ended, request
+from tinymlaas.contract.job.client_messages import JobChanged, JobState
 from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerStanding
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.scheduler.farm_status import farm_overview
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.ports import Unreachable
 from tinymlaas.scheduler.runtime.pending_calls import PendingCalls
-
-STORE, BROKER = "the store, which does not answer", "RabbitMQ, which does not answer"
-
-
-def wait(world: World, seconds: int, step: int = 1) -> None:
-    for _ in range(0, seconds, step):
-        world.now += step
-        world.beat()
-        world.settle()
-
-
-def standing(world: World) -> JobStanding:
-    world.core.answer_status_query(JobName(tenant="a", job_id="1"), Reply("reply.me"))
-    world.settle()
-    return world.replies[-1][1].data
-
-
-def slow(world: World) -> World:
-    """Return `world` with builds that end only when the test says so."""
-    world.seconds_of = lambda task: 1e9
-    return world
-
-
-def build_all(world: World) -> None:
-    for worker in world.workers:
-        if worker.task is not None:
-            world.end(worker, TaskStatus.DONE, outcome=worlds.built(worker.task))
 
 
 def test_task_waits_out_a_long_outage_and_its_job_says_why() -> None:

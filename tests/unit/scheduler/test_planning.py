@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler.world import request
+from tests.support.scheduler.world import request
 from tinymlaas.contract.job.order import Calibration, CompileOrder, Payload
 from tinymlaas.scheduler.work_items import (
     WorkItem,

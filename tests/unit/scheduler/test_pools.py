@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.world import SERVICE, Worker, World, request
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.world import SERVICE, Worker, World, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription, WorkerStanding

@@ -8,14 +8,14 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.unit.scheduler import world as worlds
-from tests.unit.scheduler.facts import quantisation
-from tests.unit.scheduler.world import World, built, ended, request
+from tests.support.scheduler import world as worlds
+from tests.support.scheduler.facts import quantisation
+from tests.support.scheduler.world import World, built, ended, request
+from tests.unit.scheduler.judged_jobs import DATA, LABELS, SAMPLES, compared, recall
 from tinymlaas.compression.judging import summarise_loss
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import JudgeTask, QuantiseTask
 from tinymlaas.contract.models.evaluation import Evaluation, MetricLimit, MetricName
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
@@ -28,19 +28,7 @@ from tinymlaas.evaluate.meanings import Context
 from tinymlaas.scheduler.rules.quality import QualityChecks, check_own_arithmetic
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 
-SAMPLES, DATA = Payload.of(b"samples", "a"), Payload.of(b"data", "a")
-LABELS = np.repeat([0, 1], [900, 100])
 WIDER = (LayerPrecision(operator="SUB", origin="", dtype=DType.FLOAT32, reason="its input"),)
-
-
-def missing(faults: int) -> list[np.ndarray]:
-    """Return the answers of a model that misses so many of the 100 faults."""
-    return [np.r_[np.zeros(900 + faults, int), np.ones(100 - faults, int)]]
-
-
-def compared(before: int | None, after: int, labels: np.ndarray | None = LABELS) -> Evaluation:
-    context = Context(["y"], labels=labels, classes=["ok", "fault"])
-    return evaluate(None if before is None else missing(before), missing(after), context)
 
 
 def world_with(evaluation: Evaluation | None, layers: Any = None, **more: Any) -> World:
@@ -57,10 +45,6 @@ def raced(
     end, candidates = ended(world)
     assert end.result is not None
     return end, None if end.result.chosen is None else candidates[end.result.chosen], candidates
-
-
-def recall(bound: float) -> dict[str, Any]:
-    return {"metrics": [{"name": "recall", "part": "fault", "bound": bound}]}
 
 
 @pytest.mark.parametrize("labels", [LABELS, None])

@@ -6,21 +6,17 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.facts import quantisation
-from tests.unit.scheduler.world import MODEL, World, ended, request
-from tinymlaas.contract.job.client_messages import CompileRequested, JobName, JobState
+from tests.support.scheduler.facts import quantisation
+from tests.support.scheduler.world import MODEL, World, ended, request
+from tests.unit.scheduler.calibrated_jobs import SAMPLES, calibrated
+from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.order import Calibration, Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
 from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationOutcome
 from tinymlaas.contract.results.report import CandidateStatus
 
-SAMPLES = Payload.of(b"samples", "a")
 UNSUPPORTED = {"refused": True, "unsupported": True, "reasons": ("Einsum has no integer form",)}
-
-
-def calibrated(job: str, only: bool = False, **changes: Any) -> CompileRequested:
-    return request("a", job, calibration={"samples": SAMPLES, "only": only}, **changes)
 
 
 def kinds(world: World) -> list[str]:

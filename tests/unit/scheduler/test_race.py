@@ -7,8 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tests.unit.scheduler.facts import quantisation, summary
-from tests.unit.scheduler.test_choice import BUILT, FAILED, REJECTED, VERIFIED, report
+from tests.support.scheduler.candidate_reports import BUILT, FAILED, REJECTED, VERIFIED, report
+from tests.support.scheduler.facts import quantisation, summary
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.requests.race import NEAR, Limits, Race

@@ -1,7 +1,7 @@
 import pytest
 
-from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
-from tests.unit.scheduler.test_choice import FAILED, REJECTED, VERIFIED, report
+from tests.support.scheduler.candidate_reports import FAILED, REJECTED, VERIFIED, report
+from tests.support.scheduler.facts import BOARD, compiler, inspection, summary
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.results.history import RaceRecord

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.job.client_messages import JobName, StatusAsked
 from tinymlaas.contract.job.delivery import AckToken, Delivery

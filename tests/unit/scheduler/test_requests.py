@@ -2,38 +2,24 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 
 import pytest
 from pydantic import TypeAdapter
 
-from tinymlaas.contract.job.delivery import AckToken, Delivery
-from tinymlaas.contract.job.order import BoardName, CompileOrder, Payload
+from tests.support.scheduler.amqp_orders import job_for, order_for
+from tinymlaas.contract.job.order import BoardName
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import MalformedMessage
-from tinymlaas.scheduler.jobs.job import FarmJob, read_order
-from tinymlaas.scheduler.jobs.requests import read_request
-from tinymlaas.scheduler.runtime.in_memory import SystemClock
+from tinymlaas.scheduler.jobs.job import read_order
 from tinymlaas.targets import board_table, catalog
 from tinymlaas.web.api.job_routes import _board_name_or_profile
 
 SPELLINGS = ["STM32G474RE", "NUCLEO-G474RE", "Arduino Nano", "esp32-s3+psram=8M", "nRF52840"]
 SPELLINGS += ["nrf52840dk/nrf52840", "nucleo_l4r5zi"]
 SPELLINGS += [name.upper() for name in catalog.builtin_board_names()[::8]]
-
-
-def job_for(**fields: object) -> FarmJob:
-    data = {"tenant": "acme", "model": Payload.of(b"x", "acme").model_dump(), **fields}
-    event = {"type": "tinymlaas.compile.request.v1", "source": "/test", "id": "job", "data": data}
-    delivery = Delivery(AckToken("requests", 0, 1), json.dumps(event).encode())
-    return read_request(delivery, SystemClock())[0]
-
-
-def order_for(board: str) -> CompileOrder:
-    return read_order(job_for(board=board).order)
 
 
 @pytest.mark.parametrize(

@@ -6,48 +6,13 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.test_finishing import Finishing
-from tests.unit.scheduler.world import SERVICE, Worker, World, ended, request
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.world import SERVICE, Worker, World, ended, request
+from tests.unit.scheduler.finishing_farm import Finishing
+from tests.unit.scheduler.updating_farm import NEW, Updating
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
 from tinymlaas.scheduler.jobs.admission import Policy
-
-NEW = "service-2"
-
-
-class Updating(World):
-    """Workers refuse tasks of another version, and send a heartbeat before and after each task.
-
-    Idle workers get tasks in turn (rabbitmq.com/tutorials/tutorial-two-python, "Round-robin
-    dispatching").
-    """
-
-    refusals = 0
-    deaf = ""  # a worker that sends heartbeats but takes no task
-
-    def dispatch(self) -> None:
-        for worker in [*self.workers]:
-            queue = self.queues.get(worker.pool)
-            if worker.task is None and queue and worker.name != self.deaf:
-                self.workers.remove(worker)
-                self.workers.append(worker)
-                worker.task, worker.deliveries = queue.popleft()[0], 1
-                self._hello(worker)
-                self._start(worker)
-
-    def _start(self, worker: Worker) -> None:
-        assert worker.task is not None
-        if worker.task.service == worker.service:
-            super()._start(worker)
-            return
-        self.refusals += 1
-        life = worker.life
-        self.at(self.now + 0.02, lambda: worker.life == life and self.end(worker, TaskStatus.STALE))
-
-    def end(self, worker: Worker, status: TaskStatus, **facts: Any) -> None:
-        super().end(worker, status, **facts)
-        self._hello(worker)
 
 
 def updating(old: int, new: int, **more: Any) -> Updating:

@@ -7,7 +7,7 @@ from collections import deque
 
 import pytest
 
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.scheduler.jobs import saved_cancellations

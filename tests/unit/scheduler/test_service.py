@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from tests.unit.contract.malformed import kinds
+from tests.support.contract.malformed import kinds
+from tests.support.scheduler.memory_ports import MemoryPublisher
+from tests.support.scheduler.world import MODEL, SERVICE, board, request
 from tests.unit.scheduler.farm import Farm, scheduler
-from tests.unit.scheduler.memory_ports import MemoryPublisher
-from tests.unit.scheduler.world import MODEL, SERVICE, board, request
 from tinymlaas.broker.errors import BrokerUnavailable, QueueRefused
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import (

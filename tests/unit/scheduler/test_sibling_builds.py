@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.world import World, board, request
+from tests.support.scheduler.world import World, board, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.pool_messages import TaskStatus

@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.unit.scheduler.test_outages import standing, wait
-from tests.unit.scheduler.world import SERVICE, Worker, World, request
+from tests.support.scheduler.outages import standing, wait
+from tests.support.scheduler.world import SERVICE, Worker, World, request
 from tinymlaas.contract.errors import MachineFault, ToolNotInstalled
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.faults import Cause, Fault

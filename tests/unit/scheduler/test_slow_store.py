@@ -7,8 +7,8 @@ from functools import partial
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.world import World, request
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.ports import OrderFacts

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.scheduler.test_choice import VERIFIED, report
+from tests.support.scheduler.candidate_reports import VERIFIED, report
 from tinymlaas.contract.module.manifest import RegionUse
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import Objective

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.unit.scheduler.world import SERVICE, request
+from tests.support.scheduler.world import SERVICE, request
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tests.unit.scheduler.test_compiler_selection import raced
-from tests.unit.scheduler.test_waiting_variants import SAME, farm
-from tests.unit.scheduler.world import World
+from tests.support.scheduler.races import raced
+from tests.support.scheduler.world import World
+from tests.unit.scheduler.variants_farm import SAME, farm
 from tinymlaas.scheduler import effects as do
 
 

@@ -8,8 +8,8 @@ from datetime import timedelta
 
 import pytest
 
+from tests.support.scheduler.world import START, World, request
 from tests.unit.scheduler.farm import Farm, FlakyStore, scheduler
-from tests.unit.scheduler.world import START, World, request
 from tinymlaas.contract.job.client_messages import CancelRequested, JobEnded, JobName, JobState
 from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.wire import parse

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.scheduler import effects as do

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler.test_outages import slow, wait
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.outages import slow, wait
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 

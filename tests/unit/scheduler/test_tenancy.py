@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler.world import SERVICE, World, request
+from tests.support.scheduler.world import SERVICE, World, request
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import (
     CancelRequested,

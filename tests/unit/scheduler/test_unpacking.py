@@ -6,8 +6,8 @@ from dataclasses import dataclass
 
 import pytest
 
-from tests.unit.scheduler.test_training import TRAINED, TrainingFarm
-from tests.unit.scheduler.world import Worker, ended, request
+from tests.support.scheduler.training_farm import TRAINED, TrainingFarm
+from tests.support.scheduler.world import Worker, ended, request
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobEnded, JobState

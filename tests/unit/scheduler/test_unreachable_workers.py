@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 import pytest
 
-from tests.unit.scheduler.world import SERVICE, World, request
+from tests.support.scheduler.world import SERVICE, World, request
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import (
     PoolTask,

@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.unit.scheduler.world import Worker, World, request
+from tests.support.scheduler.world import Worker, World, request
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import PoolTask
 from tinymlaas.scheduler.dispatch.worker_deaths import DEATHS, Death, RecentDeaths, is_guilty

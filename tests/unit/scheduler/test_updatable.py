@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler, inspection, summary
+from tests.support.scheduler.facts import compiler, inspection, summary
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.test_outages import BROKER, wait
-from tests.unit.scheduler.test_rolling_update import NEW, Updating
-from tests.unit.scheduler.world import SERVICE, Worker, board, request
+from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.outages import BROKER, wait
+from tests.support.scheduler.world import SERVICE, Worker, board, request
+from tests.unit.scheduler.updating_farm import NEW, Updating
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken

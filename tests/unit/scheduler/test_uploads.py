@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 from functools import partial
 
+from tests.support.scheduler.world import request
 from tests.unit.scheduler.farm import Farm, FlakyStore, scheduler
-from tests.unit.scheduler.world import request
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.scheduler.runtime.fair_threads import FairThreads
 from tinymlaas.storage.keys import Key

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler import world as simulated
-from tests.unit.scheduler.test_compiler_selection import farm, raced
-from tests.unit.scheduler.world import World
+from tests.support.scheduler import world as simulated
+from tests.support.scheduler.races import farm, raced
+from tests.support.scheduler.world import World
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, name_of
 

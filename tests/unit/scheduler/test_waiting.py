@@ -8,8 +8,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.scheduler.test_lanes import LONG, Lanes, lanes
-from tests.unit.scheduler.world import SERVICE, World, board, request
+from tests.support.scheduler.world import SERVICE, World, board, request
+from tests.unit.scheduler.lanes_farm import LONG, Lanes, lanes
 from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStanding

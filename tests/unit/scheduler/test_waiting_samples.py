@@ -7,8 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.test_quality import DATA, compared, recall
-from tests.unit.scheduler.test_waiting_floats import (
+from tests.unit.scheduler.float_and_int8_farm import (
     CYCLES,
     FLOAT,
     INT8,
@@ -19,6 +18,7 @@ from tests.unit.scheduler.test_waiting_floats import (
     missing_faults,
     winner_of,
 )
+from tests.unit.scheduler.judged_jobs import DATA, compared, recall
 from tinymlaas.contract.job.jobs import VariantEstimate
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.manifest import Numerics

@@ -14,7 +14,7 @@ import pytest
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.board_times import BoardTime

@@ -15,7 +15,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from securesystemslib.dsse import Envelope as PeerEnvelope
 from securesystemslib.signer import SSlibKey
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.signing.bundle import bundle_name, sigstore_bundle
 from tinymlaas.signing.keys import LocalSigner

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.module.archive import read_archive
 from tinymlaas.signing import dsse, provenance
 from tinymlaas.signing.permission import SigningPolicy, SigningRefused

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.module import archive_changes, stored_zip
 from tinymlaas.module.archive import MANIFEST_PATH, encode_manifest, read_archive

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from pydantic import ValidationError
 
-from tests.unit.signing.keyrings import DAY, NOW, ROOT, entry, keyring, retiring, revoked
+from tests.support.signing.keyrings import DAY, NOW, ROOT, entry, keyring, retiring, revoked
 from tinymlaas.contract.digest import canonical_json
 from tinymlaas.contract.errors import StoreError, VerificationError
 from tinymlaas.signing import dsse

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.signing.keyrings import DAY
+from tests.support.signing.keyrings import DAY
 from tests.unit.storage import processes
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
 from tinymlaas.settings import Settings, from_environment

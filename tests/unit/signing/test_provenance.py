@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.signing.keys import LocalSigner

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.contract.errors import Failure, RetryableFailure, StoreError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.settings import Settings

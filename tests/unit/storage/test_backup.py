@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.storage.stored_modules import store_module
+from tests.support.storage.stored_modules import store_module
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage import keys

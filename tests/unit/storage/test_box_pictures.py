@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.unit.storage.tenant_jobs import erase_lab, paths, run_job, upload
-from tests.unit.storage.test_erasure import Bucket
+from tests.support.storage.tenant_jobs import erase_lab, paths, run_job, upload
+from tests.unit.storage.recording_bucket import Bucket
 from tinymlaas.contract.digest import sha256
 from tinymlaas.storage import keys
 from tinymlaas.storage.box_pictures import BoxPicture, box_picture_key

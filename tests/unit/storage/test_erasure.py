@@ -3,40 +3,17 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.unit.storage.tenant_jobs import CORE, erase_lab, paths, run_job, upload
+from tests.support.storage.tenant_jobs import CORE, erase_lab, paths, run_job, upload
+from tests.unit.storage.recording_bucket import Bucket
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.patterns import TENANT
 from tinymlaas.storage import keys
 from tinymlaas.storage.erasure import erase, find_remains, plan_erasure
-from tinymlaas.storage.memory import MemoryStore
-
-
-class Bucket(MemoryStore):
-    """Has what erasure needs of an `S3Store`. It keeps versions of deleted objects."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.versions: list[tuple[str, int]] = []
-
-    def paths(self, prefix: str) -> Iterator[tuple[str, int]]:
-        return ((info.key.path, info.size) for info in self.list(prefix))
-
-    def delete(self, key: keys.Key) -> bool:
-        self.versions += [(key.path, info.size) for info in [self.head(key)] if info]
-        return super().delete(key)
-
-    def delete_prefix(self, prefix: str) -> None:
-        for info in self.list(prefix):
-            Bucket.delete(self, info.key)  # one request, which tests do not interrupt
-
-    def earlier_versions(self) -> Iterator[tuple[str, int]]:
-        return iter(self.versions)
 
 
 @pytest.fixture

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from tests.unit.scheduler.test_training import TRAINED
+from tests.support.scheduler.training_farm import TRAINED
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.unpacking import UnpackedFile

@@ -7,32 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.devices.images import signed
-from tests.unit.devices.test_fleet_client import M55
-from tests.unit.devices.test_image_format import IMAGE
-from tests.unit.storage.stored_modules import SIGNER, keys_in, store_module, sweep_years_later
+from tests.support.storage.rollouts import roll_out
+from tests.support.storage.stored_modules import keys_in, store_module, sweep_years_later
 from tinymlaas.checks.audit.affected import search
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage import fleet_store, keys, pins
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.pins import PinStore
-from tinymlaas.storage.port import ObjectStore
-
-
-def roll_out(store: ObjectStore, tenant: str, model: str, version: int = 4) -> tuple[Fleet, str]:
-    """Start a rollout of an image of `model` to one device; return the fleet and its id."""
-    stored = FleetStore(store, tenant)
-    device = DeviceStatus(facts=DeviceFacts(name="pump", **M55), online=True)
-    stored.write_devices(DeviceList(devices=[device]))
-    fleet = Fleet(stored)
-    return fleet, fleet.start_images(
-        [signed(IMAGE, SIGNER, version, model_digest=model)]
-    ).rollout_id
 
 
 def test_pinned_job_keeps_its_module_evidence_and_record_until_unpinned() -> None:

@@ -7,7 +7,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.unit.storage.stored_modules import Stored, keys_in, store_module, sweep_years_later
+from tests.support.storage.stored_modules import Stored, keys_in, store_module, sweep_years_later
+from tests.unit.storage.derived_records import Derived
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.storage import keys
@@ -116,12 +117,6 @@ def test_old_module_is_kept_while_a_job_for_its_model_may_run(signed: bool) -> N
     assert set(sweep(store, timedelta(days=30), now + timedelta(hours=1)).removed) == other.evidence
     sweep(store, timedelta(days=30), now + timedelta(days=1))
     assert keys_in(store) == {upload, keys.blob(found.model)}
-
-
-class Derived(Model):
-    """Like the outcome of a quantisation, it names only the model that was made."""
-
-    model_digest: str
 
 
 @pytest.mark.parametrize("how", ["quantised", "compressed"])

@@ -6,8 +6,8 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.unit.storage.stored_modules import keys_in, store_module
-from tests.unit.storage.test_retention import Derived
+from tests.support.storage.stored_modules import keys_in, store_module
+from tests.unit.storage.derived_records import Derived
 from tinymlaas.contract.digest import sha256
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import write_derived_record

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from tests.support import processes
+from tests.support.project.project import ROOT
 from tests.support.waiting import eventually
-from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian, guardian_program
 
 # Starts a session that writes on and on into a scratch folder, and says so.

@@ -8,7 +8,7 @@ import sys
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 # Orphans come to it as to a first process, of which it asks only whether it is called 1.
 CODE = """

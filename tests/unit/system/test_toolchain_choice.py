@@ -6,7 +6,7 @@ import os
 
 import pytest
 
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas import Client
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import ToolNotInstalled, UsageError

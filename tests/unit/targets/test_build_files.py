@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.targets.test_parts import KIB, MHZ, sizes
+from tests.unit.targets.units import KIB, MHZ, sizes
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import Path
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.device import Core, DeviceProfile, MemoryRegion
 from tinymlaas.targets.check import check_file
 

@@ -7,19 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.unit.targets.units import KIB, MHZ, sizes
 from tinymlaas.client.orders import make_order
-from tinymlaas.contract.device import Core, DeviceProfile, FloatAbi, Fpu, MemoryKind
+from tinymlaas.contract.device import Core, DeviceProfile, FloatAbi, Fpu
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.targets import catalog, check, derived_profiles, families, profile_text
 from tinymlaas.targets.overrides import Overrides
-
-MHZ, KIB = 10**6, 1024
-
-
-def sizes(profile: DeviceProfile) -> tuple[float, ...]:
-    target = profile.capability_class()
-    return tuple((target.capacity(kind) or 0) / KIB for kind in MemoryKind)
 
 
 def chip(number: str) -> DeviceProfile:

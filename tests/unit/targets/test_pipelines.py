@@ -2,14 +2,11 @@
 
 import pytest
 
+from tests.support.targets.machine_code import code
 from tinymlaas.targets.cores import record_of
-from tinymlaas.targets.instructions import decode_riscv, decode_thumb
+from tinymlaas.targets.instructions import decode_riscv
 from tinymlaas.targets.pipelines import Rv32, count_cycles
 from tinymlaas.verify.cycles import msp430
-
-
-def code(text, decode=decode_thumb):
-    return [decode(*line.strip().partition(" ")[::2], 4) for line in text.split(";")]
 
 
 def count_loop_cycles(core, text, iterations):

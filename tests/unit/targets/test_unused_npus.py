@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.scheduler.test_requests import order_for
+from tests.support.scheduler.amqp_orders import order_for
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.reports.render.catalog import unused_npu_lines
 from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes

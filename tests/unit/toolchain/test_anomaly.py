@@ -5,8 +5,8 @@ import subprocess
 import numpy as np
 import pytest
 
-from tests.unit.graph.from_onnx.test_selection import FLOAT, model, node
-from tests.unit.toolchain.handmade import compiled, tensor
+from tests.support.graph.from_onnx.onnx_builders import FLOAT, model, node
+from tests.support.toolchain.handmade import compiled, tensor
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Interval
 from tinymlaas.contract.module.anomaly import AnomalyThreshold, find_reconstruction_output

@@ -1,6 +1,6 @@
 import pytest
 
-from tests.unit.toolchain.handmade import DENSE, INTEGER, compiled, tensor
+from tests.support.toolchain.handmade import DENSE, INTEGER, compiled, tensor
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.tensors import DType
 from tinymlaas.toolchain import c_interface

@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.module.test_image import IMAGE
-from tests.unit.toolchain.test_c_weights import CODE_ID, STRICT, tensors
+from tests.support.module.example_image import IMAGE
+from tests.unit.toolchain.weights_header import CODE_ID, STRICT, tensors
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.contract.front_ends.features import front_end

@@ -7,19 +7,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.module.test_image import IMAGE
+from tests.support.module.example_image import IMAGE
+from tests.unit.toolchain.weights_header import CODE_ID, STRICT, tensors
 from tinymlaas.contract.front_ends.stream import Detector, Stream, StreamRequest
 from tinymlaas.contract.models.evaluation import Interval
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
-from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
-from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+from tinymlaas.contract.module.compiler import ArenaPlan, Compiled
 from tinymlaas.models.class_names import Decision
 from tinymlaas.module import image
 from tinymlaas.module.weights_image import Weights, with_weights
 from tinymlaas.toolchain.c_interface import generate_header
 
-CODE_ID = bytes(range(32)).hex()
-STRICT = ("-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Wshadow", "-Werror")
 MAIN = """
 #include <stdio.h>
 static unsigned char slot[1024];
@@ -41,12 +39,6 @@ int main(void) {
 }
 """
 LINKED = "31|5 -128 127|2.5|yes 0 1|1|0.5|12 3 4 1"
-
-
-def tensors(*scales: tuple[float, int]) -> list[ArenaTensor]:
-    steps = (Quantization(scale=scale, zero_point=zero) for scale, zero in scales)
-    specs = (TensorSpec(name="t", shape=(2,), dtype=DType.INT8, quantization=q) for q in steps)
-    return [ArenaTensor(spec=spec, offset=2 * at) for at, spec in enumerate(specs)]
 
 
 def write_header(folder: Path) -> None:

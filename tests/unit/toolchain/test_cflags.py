@@ -1,6 +1,6 @@
 import pytest
 
-from tests.unit.toolchain.handmade import TARGETS
+from tests.support.toolchain.handmade import TARGETS
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu, Mve
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.toolchain.cflags import check_extra_flags, machine_flags

@@ -4,9 +4,9 @@ import subprocess
 
 import pytest
 
-from tests.unit.compiler.operators.test_dilation_uint8_and_detection import detector
-from tests.unit.graph.from_onnx.test_selection import FLOAT, INT, model, node
-from tests.unit.toolchain.handmade import compiled
+from tests.support.compiler.operators.litert_cases import detector
+from tests.support.graph.from_onnx.onnx_builders import FLOAT, INT, model, node
+from tests.support.toolchain.handmade import compiled
 from tinymlaas.contract.models.classes import find_classification_output
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec

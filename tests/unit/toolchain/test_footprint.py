@@ -1,6 +1,6 @@
 import pytest
 
-from tests.unit.toolchain.handmade import memory, region
+from tests.support.toolchain.handmade import memory, region
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.toolchain.elf_image import ModuleBytes, Section

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.integration.workers.compilers.tflm import fake_tree
+from tests.support.workers.compilers.tflm import fake_tree
 from tinymlaas.targets import catalog
 from tinymlaas.toolchain import object_cache
 from tinymlaas.toolchain.kernel_objects import KernelLibrary

@@ -41,3 +41,27 @@ def make_request(recordings, rate=50.0, board="nucleo-l4r5zi", *, is_audio=False
     data = replace(number_classes_and_groups(recordings), rate=rate, is_audio=is_audio)
     profile = catalog.get(board)
     return TrainingRequest(data, profile.capability_class(), profile.timing, **fields)
+
+
+def make_takes(names, *, shuffled=False):
+    """Return takes of 80 readings, with a burst of their class's tone from 30 to 54."""
+    random = np.random.default_rng(0)
+    takes = []
+    for at in range(32 * len(names)):
+        kind = at % len(names)
+        readings = 0.02 * random.standard_normal((80, 2))
+        readings[30:54] += make_tone(kind, 24, random, 2)
+        name = random.choice(names) if shuffled else names[kind]
+        takes.append(make_recording(readings, name, f"{name}/{at}"))
+    return takes
+
+
+def list_readings(data):
+    return {row.tobytes() for each in data.recordings for row in each.readings}
+
+
+def write_table(folder, headings, cells_of):
+    values = np.random.default_rng(0).random((120, 2))
+    rows = [f"{a},{b},{cells_of(at)}" for at, (a, b) in enumerate(values)]
+    (folder / "log.csv").write_text("\n".join([f"a,b,{headings}", *rows, ""]))
+    return folder / "log.csv"

@@ -7,9 +7,14 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.training.recordings import make_recording, make_request, make_windows
-from tests.unit.training.test_search import run_file
-from tests.unit.training.test_streams import list_readings, make_takes
+from tests.unit.training.recordings import (
+    list_readings,
+    make_recording,
+    make_request,
+    make_takes,
+    make_windows,
+)
+from tests.unit.training.trained_files import run_file
 from tinymlaas.contract.module.training_report import EventCounts, StreamReport
 from tinymlaas.training import search
 from tinymlaas.training.known_groups import hold_out_latest

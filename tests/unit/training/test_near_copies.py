@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from scipy.ndimage import gaussian_filter1d
 
+from tests.unit.training.example_reports import make_report
 from tests.unit.training.recordings import make_recording, make_request
-from tests.unit.training.test_units import make_report
 from tinymlaas.contract.codes import Code
 from tinymlaas.samples.readers.training_sets import near_copies
 from tinymlaas.training.data_checks import split_into_folds, split_recordings

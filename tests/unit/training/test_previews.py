@@ -8,8 +8,7 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.unit.training.recordings import make_recording, make_request, make_tone
-from tests.unit.training.test_verdict import write_table
+from tests.unit.training.recordings import make_recording, make_request, make_tone, write_table
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.reports.training import list_sketch_lines
 from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings

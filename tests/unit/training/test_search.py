@@ -6,37 +6,21 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from ai_edge_litert.interpreter import Interpreter
 from scipy.stats import chi2
 
 import tinymlaas
 from tests.unit.training.recordings import make_recording, make_request, make_tone, make_windows
+from tests.unit.training.trained_files import run_file
 from tinymlaas.contract.errors import DoesNotFit
 from tinymlaas.graph import from_tflite
-from tinymlaas.models.onnx.ort import ort
 from tinymlaas.training import search
 from tinymlaas.training.detectors import choose_limit
-from tinymlaas.training.model_files import INPUT, TrainedModelFile
+from tinymlaas.training.model_files import TrainedModelFile
 from tinymlaas.training.request import Design
 from tinymlaas.training.search import train_model
 
 SPECTRUM = {"kind": "motion", "sample_rate": 50, "axes": 2, "window": 32, "fft": 16}
 SPECTRUM["resolution"] = [0.5, 1e-7]
-
-
-def run_file(result, windows):
-    x = tinymlaas.compute_features(dict(result.features), windows) if result.features else windows
-    if result.format == "onnx":
-        session = ort.InferenceSession(result.model)
-        return np.vstack([session.run(None, {INPUT: row.reshape(1, -1)})[0] for row in x])
-    run = Interpreter(model_content=result.model)
-    run.allocate_tensors()
-    outputs = []
-    for row in x:
-        run.set_tensor(run.get_input_details()[0]["index"], row[None])
-        run.invoke()
-        outputs.append(run.get_tensor(run.get_output_details()[0]["index"]))
-    return np.vstack(outputs)
 
 
 def in_odd_units(windows):

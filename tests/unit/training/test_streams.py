@@ -7,7 +7,13 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.training.recordings import make_recording, make_request, make_tone
+from tests.unit.training.recordings import (
+    list_readings,
+    make_recording,
+    make_request,
+    make_takes,
+    make_tone,
+)
 from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
@@ -19,19 +25,6 @@ from tinymlaas.training.streams.search import train_detector
 from tinymlaas.training.streams.splicing import LabelledSignal, SplicedEvent, make_streams
 
 DESIGN = Design(window=20, axes=1, outputs=3, family="stream", hop=1)
-
-
-def make_takes(names, *, shuffled=False):
-    """Return takes of 80 readings, with a burst of their class's tone from 30 to 54."""
-    random = np.random.default_rng(0)
-    takes = []
-    for at in range(32 * len(names)):
-        kind = at % len(names)
-        readings = 0.02 * random.standard_normal((80, 2))
-        readings[30:54] += make_tone(kind, 24, random, 2)
-        name = random.choice(names) if shuffled else names[kind]
-        takes.append(make_recording(readings, name, f"{name}/{at}"))
-    return takes
 
 
 def make_log():
@@ -70,10 +63,6 @@ def test_a_labelled_log_is_divided_between_events_and_played_as_recorded():
     assert all(each.is_recorded for each in streams)
     assert sum(each.length for each in streams) == 32 * 80
     assert [x.active_length for each in streams for x in each.events] == [24] * 32
-
-
-def list_readings(data):
-    return {row.tobytes() for each in data.recordings for row in each.readings}
 
 
 def test_few_takes_are_each_tested_once_and_all_trained_on():

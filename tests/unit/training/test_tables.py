@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from sklearn.metrics import mean_absolute_error, r2_score
 
-from tests.unit.training.test_search import run_file
+from tests.unit.training.trained_files import run_file
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings

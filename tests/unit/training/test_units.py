@@ -6,25 +6,12 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.training.recordings import make_request, make_windows
+from tests.unit.training.example_reports import make_data, make_report
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.reports.training import list_training_facts
 from tinymlaas.training.units import check_units, measure_rms, restore_counts
 
 MOTION = {"resolution": 1 / 4096}
-
-
-def make_data(factor=1.0):
-    windows = [replace(x, readings=x.readings * factor) for x in make_windows(axes=3)]
-    return make_request(windows).data
-
-
-def make_report(features, **fields):
-    counts = {"training_windows": 9, "training_groups": 3, "test_windows": 4, "test_groups": 2}
-    design = {"window": 32, "axes": 3, "features": features}
-    rms = measure_rms(make_data())
-    return TrainingReport(candidates=(), learnt=True, design=design, rms=rms, **counts, **fields)
 
 
 @pytest.mark.parametrize(

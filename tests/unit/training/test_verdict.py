@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 import subprocess
 
-import numpy as np
 import pytest
 
-from tests.unit.training.test_units import make_report
+from tests.unit.training.example_reports import make_report
+from tests.unit.training.recordings import write_table
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Interval
@@ -79,13 +79,6 @@ def test_the_short_summary_advises_a_detector_if_no_class_is_background(other, i
     report = make_report(None, accuracy=LOW, classes=("tap", other))
     shown = hide_detail_lines(list_training_facts(report), report)
     assert ("use --stream" in dict(shown).get("live use", "")) == is_advised
-
-
-def write_table(folder, headings, cells_of):
-    values = np.random.default_rng(0).random((120, 2))
-    rows = [f"{a},{b},{cells_of(at)}" for at, (a, b) in enumerate(values)]
-    (folder / "log.csv").write_text("\n".join([f"a,b,{headings}", *rows, ""]))
-    return folder / "log.csv"
 
 
 @pytest.mark.parametrize("heading", ["Fire Alarm", "it's (on)", "$HOME alarm"])

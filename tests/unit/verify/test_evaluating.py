@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from sklearn import metrics
 
-from tests.unit.module.modules import manifest
-from tests.unit.samples.readers.files import int8, spec
+from tests.support.module.modules import manifest
+from tests.support.samples.readers.files import int8, spec
 from tinymlaas.contract.models.evaluation import Evaluation, Meaning
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.quantising import quantised, to_real_values

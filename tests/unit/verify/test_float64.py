@@ -7,8 +7,8 @@ import pytest
 from onnx import TensorProto, helper
 
 from tests.fuzz.graphs import onnx_moves, tflite_moves
-from tests.unit.compiler.onnx_networks import NETWORKS, Net, samples
-from tests.unit.models.builders import onnx_model
+from tests.support.compiler.onnx_networks import NETWORKS, Net, samples
+from tests.support.models.builders import onnx_model
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.unit.toolchain.handmade import DENSE, HOST, M4F, NAME, region
+from tests.support.toolchain.handmade import DENSE, HOST, M4F, NAME, region
 from tinymlaas import sandbox
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.errors import CompilerCrashed

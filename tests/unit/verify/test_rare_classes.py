@@ -10,7 +10,7 @@ from onnx import TensorProto
 from onnx.helper import make_node as node
 
 from benchmarks.planted_faults import without_sandbox
-from tests.unit.models.builders import onnx_model
+from tests.support.models.builders import onnx_model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.coverage import Coverage, SampleCheck, UnseenClass
 from tinymlaas.models.summary import inspect

@@ -6,8 +6,8 @@ import numpy as np
 from onnx import TensorProto
 from onnx.helper import make_node as node
 
-from tests.integration.cli.test_state_and_labels import tally
-from tests.unit.models.builders import onnx_model
+from tests.support.cli.stateful_models import tally
+from tests.support.models.builders import onnx_model
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference import budget, jobs
 from tinymlaas.verify.reference.runners import ModelFiles

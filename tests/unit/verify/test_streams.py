@@ -3,7 +3,7 @@ import struct
 import numpy as np
 import pytest
 
-from tests.unit.toolchain.handmade import INTEGER
+from tests.support.toolchain.handmade import INTEGER
 from tinymlaas.verify import harness_streams
 
 INPUTS = [tensor.spec for tensor in INTEGER.compiled.inputs]

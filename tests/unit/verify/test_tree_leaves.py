@@ -10,7 +10,7 @@ from onnx import TensorProto
 from onnx.helper import make_node
 
 from benchmarks import tree_faults
-from tests.unit.models.builders import onnx_model
+from tests.support.models.builders import onnx_model
 from tinymlaas.client.orders import load_job_model
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.summary import inspect

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from scripts import page_example
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.requests.options import OPTIONS, flag
 from tinymlaas.web.api.job_routes import NewJob

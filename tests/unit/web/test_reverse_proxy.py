@@ -12,8 +12,8 @@ import pytest
 from openapi_spec_validator import OpenAPIV31SpecValidator
 from requests import Response, Session
 
-from tests.unit.web.api.test_requests import ACME, MODEL
-from tests.unit.web.status.facts import TOKEN, Farm, record
+from tests.support.web.api.served_api import ACME, MODEL
+from tests.support.web.status.facts import TOKEN, Farm, record
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm.http_server import serve
 from tinymlaas.web.api import tokens

@@ -17,7 +17,7 @@ from standardwebhooks import Webhook, WebhookVerificationError
 from typer.testing import CliRunner
 
 from tests.support.http_api import Http
-from tests.unit.web.api.test_requests import ACME, LAB
+from tests.support.web.api.served_api import ACME, LAB
 from tinymlaas.cli.webhooks import app
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.webhooks import WebhookDelivery, WebhookOrder

@@ -10,11 +10,11 @@ import numpy as np
 import pytest
 import yaml
 
-from tests.integration.cli.runner import Cli
+from tests.support.checks.gate.git_history import commit, git
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
+from tests.support.project.project import ROOT
 from tests.support.stub_compiler import model
-from tests.unit.checks.gate.test_gate import commit, git
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.project.project import ROOT
 
 CONFIG = """
 [[model]]

@@ -6,8 +6,11 @@ from dataclasses import replace
 
 import pytest
 
+from tests.integration.client.amqp.command_desk import (
+    Desk,
+    desk,  # noqa: F401
+)
 from tests.integration.client.amqp.farms import SECONDS, Place, submit
-from tests.integration.client.amqp.test_commands import Desk, desk  # noqa: F401
 from tests.support.faulty_node import FAULTS, FaultyNode
 from tests.support.stub_compiler import FAST
 from tinymlaas import Client

@@ -18,7 +18,7 @@ from urllib.parse import unquote, urlsplit
 import pika
 import pytest
 
-from tests.integration.client.amqp.test_plain_amqp import SECONDS, TENANT, Service, check, request
+from tests.integration.client.amqp.plain_service import SECONDS, TENANT, Service, check, request
 from tests.support.farm import RunningFarm, farm, stop
 from tests.support.stub_compiler import install, model
 from tests.support.waiting import until

@@ -26,9 +26,9 @@ from typer.testing import CliRunner
 
 from tests.integration.broker.helpers import count
 from tests.integration.client.amqp.farms import SECONDS, Losing, Place, through_proxy
+from tests.support.project.project import ROOT
 from tests.support.stub_compiler import FAST, model
 from tests.support.waiting import until
-from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.cli.app import app
 from tinymlaas.signing.keys import load_public_key

@@ -12,7 +12,7 @@ import onnx
 from onnx import helper, numpy_helper
 from PIL import Image
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 TFLITE = ROOT / "examples" / "digits" / "digits_int8.tflite"
 

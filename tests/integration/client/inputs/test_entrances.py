@@ -22,11 +22,11 @@ import onnx
 import pika
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.client.inputs import files
-from tests.integration.quantise.models import with_tensorflow
+from tests.support.cli.runner import Cli
 from tests.support.farm import RunningFarm, farm
-from tests.unit.samples.user_files.test_unzipping import zip_files
+from tests.support.quantise.models import with_tensorflow
+from tests.support.samples.user_files.archives import zip_files
 from tinymlaas.contract.job.training import PACKED_RECORDINGS
 from tinymlaas.frameworks.model_folders import MODEL_KINDS
 from tinymlaas.samples.readers.folders.sample_folders import AnyFolder

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.portable.tour import BOARD
+from tests.support.cli.runner import Cli
 from tests.support.farm import RunningFarm, farm
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
 from tinymlaas.system import guardian
 
 TOKEN = "the-token-of-tenant-acme"

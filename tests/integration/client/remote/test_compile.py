@@ -13,17 +13,17 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.integration.cli import test_module_record as recorded
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_anomaly_score import ORDER, autoencoder, normal, scored
-from tests.integration.cli.test_class_names import classifier, names_in
 from tests.integration.client.amqp.farms import Proxy
 from tests.integration.client.remote.conftest import FLAGS, INT8, TOKEN, toured
 from tests.portable.tour import BOARD, MODULE, digests
+from tests.support.cli import recorded_modules as recorded
+from tests.support.cli.autoencoders import ORDER, autoencoder, normal, scored
+from tests.support.cli.named_classes import classifier, names_in
+from tests.support.cli.runner import Cli
+from tests.support.compression.networks import wave_classifier, waves
 from tests.support.farm import RunningFarm
+from tests.support.project.project import DIGITS
 from tests.support.waiting import until
-from tests.unit.compression.networks import wave_classifier, waves
-from tests.unit.project.project import DIGITS
 from tinymlaas import HttpClient
 from tinymlaas.client import NotFinished, Refused, UnknownJob
 from tinymlaas.storage.erasure import plan_erasure

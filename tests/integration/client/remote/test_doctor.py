@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli, Ran
 from tests.integration.client.remote.conftest import TOKEN
+from tests.support.cli.runner import Cli, Ran
 from tests.support.farm import RunningFarm, farm
+from tests.support.project.project import ROOT
 from tests.support.running import rabbitmq
-from tests.unit.project.project import ROOT
 from tinymlaas import HttpClient
 from tinymlaas.broker.server_version import is_safe_for_tenants
 

@@ -12,11 +12,11 @@ import numpy as np
 import pytest
 from requests import Response
 
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_train import BOARD, MODULE, QUICK, write_tones
-from tests.integration.cli.test_train_index import CLASSES, correct_index, write_unsorted_takes
 from tests.integration.client.remote.conftest import TOKEN
 from tests.portable.tour import digests
+from tests.support.cli.runner import Cli
+from tests.support.cli.tones import BOARD, MODULE, QUICK, write_tones
+from tests.support.cli.unsorted_takes import CLASSES, correct_index, write_unsorted_takes
 from tests.support.http_api import Http
 from tests.support.marked_data import MARKER, find_leaks, write_takes
 from tinymlaas import HttpClient

@@ -14,12 +14,12 @@ import numpy as np
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import MLPERF
+from tests.support.cli.runner import Cli
+from tests.support.compiler.operators.running import Oracle
 from tests.support.optional import optional
+from tests.support.project.project import DIGITS
 from tests.support.sshd import sshd
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.project.project import DIGITS
 from tinymlaas.cli.plot import _make_figure
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.targets.profile_files import PROFILES

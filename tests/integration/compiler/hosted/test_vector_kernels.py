@@ -11,10 +11,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.module.exports.kernel_models import int8
+from tests.support.compiler.kernels import random_layers, reference, windows
+from tests.support.compiler.operators.running import HOST, Module, assert_equal
+from tests.support.module.exports.kernel_models import int8
 from tests.support.optional import optional
-from tests.unit.compiler.kernels import random_layers, reference, windows
-from tests.unit.compiler.operators.running import HOST, Module, assert_equal
 from tinymlaas.compiler.build import assemble, generic_kernels
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import find_kernel

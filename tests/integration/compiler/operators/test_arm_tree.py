@@ -3,26 +3,29 @@
 Several, such as a few releases, are separated as in PATH.
 """
 
-import os
 import re
-from functools import cache
 from pathlib import Path
 
 import numpy as np
 import pytest
-from hypothesis import strategies as st
 
-from tests.integration.compiler.operators.simulate import CORES, NAME
+from tests.support.compiler.operators import random_int16 as wide
+from tests.support.compiler.operators import random_pools_and_sums as sums
+from tests.support.compiler.operators import random_single_input_operators as single
+from tests.support.compiler.operators import random_state as state
+from tests.support.compiler.operators import random_weighted_operators as weighted
+from tests.support.compiler.operators.arm_cases import (
+    _RUNS,
+    TREES,
+    deep_transpose_conv,
+    drawn,
+    in_groups,
+)
+from tests.support.compiler.operators.random_cases import describe, merged, values
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.simulate import CORES, NAME
 from tests.support.optional import optional
-from tests.unit.compiler.operators import test_int16 as wide
-from tests.unit.compiler.operators import test_pools_and_sums as sums
-from tests.unit.compiler.operators import test_single_input_operators as single
-from tests.unit.compiler.operators import test_state as state
-from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.random_cases import describe, draw, merged, values
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model
-from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import PADDINGS, padded
+from tests.support.workers.compilers.cmsis_nn.stand_in_tree import PADDINGS, padded
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import summarise
@@ -31,15 +34,6 @@ from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.cmsis_nn import plugin
 from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, configured_tree
-
-TREES = [*filter(None, os.environ.get("TINYMLAAS_TEST_CMSIS_NN", "").split(os.pathsep))]
-_DRAWN, _APART, _RUNS = 60, 5, 4  # cases that are drawn in a row are alike
-
-
-def deep_transpose_conv(draw: st.DrawFn, model: Model) -> None:
-    """Beyond 16 channels Arm has another algorithm."""
-    single.transpose_conv(draw, model, more_depth=16)
-
 
 # Each case, the start of the name of Arm's function that computes it, and its first release.
 CASES = [
@@ -74,16 +68,6 @@ CASES = [
     *((case, "", 4) for case in (wide.relu, wide.logistic, wide.tanh)),
     (weighted.matmul, "arm_batch_matmul_s", 7),
 ]
-
-
-@cache
-def drawn(case) -> list[Model]:
-    return draw(case, _DRAWN)[_APART - 1 :: _APART]
-
-
-def in_groups(part: Model) -> bool:
-    first = part.operators[0]
-    return first.name == "CONV_2D" and len({part.tensors[n].shape[3] for n in first.inputs[:2]}) > 1
 
 
 @pytest.mark.slow

@@ -7,32 +7,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.unit.compiler.operators import (
-    test_pools_and_sums,
-    test_single_input_operators,
-    test_state,
-    test_weighted_operators,
-)
-from tests.unit.compiler.operators.random_cases import Case, draw, merged, values
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model
-from tinymlaas.contract.device import CapabilityClass, Core
+from tests.support.compiler.operators import random_state
+from tests.support.compiler.operators.core_cases import CASES, TARGETS
+from tests.support.compiler.operators.random_cases import Case, draw, merged, values
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import Model
+from tests.support.compiler.operators.simulate import simulate
+from tinymlaas.contract.device import CapabilityClass
 
-TARGETS = {
-    "avr": CapabilityClass(core=Core.AVR, cpu="atmega2560"),
-    **{name: CORES[name] for name in ("m0+", "m4", "m55", "rv32")},
-}
-CASES: list[Case] = [
-    test_weighted_operators.conv,
-    test_weighted_operators.depthwise,
-    test_weighted_operators.dense,
-    *test_pools_and_sums.CASES,
-    *test_single_input_operators.CASES,
-    test_state.svdf,
-    test_state.lstm,
-    test_state.variable,
-]
 _DRAWN = 60  # the first that are drawn are the simplest
 _USED = {"avr": 2}
 _AVR_BYTES = 3_500  # two cases, the harness and the stack share 8 KiB
@@ -65,7 +47,7 @@ def test_every_operator_matches_tflm_on_simulated_cores(
 )
 def test_fast_svdf_matches_tflm_while_its_state_fills(core: str, tmp_path: Path) -> None:
     def large_svdf(draw, model: Model) -> None:
-        test_state.svdf(draw, model, max_depth=70, max_memory=35)
+        random_state.svdf(draw, model, max_depth=70, max_memory=35)
 
     _compare_with_tflm(merged(draw(large_svdf, 30)[-10:]), TARGETS[core], tmp_path, 36)
     text = (tmp_path / "out/model.c").read_text()

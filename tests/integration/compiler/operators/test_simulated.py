@@ -7,9 +7,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.unit.compiler.operators.running import ALL_OFF, Oracle
-from tests.unit.compiler.operators.test_mlperf import ARENA_GOALS, DATA_GOALS, MODELS, content
+from tests.support.compiler.operators.mlperf_files import ARENA_GOALS, DATA_GOALS, MODELS, content
+from tests.support.compiler.operators.running import ALL_OFF, Oracle
+from tests.support.compiler.operators.simulate import CORES, simulate
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.models.summary import summarise

@@ -7,10 +7,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES, simulate
-from tests.unit.compiler.operators.running import ALL_OFF, Oracle
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import network
+from tests.support.compiler.operators.running import ALL_OFF, Oracle
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.simulate import CORES, simulate
+from tests.support.workers.compilers.cmsis_nn.stand_in_tree import network
 from tinymlaas.contract.device import CapabilityClass, Core
 
 AVR = CapabilityClass(core=Core.AVR, cpu="atmega2560")

@@ -22,7 +22,7 @@ import pytest
 from deploy.build_images import FARM_IMAGES, LOCAL_REGISTRY, LOCAL_TAG
 from tests.integration.deploy.compose.engine import EngineHost
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas import HttpClient
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.running import modules

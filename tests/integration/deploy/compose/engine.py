@@ -17,7 +17,7 @@ from pathlib import Path
 from tests.integration.deploy.node.node import network_of, wait_for
 from tests.integration.deploy.node.registry import CACHE
 from tests.integration.deploy.pods import cgroup
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 TOOLS = ROOT / ".cache" / "container-engines"
 _MAX_MEMORY_BYTES = 16 << 30

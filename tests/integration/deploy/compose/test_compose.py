@@ -36,7 +36,7 @@ from tests.integration.deploy.images.job_kinds import JOB_KINDS, FarmUser
 from tests.integration.deploy.node import registry
 from tests.integration.deploy.node.node import wait_for
 from tests.support.optional import optional
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
 from tinymlaas.system import files, guardian
 
 pytestmark = pytest.mark.slow

@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.integration.deploy.compose import engine
 from tests.integration.deploy.images.buildah import Builder
 from tests.integration.deploy.node import registry
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.system import files
 
 

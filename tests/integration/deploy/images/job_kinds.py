@@ -20,7 +20,7 @@ import requests
 from PIL import Image
 
 from tests.support.detectors import colour_detector
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas import HttpClient
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus

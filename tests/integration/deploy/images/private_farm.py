@@ -11,11 +11,11 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.integration.cli.runner import Cli
 from tests.integration.deploy.images.buildah import Image, output
 from tests.integration.deploy.pods.container import Container, Mount, Running
 from tests.integration.deploy.pods.network import Network
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.cli.runner import Cli
+from tests.support.project.project import DIGITS, ROOT
 from tinymlaas.system import guardian
 
 SECONDS = 900

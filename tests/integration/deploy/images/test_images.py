@@ -23,9 +23,9 @@ from tests.integration.deploy.images.buildah import Builder, Image, output
 from tests.integration.deploy.kubernetes import programs
 from tests.integration.deploy.pods.container import Container
 from tests.integration.deploy.pods.farm import Farm, opened
-from tests.integration.workers.compilers.tflm import fake_tree
 from tests.support.optional import optional
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
+from tests.support.workers.compilers.tflm import fake_tree
 from tinymlaas import Client
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.job.client_messages import JobState

@@ -8,7 +8,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas.models.tflite.model import read_tflite
 
 MODEL = DIGITS / "digits_int8.tflite"

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 _PATH = f"{ROOT}/.cache/cluster-tools/bin:{Path(sys.executable).parent}:{os.environ['PATH']}"
 

@@ -10,7 +10,7 @@ from deploy.check import render
 from deploy.check.model import title
 from tests.integration.deploy.kubernetes.api_server import api_server
 from tests.integration.deploy.kubernetes.programs import output, run
-from tests.integration.farm.versions.released import released
+from tests.support.farms.versions.released import released
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from deploy.check.__main__ import check
 from deploy.check.model import Overlay, selects, title
 from deploy.check.settings import environment_of
 from tests.integration.deploy.kubernetes.programs import output, program, run
-from tests.unit.deploy.planting import SCHEDULER, WORKER, container, find, pod, variable
+from tests.support.deploy.planting import SCHEDULER, WORKER, container, find, pod, variable
 
 pytestmark = pytest.mark.slow
 

@@ -15,7 +15,7 @@ from deploy.check import render
 from deploy.check.model import title
 from tests.integration.deploy.kubernetes.programs import output
 from tests.integration.deploy.kubernetes.random_patches import patch_map
-from tests.unit.deploy.planting import SCHEDULER, WORKER, container, pod
+from tests.support.deploy.planting import SCHEDULER, WORKER, container, pod
 
 pytestmark = pytest.mark.slow
 

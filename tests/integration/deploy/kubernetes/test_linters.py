@@ -9,7 +9,7 @@ import yaml
 from deploy.check import render
 from scripts.image_locks import IMAGES
 from tests.integration.deploy.kubernetes.programs import output, run
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 pytestmark = pytest.mark.slow
 

@@ -21,9 +21,10 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from tests.integration.deploy.node import registry
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 TOOLS = ROOT / ".cache" / "node-tools"
+SECONDS = 900.0  # for one job on the node
 _FIRST_ID = 300_000  # the user and group of this machine that is the node's root
 _CLONE_NEWNET = 0x40000000
 # The tools are mounted into the node's folder first, since its users may not be able to enter the

@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any
 
 from tests.integration.deploy.images.buildah import Builder
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.system import files, guardian
 
 CACHE = Path(os.environ.get("TINYMLAAS_TEST_LAYERS") or ROOT / ".cache" / "image-layers")

@@ -12,8 +12,6 @@ trees.
 from __future__ import annotations
 
 import contextlib
-import os
-import shutil
 import subprocess
 import threading
 import time
@@ -27,9 +25,9 @@ import pytest
 from benchmarks.lanes import is_training, queue_trainings, time_new_model
 from tests.integration.deploy.node import registry, tenants
 from tests.integration.deploy.node.farm import Farm, Version, get, installed
-from tests.integration.deploy.node.node import TOOLS, Node, opened
+from tests.integration.deploy.node.node import SECONDS, Node, opened
 from tests.support.optional import optional
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
 from tinymlaas import HttpClient
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.running import modules
@@ -40,7 +38,6 @@ from tinymlaas.system import guardian
 pytestmark = pytest.mark.slow
 
 RELEASED = "0b1bc9d3"
-SECONDS = 900.0
 ONE_CANDIDATE = {
     "native": {"compiler": "native", "options": {"objective": "latency"}},
     "tvm": {"compiler": "tvm/alone"},
@@ -55,15 +52,6 @@ apiAccess: |
   scopes = ["jobs:write"]
   claims = { sub = "system:serviceaccount:default:builder" }
 """
-
-
-@pytest.fixture(scope="module")
-def others() -> dict[str, str]:
-    if os.geteuid() != 0:
-        pytest.skip(optional("needs root"))
-    if not ((TOOLS / "containerd").exists() and shutil.which("buildah") and shutil.which("nft")):
-        pytest.skip("needs scripts/cluster-tools.sh")
-    return registry.other_images()
 
 
 @pytest.fixture(scope="module")
@@ -93,13 +81,6 @@ def node(current: Version, released: Version | None) -> Iterator[Node]:
         opened(folder, current.images["pause"]) as started,
     ):
         yield started
-
-
-@pytest.fixture(autouse=True)
-def _new_user(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """The client has met no farm yet, and reaches this one without a proxy."""
-    monkeypatch.setenv("TINYMLAAS_KEYS", str(tmp_path / "client-keys"))
-    monkeypatch.setenv("no_proxy", "*")
 
 
 class Jobs:

@@ -11,11 +11,11 @@ from pathlib import Path
 import pytest
 
 from tests.integration.deploy.images import trees
-from tests.integration.deploy.node import registry, test_node
+from tests.integration.deploy.node import registry
 from tests.integration.deploy.node.farm import Farm, Version, installed
-from tests.integration.deploy.node.node import opened
+from tests.integration.deploy.node.node import SECONDS, opened
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas import HttpClient
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
@@ -32,7 +32,6 @@ pytestmark = [
 ]
 
 BOARD = "mps2-an386"  # also that of `helm test`
-others, new_user = test_node.others, test_node._new_user
 
 
 @pytest.fixture(scope="module")
@@ -50,7 +49,7 @@ def farm(others: dict[str, str], tmp_path_factory: pytest.TempPathFactory) -> It
 def compile_and_verify(farm: Farm, compiler: str) -> JobStatus:
     """Have the farm compile the model, and check the module against the administrator's keyring."""
     client = HttpClient(f"http://{farm.address}:9100", farm.token("acme"), patience=300)
-    done = client.submit(trees.MODEL, BOARD, compiler=compiler).result(test_node.SECONDS)
+    done = client.submit(trees.MODEL, BOARD, compiler=compiler).result(SECONDS)
     assert done.status is JobState.DONE, done.reasons
     keyring = farm.folder / "farm-secrets" / "keys" / "keyring.json"
     checked = modules.verify(

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.integration.deploy.pods import cgroup, seccomp
-from tests.unit.project.project import ROOT, packages
+from tests.support.project.project import ROOT, packages
 
 UID = 10001
 _KILLED = 137

@@ -25,7 +25,7 @@ from tests.integration.deploy.pods.manifests import (
 )
 from tests.integration.deploy.pods.network import Network, in_url
 from tests.integration.deploy.pods.pods import InImage, Node, RunningPod
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas import Client
 
 TENANT = "acme"

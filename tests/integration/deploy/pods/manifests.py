@@ -16,7 +16,7 @@ from typing import Any
 import yaml
 
 from tests.integration.deploy.pods import seccomp
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 Object = dict[str, Any]
 _VOLUMES = {"emptyDir", "configMap", "secret", "persistent"}

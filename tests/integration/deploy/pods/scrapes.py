@@ -9,7 +9,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.deploy.pods.manifests import Object, chosen, loaded
 from tests.integration.deploy.pods.pods import RunningPod
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 Labels = dict[str, str]  # of one series; its metric is the label __name__
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import pyseccomp
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 NODE = ROOT / "deploy" / "node" / "seccomp"
 _NAMESPACES = 0x7E020000  # all that clone(2) can make

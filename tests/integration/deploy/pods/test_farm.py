@@ -18,8 +18,8 @@ from tests.integration.deploy.pods.farm import Farm, secrets
 from tests.integration.deploy.pods.manifests import Cluster
 from tests.integration.deploy.pods.pods import RunningPod
 from tests.integration.deploy.pods.scrapes import is_selected, list_endpoints, scrape
-from tests.unit.observability.metrics.shipped import panels, rules
-from tests.unit.project.project import ROOT
+from tests.support.observability.metrics.shipped import panels, rules
+from tests.support.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.broker.server_version import read_version
 from tinymlaas.client import Job

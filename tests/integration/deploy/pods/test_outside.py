@@ -12,7 +12,7 @@ from tests.integration.deploy.pods.farm import TENANT, opened
 from tests.integration.deploy.pods.network import Network
 from tests.integration.deploy.pods.scrapes import list_endpoints, scrape
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.system import guardian
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.deploy.pods import seccomp
 from tests.integration.deploy.pods.container import Container, Mount, run
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
 
 _COPIED = ("tests", "examples", "pyproject.toml", "scripts", "benchmarks")
 CHECK = "from tinymlaas import sandbox; sandbox.check()"

@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.deploy.pods import seccomp
 from tests.integration.deploy.pods.container import Container, run
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 PROBE = ("python", "-m", "tests.integration.deploy.pods.probe_calls")
 # Of those that a user without any capability may make, so that it is the filter that refuses.

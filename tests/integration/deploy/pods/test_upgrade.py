@@ -8,9 +8,9 @@ import pytest
 
 from tests.integration.deploy.pods.farm import opened, secrets
 from tests.integration.deploy.pods.manifests import Cluster, overlay, rendered
-from tests.integration.farm.versions.released import released
+from tests.support.farms.versions.released import released
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.system import guardian
 

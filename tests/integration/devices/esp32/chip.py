@@ -10,6 +10,7 @@ from pathlib import Path
 from unittest import mock
 
 from examples.mqtt import bridge
+from tests.support.project.project import ROOT
 from tinymlaas.contract.fleets.device_report import DeviceReport, decode_report
 
 HERE = Path(__file__).parent
@@ -105,3 +106,6 @@ class Chip:
         )
         assert ended.returncode == 0, ended.stdout + ended.stderr
         return Run(ended.stdout)
+
+
+DIGITS = ROOT / "examples" / "digits"

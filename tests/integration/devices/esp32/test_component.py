@@ -12,18 +12,18 @@ import onnx
 import pytest
 from onnx import numpy_helper
 
-from tests.integration.cli.runner import Cli
 from tests.integration.devices.esp32.chip import (
+    DIGITS,
     KEY,
     Chip,
     build_firmware,
     format_mqtt_message,
     orders_for,
 )
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.project.project import ROOT
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 
-DIGITS = ROOT / "examples" / "digits"
 SOFTWARE, PANIC, TASK_WATCHDOG, DEEP_SLEEP, BROWNOUT = 3, 4, 6, 8, 9  # esp_reset_reason_t
 WATCHDOG = 7  # ESP_RST_WDT
 CRASHED = 2  # enum tinymlaas_fault

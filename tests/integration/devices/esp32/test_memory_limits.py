@@ -15,9 +15,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli, Ran
-from tests.integration.devices.esp32.chip import HERE, Chip, build_firmware, write_idf_headers
-from tests.integration.devices.esp32.test_component import DIGITS
+from tests.integration.devices.esp32.chip import (
+    DIGITS,
+    HERE,
+    Chip,
+    build_firmware,
+    write_idf_headers,
+)
+from tests.support.cli.runner import Cli, Ran
 from tinymlaas.devices.esp32_component import Hardware, make_component
 from tinymlaas.devices.export import trusted_keys_header
 from tinymlaas.module.archive import Archive, read_archive

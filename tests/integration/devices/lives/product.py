@@ -13,8 +13,8 @@ import numpy as np
 import tinymlaas
 from tests.integration.devices.lives.device import build_firmware
 from tests.integration.devices.lives.releases import RELEASES, Release
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.devices.images import signed
+from tests.support.compiler.onnx_networks import Net
+from tests.support.devices.images import signed
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.devices.export import export_agent_sources

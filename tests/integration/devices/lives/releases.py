@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.devices.lives.device import FIRMWARE, Chip
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 _FIRST_RECORD_BYTES = 32
 

@@ -17,12 +17,12 @@ import numpy as np
 import pytest
 from ai_edge_litert.interpreter import Interpreter
 
-from tests.integration.cli.runner import Cli
-from tests.integration.compiler.test_xtensa import with_tools
 from tests.integration.devices.retrained import trainings
 from tests.integration.devices.retrained.trainings import Training
 from tests.integration.devices.weights_rig import Answers, Crashed, Rig
-from tests.unit.compiler.operators.running import Oracle
+from tests.support.cli.runner import Cli
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.xtensa_tools import with_tools
 from tinymlaas.contract.module.stand_in import OTHER_CORE
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive, read_archive

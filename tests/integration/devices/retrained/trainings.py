@@ -18,7 +18,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from tests.integration.devices.retrained import data_sets
 from tests.integration.devices.retrained.data_sets import DataSet
-from tests.unit.compiler.onnx_networks import quantised
+from tests.support.compiler.onnx_networks import quantised
 from tinymlaas.models.onnx.ort import ort
 
 WINDOW, HOP = 16, 4

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from aiocoap import Code, Message
 
-from tests.integration.devices.lines import Line, pumping
 from tests.integration.devices.others import confirmable, reply
+from tests.support.devices.lines import Line, pumping
 from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.signing.keys import PublicKey

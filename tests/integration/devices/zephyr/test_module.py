@@ -16,8 +16,8 @@ import pytest
 from tests.integration.devices.fleets import Site
 from tests.integration.devices.zephyr import device
 from tests.integration.devices.zephyr.device import Client, Firmware
-from tests.unit.devices import images
-from tests.unit.devices.weights import NET
+from tests.support.devices import images
+from tests.support.devices.weights import NET
 from tinymlaas.contract.fleets.device_report import decode_report
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.devices import flash_layout

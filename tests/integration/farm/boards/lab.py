@@ -11,8 +11,8 @@ from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.ports import reserve_port
 from tests.support.probe.boards import qemu_board
+from tests.support.project.project import DIGITS
 from tests.support.waiting import until
-from tests.unit.project.project import DIGITS
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.results.report import CandidateReport

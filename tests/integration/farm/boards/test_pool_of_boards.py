@@ -11,8 +11,8 @@ import pytest
 
 from tests.integration.farm.boards.lab import BOARD, Bench, chosen, lab, metric, notes, order
 from tests.integration.farm.jobs.desk import Desk
-from tests.integration.farm.versions.released import released
 from tests.support.farm import stop
+from tests.support.farms.versions.released import released
 from tests.support.waiting import until
 from tinymlaas import settings
 from tinymlaas.contract.errors import UsageError, VerificationError

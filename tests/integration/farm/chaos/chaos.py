@@ -21,11 +21,11 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 
-from tests.integration.cli.models import small_onnx
 from tests.integration.farm.chaos import outcome as checks
 from tests.integration.farm.chaos.outcome import Name, Outcome
 from tests.integration.farm.chaos.takeover import is_active
 from tests.support import running
+from tests.support.cli.models import small_onnx
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
 from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import eventually

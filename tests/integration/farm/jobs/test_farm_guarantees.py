@@ -8,9 +8,9 @@ from datetime import UTC, datetime, timedelta
 import pytest
 
 from tests.integration.farm.jobs.desk import Desk, count, kept_alive, waiting_queues
+from tests.support.contract.malformed import kinds
 from tests.support.stub_compiler import Stub
 from tests.support.waiting import alive
-from tests.unit.contract.malformed import kinds
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, sender_routing_key
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.results.report import CandidateStatus

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.farm.jobs.desk import Desk
-from tests.integration.farm.jobs.test_operator_faults import metric, restart
+from tests.integration.farm.jobs.farm_controls import metric, restart
 from tests.support import running
 from tests.support.farm import farm
 from tests.support.full_store import full_store

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.farm.jobs.desk import Desk
+from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tests.support.stub_compiler import install
 from tinymlaas.contract.job.client_messages import JobState

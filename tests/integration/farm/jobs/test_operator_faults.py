@@ -17,8 +17,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.integration.farm.jobs.farm_controls import metric, restart
 from tests.support import running
+from tests.support.cli.runner import Cli
 from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
@@ -88,10 +89,6 @@ class Rig:
         assert self.scheduler.get("/readyz")[1].strip() == "active"
 
 
-def metric(part: str, cause: str) -> str:
-    return f'tinymlaas_fault{{cause="{cause}",part="{part}"}} 1.0'
-
-
 def credentials(role: str) -> dict[str, str]:
     return {"AWS_ACCESS_KEY_ID": role, "AWS_SECRET_ACCESS_KEY": SECRET}
 
@@ -127,12 +124,6 @@ def rig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
         patch.setenv("TINYMLAAS_KEYS", str(folder / "user"))
         patch.setenv("TINYMLAAS_STORE", str(folder / "user-store"))
         yield made
-
-
-def restart(process: FarmProcess) -> None:
-    process.terminate()
-    process.await_end(60)
-    process.start()
 
 
 def test_job_waits_while_the_keyring_is_unreadable_then_resumes(rig: Rig, tmp_path: Path) -> None:

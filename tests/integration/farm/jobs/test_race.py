@@ -10,9 +10,9 @@ import pytest
 
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import farm
+from tests.support.project.project import DIGITS
 from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import alive
-from tests.unit.project.project import DIGITS
 from tinymlaas.contract.job.client_messages import JobEnd, JobState
 from tinymlaas.contract.job.order import Calibration, CompileOrder, Payload
 from tinymlaas.contract.requests.race import Limits, Race

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.farm.jobs.desk import Desk
-from tests.integration.workers.build.networks import five_layers
 from tests.support.farm import FarmProcess, farm
+from tests.support.workers.build.networks import five_layers
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.storage import keys

@@ -17,9 +17,10 @@ from pathlib import Path
 from typing import Any
 
 import pika
+from prometheus_client.parser import text_string_to_metric_families
 
 from tests.support import compiler_defects, waiting
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.job.client_messages import CancelRequested, CompileRequested, JobName
 from tinymlaas.contract.job.order import CompileOrder
 
@@ -187,3 +188,13 @@ def _children(pid: int) -> list[int]:
         return [int(c) for task in tasks for c in (task / "children").read_text().split()]
     except OSError:
         return []
+
+
+def values(url: str) -> dict[tuple[str, ...], float]:
+    status, text = page(url)
+    assert status == 200
+    return {
+        (sample.name, *(sample.labels[key] for key in sorted(sample.labels))): sample.value
+        for family in text_string_to_metric_families(text)
+        for sample in family.samples
+    }

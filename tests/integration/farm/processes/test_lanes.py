@@ -8,10 +8,9 @@ from pathlib import Path
 import pytest
 
 from benchmarks.lanes import is_training, queue_trainings, time_new_model
-from tests.integration.farm.processes.running_up import farm_up, page
-from tests.integration.farm.processes.test_up import values
-from tests.integration.farm.versions.released import released
+from tests.integration.farm.processes.running_up import farm_up, page, values
 from tests.support.farm import farm
+from tests.support.farms.versions.released import released
 from tests.support.waiting import eventually
 from tinymlaas import HttpClient
 from tinymlaas.system import guardian

@@ -16,9 +16,9 @@ from tests.integration.farm.processes.running_up import Client, alive, family, f
 from tests.support import running, stub_compiler
 from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.ports import reserve_port
+from tests.support.project.project import ROOT
 from tests.support.stub_compiler import Stub
 from tests.support.waiting import until
-from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import delete_topology
 from tinymlaas.broker.topology import Names, topology

@@ -16,8 +16,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.project.project import ROOT
 from tests.support.waiting import eventually
-from tests.unit.project.project import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.sandbox]
 

@@ -22,11 +22,11 @@ import pytest
 import requests
 from aiocoap import Code
 
-from tests.integration.devices.lines import SecureLine
-from tests.integration.devices.test_protocol import ask
 from tests.integration.farm.processes.running_up import Client, Up, farm_up
 from tests.integration.farm.rights import attempts
 from tests.support import stub_compiler
+from tests.support.devices.coap_requests import ask
+from tests.support.devices.lines import SecureLine
 from tests.support.http_api import Http
 from tests.support.ports import reserve_port
 from tests.support.receiver import Receiver, receiving

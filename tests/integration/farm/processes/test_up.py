@@ -19,13 +19,21 @@ import pytest
 from botocore.exceptions import ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.integration.farm.processes.running_up import Client, Up, alive, family, farm_up, page
+from tests.integration.farm.processes.running_up import (
+    Client,
+    Up,
+    alive,
+    family,
+    farm_up,
+    page,
+    values,
+)
 from tests.integration.farm.rights import attempts
 from tests.support import stub_compiler
 from tests.support.http_api import Http
 from tests.support.ports import reserve_port
+from tests.support.project.project import ROOT
 from tests.support.stub_compiler import Stub
-from tests.unit.project.project import ROOT
 from tinymlaas.broker.server_version import is_safe_for_tenants, read_version
 from tinymlaas.observability.metrics.table import METRICS
 from tinymlaas.signing.own_keyring import rotate
@@ -78,16 +86,6 @@ def up(folder: Path, variables: dict[str, str]) -> Iterator[Up]:
     named = ("--pool", "stub", "--tenant", "acme", "--tenant", "rival")
     with farm_up(state, "--private", *named, variables=variables) as running:
         yield running
-
-
-def values(url: str) -> dict[tuple[str, ...], float]:
-    status, text = page(url)
-    assert status == 200
-    return {
-        (sample.name, *(sample.labels[key] for key in sorted(sample.labels))): sample.value
-        for family in text_string_to_metric_families(text)
-        for sample in family.samples
-    }
 
 
 def labels(url: str) -> set[str]:

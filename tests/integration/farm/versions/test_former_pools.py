@@ -8,16 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.integration.farm.versions.released import released
-from tests.integration.workers.compilers.test_vendor_attribution import (
-    BOARD,
-    FLOAT,
-    INT8,
-    mixed_model,
-)
+from tests.support.cli.runner import Cli
 from tests.support.farm import RunningFarm, farm, stop
-from tests.unit.project.project import ROOT
+from tests.support.farms.versions.released import released
+from tests.support.project.project import ROOT
+from tests.support.workers.compilers.mixed_models import BOARD, FLOAT, INT8, mixed_model
 from tinymlaas.signing.own_keyring import add_folder_keys
 from tinymlaas.signing.provenance import builder_name
 

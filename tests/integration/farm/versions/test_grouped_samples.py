@@ -7,10 +7,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.test_data_sets import nearest_class
-from tests.integration.farm.versions.released import released
+from tests.support.cli.nearest_class_model import nearest_class
 from tests.support.farm import farm
-from tests.unit.samples.readers.test_whole_data_set import CLASSES, STEPS, by_path, take, write
+from tests.support.farms.versions.released import released
+from tests.support.samples.readers.data_set_layouts import CLASSES, STEPS, by_path, take, write
 from tinymlaas import HttpClient
 
 pytestmark = pytest.mark.slow

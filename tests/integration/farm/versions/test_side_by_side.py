@@ -20,17 +20,17 @@ import pytest
 
 from benchmarks.farm_figures.load import metric_total
 from tests.integration.farm.jobs.desk import Desk
-from tests.integration.farm.versions.released import (
+from tests.support.farm import FarmProcess, RunningFarm, farm, stop
+from tests.support.farms.versions.released import (
     BEFORE_FINISHERS,
     BEFORE_MAJORITY_PROBES,
     BEFORE_SIGNED_POOLS,
     released,
 )
-from tests.support.farm import FarmProcess, RunningFarm, farm, stop
+from tests.support.project.project import ROOT
 from tests.support.relay import Relay
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
-from tests.unit.project.project import ROOT
 from tinymlaas.storage.ledger import read_ledger
 
 SECONDS = 120

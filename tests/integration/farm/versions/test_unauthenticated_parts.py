@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 
 from tests.integration.farm.jobs.desk import Desk
-from tests.integration.farm.versions.released import released
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
+from tests.support.farms.versions.released import released
 from tests.support.stub_compiler import Stub, install
 from tinymlaas import Client
 

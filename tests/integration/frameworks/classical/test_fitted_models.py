@@ -13,7 +13,7 @@ import onnx
 import pytest
 
 import tinymlaas
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.client.orders import make_http_order
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError

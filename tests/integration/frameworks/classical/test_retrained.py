@@ -7,12 +7,12 @@ import warnings
 import numpy as np
 import pytest
 
-from tests.integration.compiler.int8_graphs import S3
-from tests.integration.compiler.operators.simulate import CORES
+from tests.support.compiler.int8_graphs import S3
+from tests.support.compiler.operators.running import HOST
+from tests.support.compiler.operators.simulate import CORES
+from tests.support.compiler.updatable.running import lowered, updatable
 from tests.support.optional import optional
 from tests.support.updatable import build_updatable, run_with_weights_of
-from tests.unit.compiler.operators.running import HOST
-from tests.unit.compiler.updatable.running import lowered, updatable
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.targets import xtensa

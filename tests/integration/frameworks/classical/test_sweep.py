@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.inputs.model_files import serialise_model

@@ -16,7 +16,7 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.client.orders import load_job_model
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.requests.options import Options

@@ -80,3 +80,6 @@ def build_riscv(project: Path) -> Path:
 def cmake_riscv(project: Path) -> str:
     program = build_riscv(project) / "app"
     return run("qemu-system-riscv32", "-M", "virt", "-bios", "none", *_QUIET, "-kernel", program)
+
+
+QEMU = "qemu-system-arm -machine netduinoplus2 -nographic -semihosting -kernel a.out"

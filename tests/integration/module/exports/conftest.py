@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.cross import Cross
-from tests.integration.module.exports.kernel_models import RECIPES
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.module.exports.kernel_models import RECIPES
+from tests.support.project.project import ROOT
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.targets import catalog
 

@@ -11,7 +11,7 @@ from statistics import mean
 
 from tests.integration.module.exports.builds import STAND_INS, run
 from tests.integration.module.exports.cross import QUIET, Cross
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems

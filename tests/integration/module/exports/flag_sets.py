@@ -146,3 +146,22 @@ FLAG_SETS = {
     **{name: FlagSet(f"-O2 {flags}", instruments=True) for name, flags in _INSTRUMENTING.items()},
     **{name: FlagSet(f"-O2 {flags}") for name, flags in _OTHERS.items()},
 }
+
+
+STRICT_WARNINGS = [
+    "all",
+    "extra",
+    "bad-function-cast",
+    "double-promotion",
+    "float-conversion",
+    "missing-declarations",
+    "missing-prototypes",
+    "null-dereference",
+    "pedantic",
+    "redundant-decls",
+    "shadow",
+    "sign-conversion",
+    "switch-default",
+    "undef",
+    "vla",
+]

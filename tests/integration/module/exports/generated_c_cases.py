@@ -13,25 +13,30 @@ from itertools import cycle, product
 import numpy as np
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.integration.compiler import test_front_ends, test_image_front_ends
-from tests.integration.module.exports.kernel_models import FAMILIES, RECIPES
 from tests.support import retrained_models
-from tests.support.random_trees import Ensembles
-from tests.unit.compiler import onnx_networks, rounded_networks, small_graphs
-from tests.unit.compiler.banded_models import BandedModel
-from tests.unit.compiler.kernels.test_trees import fit_forest
-from tests.unit.compiler.memory import tall_networks
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators import networks
-from tests.unit.compiler.operators import test_dilation_uint8_and_detection as detection
-from tests.unit.compiler.operators.networks import KIND, weights_of
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler import (
+    camera_front_ends,
+    onnx_networks,
+    rounded_networks,
+    signal_front_ends,
+    small_graphs,
+)
+from tests.support.compiler.banded_models import BandedModel
+from tests.support.compiler.kernels.forests import fit_forest
+from tests.support.compiler.memory import tall_networks
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators import litert_cases as detection
+from tests.support.compiler.operators import networks
+from tests.support.compiler.operators.networks import KIND, weights_of
+from tests.support.compiler.operators.options import (
     Conv2DOptions,
     FullyConnectedOptions,
     Pool2DOptions,
 )
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.stream import networks as stream_networks
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.stream import networks as stream_networks
+from tests.support.module.exports.kernel_models import FAMILIES, RECIPES
+from tests.support.random_trees import Ensembles
 from tinymlaas.contract.front_ends.stream import StreamRequest
 
 M0, M4, M7, M55 = "rpi-pico", "mps2-an386", "mps2-an500", "mps3-an547"
@@ -143,10 +148,10 @@ def _tight_memory() -> Iterator[Case]:
 
 def _front_ends() -> Iterator[Case]:
     """Each front end feeds a network that only copies its input."""
-    with_fpu = test_front_ends.kinds(fpu=True)
-    without_fpu = test_front_ends.kinds(fpu=False)[:5]
-    variants = test_front_ends.variants(fpu=True)[2:6]
-    cameras = test_image_front_ends.front_ends(8)[:4]
+    with_fpu = signal_front_ends.kinds(fpu=True)
+    without_fpu = signal_front_ends.kinds(fpu=False)[:5]
+    variants = signal_front_ends.variants(fpu=True)[2:6]
+    cameras = camera_front_ends.front_ends(8)[:4]
     groups = {
         "signal": (with_fpu, [(M4, ""), (M55, ""), (S3, ""), (M0, _UPDATABLE), (M55, _UPDATABLE)]),
         "fixed-point signal": (without_fpu, _fixed_and_updatable([M0])),

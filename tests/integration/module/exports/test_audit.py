@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.conftest import MODELS, Modules
+from tests.support.cli.runner import Cli
 from tinymlaas.checks.audit import affected, evidence
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.conftest import M4, MODELS, Modules
-from tests.integration.module.exports.test_systems import exported
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.module.exports.exported_projects import exported
+from tests.support.project.project import ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files

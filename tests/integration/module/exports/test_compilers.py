@@ -11,7 +11,7 @@ import pytest
 
 from tests.integration.module.exports.builds import run
 from tests.integration.module.exports.conftest import KernelModules
-from tests.integration.module.exports.kernel_models import FAMILIES
+from tests.support.module.exports.kernel_models import FAMILIES
 from tinymlaas.contract.device import Core
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS

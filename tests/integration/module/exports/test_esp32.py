@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
-from tests.integration.module.exports.test_systems import assert_golden, exported
+from tests.support.cli.runner import Cli
+from tests.support.module.exports.exported_projects import assert_golden, exported
 from tests.support.optional import optional
 from tinymlaas.contract.module.stand_in import AS_SOURCE, ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.targets import xtensa

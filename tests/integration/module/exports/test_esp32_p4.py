@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.integration.module.exports.test_systems import exported
+from tests.support.cli.runner import Cli
+from tests.support.module.exports.exported_projects import exported
 
 DIGITS = Path(__file__).parents[4] / "examples/digits/digits_int8.tflite"
 ASKED = ("--board", "ESP32-P4NRW32", "--compiler", "native", "--first", "--json")

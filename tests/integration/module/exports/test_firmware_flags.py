@@ -13,15 +13,15 @@ import pytest
 from elftools.elf.constants import SH_FLAGS
 from elftools.elf.elffile import ELFFile
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.builds import run
 from tests.integration.module.exports.conftest import KernelModules, Modules
 from tests.integration.module.exports.cross import Cross
 from tests.integration.module.exports.firmware import Firmware
 from tests.integration.module.exports.flag_sets import FLAG_SETS
-from tests.integration.module.exports.kernel_models import FAMILIES
-from tests.integration.module.exports.test_systems import exported
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.module.exports.exported_projects import exported
+from tests.support.module.exports.kernel_models import FAMILIES
+from tests.support.project.project import ROOT
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS

@@ -16,9 +16,9 @@ from scripts.generated_c import (
     write_cases,
 )
 from tests.integration.module.exports.generated_c_cases import AVR, M0, Case
-from tests.integration.module.exports.kernel_models import digits
-from tests.unit.compiler import onnx_networks
-from tests.unit.project.project import ROOT
+from tests.support.compiler import onnx_networks
+from tests.support.module.exports.kernel_models import digits
+from tests.support.project.project import ROOT
 
 pytestmark = pytest.mark.slow
 

@@ -14,13 +14,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.arduino_board import MEGA, UNO, arduino, binary, build_sketch
 from tests.integration.module.exports.conftest import AVR, C3, M4, Modules
+from tests.integration.module.exports.harness_times import WAIT, assert_timed_as_modelled
 from tests.integration.verify.board.boards import on_tcp
-from tests.unit.compiler.stream.test_state import two_lstms
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.cli.runner import Cli
+from tests.support.compiler.stream.stateful_models import two_lstms
+from tests.support.project.project import DIGITS, ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
@@ -38,7 +39,6 @@ from tinymlaas.verify.replay.archive_run import (
 )
 
 OPTIBOOT = Path("/usr/share/arduino/hardware/arduino/avr/bootloaders/optiboot")
-WAIT = ("--timeout", "60s")
 
 
 def project(module: Path, system: str, board: str, folder: Path) -> Archive:
@@ -47,17 +47,6 @@ def project(module: Path, system: str, board: str, folder: Path) -> Archive:
         project_files(archive, find_build_system(system), "a.zip", catalog.get(board)), folder
     )
     return archive
-
-
-def assert_timed_as_modelled(user: Cli, module: Path, port: str) -> None:
-    """An AVR's modelled cycles are exact; only Arduino's flags and timer interrupt differ."""
-    ran = user("verify", module, "--serial", port, *WAIT, "--json")
-    assert ran.status == 0, ran.err
-    found, check = ran.json["verification"], ran.json["model_check"]
-    assert found["numerics"]["bit_exact"]
-    assert (found["timed_by"], found["clock_hz"]) == ("the board's timer at 1 MHz", 16_000_000)
-    assert found["cycles"] == pytest.approx(16_000 * found["milliseconds"], abs=1)
-    assert abs(check["error"]) < 0.05
 
 
 @pytest.mark.slow

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import M4, MODELS, Modules
-from tests.integration.module.exports.test_systems import exported
+from tests.support.cli.runner import Cli
+from tests.support.module.exports.exported_projects import exported
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems

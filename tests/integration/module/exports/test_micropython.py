@@ -12,12 +12,12 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.builds import run
 from tests.integration.module.exports.conftest import Modules
+from tests.support.cli.runner import Cli
+from tests.support.compiler import onnx_networks
 from tests.support.optional import optional
-from tests.unit.compiler import onnx_networks
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.micropython import check_exportable

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.project.project import ROOT
 
 
 @pytest.mark.slow

@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 from selenium.webdriver.common.by import By
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.conftest import M4, MODELS
 from tests.support.browser import chromium, console, emulate, requests_of
+from tests.support.cli.runner import Cli
 from tinymlaas.contract.digest import sha256
 
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from benchmarks import self_tests
-from tests.integration.module.image.test_images import module
-from tests.integration.workers.build.test_inner_tensors import long_memory
+from tests.support.module.image.compiled_digits import module
+from tests.support.workers.build.networks import long_memory
 from tinymlaas.module.exports.example import build_example
 
 

@@ -8,29 +8,13 @@ from pathlib import Path
 import pytest
 
 from tests.integration.module.exports.builds import run
-from tests.integration.module.exports.kernel_models import FAMILIES
-from tests.unit.project.project import ROOT
+from tests.integration.module.exports.flag_sets import STRICT_WARNINGS
+from tests.support.module.exports.kernel_models import FAMILIES
+from tests.support.project.project import ROOT
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 
-STRICT_WARNINGS = [
-    "all",
-    "extra",
-    "bad-function-cast",
-    "double-promotion",
-    "float-conversion",
-    "missing-declarations",
-    "missing-prototypes",
-    "null-dereference",
-    "pedantic",
-    "redundant-decls",
-    "shadow",
-    "sign-conversion",
-    "switch-default",
-    "undef",
-    "vla",
-]
 M4 = "mps2-an386"
 BOARDS = ("rpi-pico", M4, "mps3-an547", "esp32-c3-devkitm-1")
 CASES = [

@@ -11,35 +11,28 @@ import numpy as np
 import pytest
 
 from examples.motion.simulation import run_sketch
-from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_state_and_labels import tally
 from tests.integration.module.exports import builds
-from tests.integration.module.exports.conftest import AVR, KWS, M4, MODELS, Modules
+from tests.integration.module.exports.conftest import AVR, KWS, M4, Modules
 from tests.integration.module.exports.cross import Cross
 from tests.integration.module.exports.firmware import Firmware
-from tests.unit.compiler.stream.test_bad_readings import accumulator
+from tests.integration.module.exports.tflm_applications import (
+    DIGITS,
+    assert_old_application_ran,
+    c_array,
+    export_tflm,
+    write_old_application,
+)
+from tests.support.cli.runner import Cli
+from tests.support.cli.stateful_models import tally
+from tests.support.compiler.stream.stateful_models import accumulator
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive import read_archive
-from tinymlaas.module.exports.package import PackageMetadata
-from tinymlaas.module.exports.systems import TFLM
 from tinymlaas.module.exports.tflm_array import replace_array
-from tinymlaas.outputs.exporting import export
 
-DIGITS = MODELS["digits"][0].read_bytes()
 DIGITS_INPUT_BYTES = 64
 CXX = f"{builds.M4}hard -Wall -Wextra -Werror -fno-exceptions -fno-rtti -fno-threadsafe-statics"
 slow = pytest.mark.slow
-
-
-def c_array(declaration: str, model: bytes) -> str:
-    return f"{declaration}[] = {{\n  {', '.join(f'{byte:#04x}' for byte in model)}\n}};\n"
-
-
-def export_tflm(module: Path, folder: Path, array: Path | None = None) -> Path:
-    return Path(
-        export(read_archive(module.read_bytes()), TFLM, folder, PackageMetadata(), array).path
-    )
 
 
 @pytest.fixture(scope="module")
@@ -113,29 +106,6 @@ def test_application_with_two_models_gives_the_outputs_of_tflm(
         "target_link_libraries(app tinymlaas::digits tinymlaas::tally)\n"
     )
     assert_runs_as_on_tflm(build_with_cmake(tmp_path, lists))
-
-
-def write_old_application(
-    module: Path, folder: Path, libraries: Path, show: str, entry: str
-) -> str:
-    """Write the application of 2020 with its moved model, and return the text of its main file."""
-    folder.mkdir(exist_ok=True)
-    (folder / "model.h").write_text(c_array("const unsigned char model", DIGITS))
-    library = export_tflm(module, libraries, folder / "model.h")
-    shutil.copy(library / "replacement/model.h", folder)
-    shutil.copy(builds.STAND_INS / "tflm_of_2020.cpp", folder / "recognise.h")
-    return f'#include <stdio.h>\n#define SHOW(text) {show}\n#include "recognise.h"\n{entry}\n'
-
-
-def assert_old_application_ran(printed: str) -> None:
-    if not tflm_host.available():
-        pytest.skip("TFLM's wheel is not installed")
-    image = (3 * np.arange(64) - 100).astype(np.int8)
-    reference = tflm_host.load(DIGITS)
-    (scores,) = tflm_host.run(
-        reference, [image.reshape(reference.get_input_details(0)["shape"])], 1
-    )
-    assert [*map(int, re.findall(r"score (-?\d+)", printed))] == scores.ravel().tolist(), printed
 
 
 @slow

@@ -8,11 +8,11 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import Modules
-from tests.integration.module.exports.test_tflm import export_tflm
+from tests.integration.module.exports.tflm_applications import export_tflm
 from tests.support import feature_libraries
+from tests.support.cli.runner import Cli
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.outputs.tflm_front_end import generate_front_end_kernel
 

@@ -9,17 +9,17 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.journeys.deliveries import fill_in_port
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import M4
-from tests.unit.compiler.operators.options import (
+from tests.support.cli.runner import Cli
+from tests.support.compiler.operators.options import (
     AddOptions,
     CallOnceOptions,
     FullyConnectedOptions,
     VarHandleOptions,
 )
-from tests.unit.compiler.operators.schema import Model, Op, T
+from tests.support.compiler.operators.schema import Model, Op, T
 from tinymlaas.models.tflite import tflm_host
 
 pytestmark = pytest.mark.slow

@@ -12,18 +12,18 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.arduino_board import arduino
 from tests.integration.module.exports.conftest import AVR, C3, Modules
-from tests.integration.module.exports.test_harness_projects import assert_timed_as_modelled
-from tests.integration.module.exports.test_systems import assert_golden, both, each_model, exported
-from tests.integration.module.exports.test_tflm import (
+from tests.integration.module.exports.harness_times import assert_timed_as_modelled
+from tests.integration.module.exports.tflm_applications import (
     assert_old_application_ran,
     write_old_application,
 )
 from tests.integration.workers.compilers.plugins.vendor import module, vendor
-from tests.unit.project.project import ROOT
+from tests.support.cli.runner import Cli
+from tests.support.module.exports.exported_projects import assert_golden, both, each_model, exported
+from tests.support.project.project import ROOT
 from tinymlaas.module.archive import write_archive
 
 pytestmark = pytest.mark.slow

@@ -13,7 +13,6 @@ import pytest
 
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import C3, M4
-from tests.integration.module.exports.test_systems import both
 from tests.integration.workers.compilers.plugins.vendor import (
     GCC_M4,
     PLAIN,
@@ -21,6 +20,7 @@ from tests.integration.workers.compilers.plugins.vendor import (
     module,
     vendor,
 )
+from tests.support.module.exports.exported_projects import both
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files

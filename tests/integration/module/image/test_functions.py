@@ -9,8 +9,8 @@ import onnx
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.integration.cli.runner import Cli
-from tests.unit.project.project import DIGITS
+from tests.support.cli.runner import Cli
+from tests.support.project.project import DIGITS
 
 
 def model_with_functions(path: Path) -> Path:

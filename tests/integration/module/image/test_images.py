@@ -9,17 +9,18 @@ import pytest
 import tflite
 
 from benchmarks import mlperf
-from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import MLPERF
-from tests.integration.workers.build.networks import build_with, five_layers
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.devices.images import signed
-from tests.unit.devices.test_onnx_scales import QDQ
-from tests.unit.devices.test_onnx_scales import model as onnx_model
-from tests.unit.project.project import DIGITS
+from tests.support.cli.runner import Cli
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.devices.images import signed
+from tests.support.devices.onnx_scale_models import QDQ
+from tests.support.devices.onnx_scale_models import model as onnx_model
+from tests.support.module.image.compiled_digits import module
+from tests.support.project.project import DIGITS
+from tests.support.workers.build.networks import build_with
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.devices import delta
-from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.archive import read_archive
 from tinymlaas.module.image import scales
 from tinymlaas.signing import image_signature
 from tinymlaas.signing.key_folder import signing_key
@@ -28,14 +29,6 @@ from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.storage import keys
 from tinymlaas.workers.build.delivery.device_image import make_image
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
-
-
-def module(board: str, cache: Path, model: bytes | None = None) -> Archive:
-    compiler = BuiltInCompiler("tinymlaas.workers.compilers.native.plugin")
-    model = model or five_layers(3)
-    outcome, store, _ = build_with(compiler, model, "net.tflite", cache, "portable", board)
-    assert outcome.archive_digest is not None, outcome.report.reasons
-    return read_archive(store.get(keys.module_archive(outcome.archive_digest)))
 
 
 @pytest.mark.wide("rpi-pico", "nucleo-l4r5zi", "hifive1-revb", "host")

@@ -14,7 +14,7 @@ from typing import Any
 
 import yaml
 
-from tests.unit.observability.metrics.shipped import PROMETHEUS, RULES
+from tests.support.observability.metrics.shipped import PROMETHEUS, RULES
 
 FACTOR = 30
 SCRAPE = "1s"

@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.observability.metrics.conftest import Watched
 from tests.integration.observability.metrics.faster import RATE_INTERVAL, faster
-from tests.unit.observability.metrics.shipped import alerts, panels, rules
+from tests.support.observability.metrics.shipped import alerts, panels, rules
 from tinymlaas.contract.job.client_messages import JobState
 
 pytestmark = pytest.mark.slow

@@ -20,9 +20,9 @@ from tests.integration.observability.metrics.faster import write
 from tests.integration.observability.metrics.named_relay import NamedRelay
 from tests.integration.observability.metrics.server import Prometheus
 from tests.support.farm import farm
+from tests.support.observability.metrics.shipped import panels
 from tests.support.shipped_broker import ShippedBroker
 from tests.support.stub_compiler import Stub, install
-from tests.unit.observability.metrics.shipped import panels
 from tinymlaas.broker.connection import connect
 
 pytestmark = pytest.mark.slow

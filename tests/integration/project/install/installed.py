@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support import compiler_defects
-from tests.unit.project.project import copy, packages, tracked
+from tests.support.project.project import copy, packages, tracked
 
 UV = str(Path(sys.executable).with_name("uv"))
 # What uv and pip say where no package index answers, and what they need is not in their cache.

@@ -11,7 +11,7 @@ import sys
 import pytest
 
 from tests.integration.project.install.installed import UV
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.system import files
 
 OLDEST, NEWEST = "3.11", "3.14"

@@ -21,7 +21,7 @@ from tests.integration.project.install.installed import (
 )
 from tests.integration.project.install.pythons import NEWEST, OLDEST, python
 from tests.support.optional import optional
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
 from tinymlaas.sandbox.namespace_rights import CONTAINER_PROFILE
 
 BOARD = "nucleo-l4r5zi"

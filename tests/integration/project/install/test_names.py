@@ -14,7 +14,7 @@ from tests.integration.farm.processes.running_up import farm_up
 from tests.integration.project.install.installed import Installed, build, project
 from tests.support import running
 from tests.support.fixtures import s3_store  # noqa: F401 - a fixture
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import delete_topology
 from tinymlaas.broker.topology import Names, topology

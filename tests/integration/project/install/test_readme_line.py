@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.docs.pages import steps
 from tests.integration.project.install.installed import Installed, project, repository_url
 from tests.integration.project.install.pythons import newest_python
-from tests.unit.project.project import ROOT
+from tests.support.docs.pages import steps
+from tests.support.project.project import ROOT
 from tinymlaas.system.broken_imports import TESTED_VERSIONS
 
 README = ROOT / "README.md"

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.docs import pages
 from tests.integration.project.install.installed import Installed, project
 from tests.integration.project.install.pythons import OLDEST, newest_python, python
-from tests.unit.project.project import ROOT
+from tests.support.docs import pages
+from tests.support.project.project import ROOT
 from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow

@@ -11,7 +11,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.support import compiler_defects
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 SMALL_TMP_BYTES = 500_000_000
 ADDRESS_SPACE_BYTES = 4 << 30

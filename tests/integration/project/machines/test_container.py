@@ -8,8 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.integration.cli.runner import Cli
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.cli.runner import Cli
+from tests.support.project.project import DIGITS, ROOT
 
 # What Docker's default profile does to a container without CAP_SYS_ADMIN
 # (https://docs.docker.com/engine/security/seccomp/): no unshare, and no clone into a namespace.

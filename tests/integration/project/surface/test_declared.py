@@ -3,7 +3,7 @@
 import re
 
 import tinymlaas
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 _FOR_CONTRIBUTORS = ("how-it-works.md", "add-an-operator.md", "native-compiler.md")
 _USED = re.compile(

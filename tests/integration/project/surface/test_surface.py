@@ -12,7 +12,7 @@ import pytest
 
 from scripts.surface.__main__ import RELEASED
 from scripts.surface.listing import breaks, merged
-from tests.unit.project import project
+from tests.support.project import project
 
 OLD = json.loads(RELEASED.read_bytes())
 

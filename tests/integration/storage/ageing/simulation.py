@@ -17,9 +17,9 @@ from pathlib import Path
 from typing import Any
 
 from tests.support.farm import RunningFarm, farm, stop
+from tests.support.storage.rollouts import roll_out
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import eventually, until
-from tests.unit.storage.test_pins import roll_out
 from tinymlaas import HttpClient, UsageError
 from tinymlaas.checks.audit.affected import search, write_modules
 from tinymlaas.checks.audit.new_signatures import sign_pinned

@@ -6,8 +6,8 @@ import shutil
 
 import pytest
 
-from tests.integration.docs.pages import blocks, environment_of, newcomer, run
-from tests.unit.project.project import ROOT
+from tests.support.docs.pages import blocks, environment_of, newcomer, run
+from tests.support.project.project import ROOT
 from tinymlaas.system import guardian
 
 SECONDS = 900.0

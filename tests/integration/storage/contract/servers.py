@@ -16,11 +16,11 @@ import pytest
 
 from tests.support.ceph import run_ceph
 from tests.support.minio import run_minio
+from tests.support.project.project import ROOT
 from tests.support.s3_stand_in.client import DirectClient
 from tests.support.s3_stand_in.dialects import DIALECTS
 from tests.support.s3_stand_in.endpoint import serve_s3
 from tests.support.s3_stand_in.server import OPERATOR, S3Server
-from tests.unit.project.project import ROOT
 from tinymlaas.farm.services.seaweedfs import SeaweedFS
 from tinymlaas.farm.services.weed_program import PROGRAM_VARIABLE
 from tinymlaas.storage import rights

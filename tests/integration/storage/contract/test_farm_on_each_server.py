@@ -13,9 +13,9 @@ from unittest import mock
 import pytest
 from typer.testing import CliRunner
 
-from tests.integration.cli.runner import Cli
 from tests.integration.farm.jobs.desk import Desk
 from tests.integration.storage.contract.servers import OPERATOR, REAL_SERVERS, ServerUnderTest
+from tests.support.cli.runner import Cli
 from tests.support.farm import RunningFarm, farm
 from tests.support.stub_compiler import Stub, install
 from tinymlaas.cli.app import app

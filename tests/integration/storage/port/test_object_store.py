@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.storage.stored_modules import keys_in, store_module, sweep_years_later
-from tests.unit.storage.test_pins import roll_out
+from tests.support.storage.rollouts import roll_out
+from tests.support.storage.stored_modules import keys_in, store_module, sweep_years_later
 from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore

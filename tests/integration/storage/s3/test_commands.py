@@ -16,8 +16,8 @@ from botocore.config import Config
 from typer.testing import CliRunner
 
 from tests.support.ports import reserved_port
-from tests.unit.storage.stored_modules import keys_in, store_module, sweep_years_later
-from tests.unit.storage.tenant_jobs import paths, run_job, upload
+from tests.support.storage.stored_modules import keys_in, store_module, sweep_years_later
+from tests.support.storage.tenant_jobs import paths, run_job, upload
 from tinymlaas.cli.app import app
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.farm.services.seaweedfs import SeaweedFS

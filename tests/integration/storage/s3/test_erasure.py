@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 from datetime import UTC, datetime, timedelta
 
+from tests.support.storage.tenant_jobs import erase_lab, paths, run_job, upload
 from tests.support.waiting import until
-from tests.unit.storage.tenant_jobs import erase_lab, paths, run_job, upload
 from tinymlaas.contract.digest import sha256
 from tinymlaas.storage import keys
 from tinymlaas.storage.erasure import erase, plan_erasure

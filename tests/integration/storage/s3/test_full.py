@@ -9,8 +9,8 @@ import pytest
 
 from tests.support import running
 from tests.support.full_store import FULL_DISK, QUOTAS, full_store
+from tests.support.storage.stored_modules import sweep_years_later
 from tests.support.waiting import until
-from tests.unit.storage.stored_modules import sweep_years_later
 from tinymlaas.contract.job.faults import Cause
 from tinymlaas.farm.services import seaweedfs
 from tinymlaas.storage import keys

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.verify.board.boards import UARTS, firmware, on_tcp, on_tty, semihosted
 from tests.integration.verify.board.wires import Wire, babbling, silent
-from tests.integration.workers.build.networks import build_with, five_layers
+from tests.support.cli.runner import Cli
 from tests.support.optional import optional
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
+from tests.support.workers.build.networks import build_with, five_layers
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.module.archive import Archive, read_archive

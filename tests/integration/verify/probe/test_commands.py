@@ -16,13 +16,13 @@ import numpy as np
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.cli.runner import Cli
 from tests.integration.scheduler.services import MLPERF
-from tests.integration.workers.build.networks import build_with
+from tests.support.cli.runner import Cli
+from tests.support.models.builders import tiny_onnx
 from tests.support.probe import servers
 from tests.support.probe.boards import QemuBoard, qemu_board
-from tests.unit.models.builders import tiny_onnx
-from tests.unit.project.project import DIGITS, ROOT
+from tests.support.project.project import DIGITS, ROOT
+from tests.support.workers.build.networks import build_with
 from tinymlaas.client.jobs import module_download
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.progress import Silent

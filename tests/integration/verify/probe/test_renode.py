@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 
 RENODE = shutil.which("renode", path=ROOT / ".cache/renode/bin") or shutil.which("renode")
 

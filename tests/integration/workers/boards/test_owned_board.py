@@ -15,11 +15,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 from tests.support.ports import reserve_port
 from tests.support.probe import servers
 from tests.support.probe.boards import qemu_board
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.module.board_times import PROTOCOL, MeasureTask
 from tinymlaas.storage.directory import DirectoryStore

@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.models import small_onnx
-from tests.integration.workers.build.compilers import RIGHT, Handmade
+from tests.support.cli.models import small_onnx
+from tests.support.workers.build.compilers import RIGHT, Handmade
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, VerificationError

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.workers.build.networks import build_with
-from tests.integration.workers.build.planted import Misled
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
+from tests.support.workers.build.networks import build_with
+from tests.support.workers.build.planted import Misled
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.module.archive import read_archive
 from tinymlaas.storage import keys
 from tinymlaas.verify.reference.mixed_models import find_dequantised_steps

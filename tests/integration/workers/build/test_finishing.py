@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.workers.build.networks import build_with, five_layers
+from tests.support.workers.build.networks import build_with, five_layers
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed

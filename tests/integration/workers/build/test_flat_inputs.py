@@ -7,11 +7,11 @@ import pytest
 
 import tinymlaas
 from benchmarks.planted_faults import make_native_job, without_sandbox
-from tests.fuzz.graphs.test_graph_regressions import tflite
+from tests.fuzz.graphs.single_graphs import tflite
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.stream.running import Module
 from tests.support.retrained_models import WIDTH, stretching
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.stream.running import Module
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.compiler import pipeline
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK

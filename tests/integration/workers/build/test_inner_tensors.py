@@ -10,13 +10,13 @@ import pytest
 from benchmarks import planted_faults
 from benchmarks.fault_models import BUILT_IN
 from benchmarks.faulty_module import FaultyModule
-from tests.integration.workers.build.networks import BOARD, build_with
-from tests.integration.workers.build.planted import Case, Misled
-from tests.integration.workers.build.test_planted_faults import check_on_user_samples, unverified
-from tests.unit.compiler.operators import random_cases, test_state
-from tests.unit.compiler.operators.networks import KIND, filter_of, weights_of
-from tests.unit.compiler.operators.options import FullyConnectedOptions, SVDFOptions
-from tests.unit.compiler.operators.schema import Model, T
+from tests.integration.workers.build.planted_builds import check_on_user_samples, unverified
+from tests.support.compiler.operators import random_cases, random_state
+from tests.support.compiler.operators.networks import KIND, filter_of, weights_of
+from tests.support.compiler.operators.options import FullyConnectedOptions
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.workers.build.networks import BOARD, build_with, long_memory
+from tests.support.workers.build.planted import Case, Misled
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.results.report import CandidateStatus
@@ -39,23 +39,6 @@ def silent_detector(*, wrong: bool = False) -> bytes:
     operands = hidden, *filter_of(model, weights_of((1, 8)), 0, np.array([-400_000]))
     logit = model.op("FULLY_CONNECTED", operands, T((1, 1), "int8", 0.5, 0), options)
     model.outputs.append(model.op("LOGISTIC", (logit,), T((1, 1), "int8", 1 / 256, -128)))
-    return model.to_bytes()
-
-
-def long_memory(*, wrong: bool = False) -> bytes:
-    """An SVDF that remembers 200 calls, of which the oldest may have the `wrong` sign."""
-    model, times = Model(), np.random.default_rng(0).integers(-3000, 3000, (2, 200))
-    times[:, 0] *= -1 if wrong else 1
-    operands = (
-        model.input(T((1, 4), "int8", 1 / 128, 0)),
-        model.add(T((2, 4), "int8", 1 / 512, 0, weights_of((2, 4)))),
-        model.add(T(times.shape, "int16", 1e-4, 0, times)),
-        model.add(T((2,), "int32", 1e-8, 0, np.zeros(2))),
-        model.add(T((1, times.size), "int16", 1e-4, 0, variable=True)),
-    )
-    model.outputs.append(
-        model.op("SVDF", operands, T((1, 2), "int8", 0.01, -128), SVDFOptions(1, 1))
-    )
     return model.to_bytes()
 
 
@@ -97,7 +80,7 @@ def test_a_recording_is_compared_in_order(cache: Path, monkeypatch: pytest.Monke
 
 @pytest.mark.slow
 @pytest.mark.parametrize("options", planted_faults.KERNELS, ids=["default", "generic"])
-@pytest.mark.parametrize("case", test_state.CASES, ids=lambda case: case.__name__)
+@pytest.mark.parametrize("case", random_state.CASES, ids=lambda case: case.__name__)
 def test_state_in_the_arena_equals_the_references(
     case: random_cases.Case, options: dict[str, str], tmp_path: Path
 ) -> None:

@@ -1,6 +1,5 @@
 """Where a module's numbers part from the reference's: a wrong layer is named, and only that."""
 
-import tempfile
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -9,40 +8,20 @@ import numpy as np
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.cli.runner import Cli
-from tests.integration.workers.build.networks import BOARD, build_with, five_layers
+from tests.support.cli.runner import Cli
+from tests.support.workers.build.in_process import InThisProcess
+from tests.support.workers.build.networks import BOARD, build_with, five_layers
 from tinymlaas.compiler import pipeline
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.module.manifest import Layers
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.module.archive import read_archive
-from tinymlaas.sandbox import job_files
 from tinymlaas.storage import keys
-from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.interface import CompilerOutput
-from tinymlaas.workers.compilers.native import plugin
 
 Planting = Callable[[str], None]
-
-
-class InThisProcess(BuiltInCompiler):
-    """native, compiling here, where a test can change it; it promises bits only if `exact`."""
-
-    def __init__(self, *, exact: bool = True) -> None:
-        super().__init__("tinymlaas.workers.compilers.native.plugin")
-        self.exact = exact
-
-    def describe(self) -> CompilerDescription:
-        found = super().describe()
-        operators = tuple(o.model_copy(update={"exact": self.exact}) for o in found.operators)
-        return found.model_copy(update={"operators": operators})
-
-    def compile(self, task: CompileTask, model: bytes) -> CompilerOutput:
-        with tempfile.TemporaryDirectory() as name:
-            compiled = plugin.compile(task, model, Path(name))
-            return CompilerOutput(compiled, job_files.read(Path(name)))
 
 
 @pytest.fixture

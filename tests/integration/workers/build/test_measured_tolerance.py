@@ -7,11 +7,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.integration.workers.build.networks import build_with
-from tests.integration.workers.build.planted import Misled
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.test_loops import looping
+from tests.support.compiler.loop_models import looping
+from tests.support.compiler.onnx_networks import Net
+from tests.support.workers.build.networks import build_with
+from tests.support.workers.build.planted import Misled
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.module.archive import read_archive

@@ -14,10 +14,10 @@ import pytest
 
 from benchmarks.faulty_module import FaultyModule
 from benchmarks.planted_faults import Check, make_native_job, without_sandbox
-from tests.integration.workers.build.networks import build_with
-from tests.integration.workers.build.planted import Misled
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
+from tests.support.workers.build.networks import build_with
+from tests.support.workers.build.planted import Misled
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.module.manifest import BY_OUTPUTS, IN_STRETCHES, Level

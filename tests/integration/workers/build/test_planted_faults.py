@@ -9,32 +9,24 @@ import numpy as np
 import pytest
 from onnx.helper import make_node as node
 
-from tests.integration.cli.runner import Cli
-from tests.integration.workers.build import planted
-from tests.integration.workers.build.networks import build_with
-from tests.integration.workers.build.planted import CASES, FLOAT, Case
-from tests.unit.models.builders import onnx_model
+from tests.integration.workers.build.planted_builds import (
+    build_case,
+    check_on_user_samples,
+    unverified,
+)
+from tests.support.cli.runner import Cli
+from tests.support.models.builders import onnx_model
+from tests.support.workers.build import planted
+from tests.support.workers.build.planted import CASES, FLOAT
 from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.readers import encode_npz
-from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.evaluation.sample_check import plan_sample_check
 from tinymlaas.workers.build.verification.reference_outputs import make_reference
-from tinymlaas.workers.build.verification.verification_stages import (
-    LinkAndRunOutcome,
-    VerificationStages,
-)
-from tinymlaas.workers.compilers.interface import Compiler
-from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 FOUND = "gives different results from|this is a bug in the compiler"
 
@@ -43,30 +35,6 @@ FOUND = "gives different results from|this is a bug in the compiler"
 def store() -> MemoryStore:
     """With one store, the test inputs of a model are generated once for all of its faults."""
     return MemoryStore()
-
-
-def build_case(case: Case, compiler: Compiler, cache: Path, store: MemoryStore | None = None):
-    return build_with(compiler, case.model(), "model", cache, case.kernels, "host", store=store)
-
-
-def unverified(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let builds pass without a run, so that only later checks can find a fault."""
-
-    def prove(stages, files, compiled, library, footprint) -> LinkAndRunOutcome:
-        return LinkAndRunOutcome(footprint, golden=stages._get_reference_outputs(files).golden)
-
-    monkeypatch.setattr(VerificationStages, "_simulate_and_verify", prove)
-
-
-def check_on_user_samples(
-    case: Case, compiler: Compiler, cache: Path, store: MemoryStore | None = None
-) -> SampleCheck:
-    outcome, store, job = build_case(case, compiler, cache, store)
-    registry = CompilerRegistry({job.compiler: compiler}, {})
-    bench = BuildTools(registry, store, LocalSigner.generate(), cache, Silent())
-    file = UserFile.of(encode_npz(case.samples), "samples.npz")
-    work = plan_sample_check(outcome.archive_digest, job, [file], "test", bench)
-    return work.load_or_compute(bench.store)
 
 
 @pytest.mark.wide(every=2)

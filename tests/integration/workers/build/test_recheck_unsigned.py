@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.unit.models.tflite.test_signatures import signed
+from tests.support.models.tflite.unusual_files import signed
 from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import Inspection

@@ -8,10 +8,10 @@ import numpy as np
 import onnx
 import pytest
 
-from tests.integration.workers.build.networks import build_with
-from tests.integration.workers.build.planted import Misled
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
+from tests.support.workers.build.networks import build_with
+from tests.support.workers.build.planted import Misled
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.checks.audit import affected, recheck
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.results.report import CandidateStatus

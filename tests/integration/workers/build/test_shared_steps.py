@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.workers.build.networks import five_layers
-from tests.integration.workers.build.planted import forest
-from tests.unit.compiler.test_board_memory import wide_layers
+from tests.support.compiler.wide_networks import wide_layers
+from tests.support.workers.build.networks import five_layers
+from tests.support.workers.build.planted import forest
 from tinymlaas import sandbox
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.digest import sha256

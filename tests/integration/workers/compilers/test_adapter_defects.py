@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.workers.build.networks import build_with
 from tests.support.optional import needs
+from tests.support.workers.build.networks import build_with
 from tinymlaas.contract.results.defects import has_own_defect
 from tinymlaas.system.sandbox_choice import use_sandbox
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler

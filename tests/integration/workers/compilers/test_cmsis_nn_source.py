@@ -10,10 +10,10 @@ import kconfiglib
 import pytest
 
 from scripts import reference_combinations as table
-from tests.integration.cli.runner import Cli, Ran
 from tests.integration.module.exports import builds
-from tests.integration.workers.compilers.test_combinations import files
-from tests.unit.project.project import DIGITS
+from tests.integration.workers.compilers.model_files import files
+from tests.support.cli.runner import Cli, Ran
+from tests.support.project.project import DIGITS
 from tinymlaas.workers.compilers.cmsis_nn.source.stand_ins import write_stand_ins
 
 INT8 = DIGITS / "digits_int8.tflite"

@@ -10,10 +10,10 @@ import onnx
 import pytest
 from onnx.helper import make_node
 
-from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.compilers.plugins.vendor import M4, vendor
 from tests.support.farm import farm
-from tests.unit.models.builders import float_onnx
+from tests.support.models.builders import float_onnx
+from tests.support.workers.build.networks import build_with
 from tinymlaas import Client
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.graph.convert import convert_and_check

@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 from onnx.parser import parse_model
 
-from tests.integration.workers.build.networks import build_with
-from tests.integration.workers.compilers.tvm import harness
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
+from tests.support.workers.build.networks import build_with
+from tests.support.workers.compilers.tvm import harness
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.iree.tflite_rewrites import rewrite_for_tosa

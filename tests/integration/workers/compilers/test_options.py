@@ -12,11 +12,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
-from tests.integration.compiler.operators.test_arm_tree import TREES
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.arm_cases import TREES
+from tests.support.compiler.stream.networks import KEYWORD_FEATURES, keywords, recurrent_cell
 from tests.support.optional import needs, optional
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.networks import KEYWORD_FEATURES, keywords, recurrent_cell
 from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE
 
 BOARDS = {"ethos-u": "corstone-300-u55-128", "cmsis-nn/arm": "mps2-an386", "gpu": "gpu"}

@@ -11,15 +11,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli, Ran
+from tests.support.cli.runner import Cli, Ran
 from tests.support.optional import optional
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.project.project import DIGITS
+from tests.support.project.project import DIGITS
+from tests.support.workers.compilers.mixed_models import BOARD, FLOAT, INT8, mixed_model
 from tinymlaas import __version__
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 
-BOARD = "nucleo-l4r5zi"
-FLOAT, INT8 = DIGITS / "digits.onnx", DIGITS / "digits_int8.tflite"
 TABLE = BUILT_IN | FOR_ACCELERATORS
 _BOARDS = {"ethos-u": "corstone-300-u55-128", "gpu": "gpu", "fpga": "colorlight-i5"}
 _BOARDS |= {"nncase": "canmv-k230", "xmos": "xk-evk-xu316"}
@@ -53,13 +51,6 @@ def records(cli: Cli, ran: Ran) -> tuple[dict, dict[str, str], str]:
     envelope = json.loads((cli.home / f"{ran.json['module']}.intoto.jsonl").read_text())
     bill = {part["name"]: part.get("version") for part in parts}
     return used, bill, b64decode(envelope["payload"]).decode()
-
-
-def mixed_model(folder: Path) -> Path:
-    """A model with a layer of ours, and one for which we have no kernel."""
-    n = Net(1, 4)
-    (folder / "mixed.onnx").write_bytes(n.model(n.needing_tvm(n.dense("x", 4, 4), 1, 4)))
-    return folder / "mixed.onnx"
 
 
 @pytest.mark.wide("tvm", "cmsis-nn")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from tests.integration.workers.build.compilers import Handmade
+from tests.support.workers.build.compilers import Handmade
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompilerDescription, OperatorSupport
 from tinymlaas.contract.progress import Silent

@@ -8,10 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.models import small_onnx
 from tests.integration.workers.tasks.benches import open_bench
+from tests.support.cli.models import small_onnx
+from tests.support.scheduler.memory_ports import CountingMeter, MemoryPools, MemoryPublisher
 from tests.support.waiting import until
-from tests.unit.scheduler.memory_ports import CountingMeter, MemoryPools, MemoryPublisher
 from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL

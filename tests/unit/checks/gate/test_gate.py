@@ -2,30 +2,18 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 from markdown_it import MarkdownIt
 
+from tests.support.checks.gate.git_history import commit, git
 from tinymlaas.checks.gate.config import AllowedRegressions, read_config
 from tinymlaas.checks.gate.history import Repository
 from tinymlaas.checks.gate.verdict import CheckReport, Figures, Row, markdown, regressions
 from tinymlaas.contract.errors import UsageError
 
 MODEL = "[[model]]\nfile = 'models\\kws.tflite'\nboard = 'host'\n"
-
-
-def git(folder: Path, *arguments: str) -> str:
-    who = ("-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=0")
-    return subprocess.check_output(["git", *who, *arguments], cwd=folder, text=True).strip()
-
-
-def commit(folder: Path) -> str:
-    git(folder, "init", "-q")
-    git(folder, "add", "-A")
-    git(folder, "commit", "-qm", "change", "--allow-empty")
-    return git(folder, "rev-parse", "HEAD")
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

@@ -6,7 +6,7 @@ from typing import Any, cast
 
 import pytest
 
-from tests.unit.scheduler.facts import compiler
+from tests.support.scheduler.facts import compiler
 from tinymlaas.client.embedded import descriptions
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.signing.authenticated_store import AuthenticatedStore

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.client.embedded.test_race import BOARD, MODEL, Race
+from tests.unit.client.embedded.stored_race import BOARD, MODEL, Race
 from tinymlaas import Client
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.client_messages import JobState

@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels import firmware, random_layers, reference, windows
+from tests.support.compiler.kernels import firmware, random_layers, reference, windows
 from tinymlaas.compiler.kernels.choice.table import fast_kernel, specialised_kernels
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer

@@ -7,8 +7,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels import firmware, random_layers, reference
-from tests.unit.compiler.kernels.windows import scaled
+from tests.support.compiler.kernels import firmware, random_layers, reference
+from tests.support.compiler.kernels.windows import scaled
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Requantisation

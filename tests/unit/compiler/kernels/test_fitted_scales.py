@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels import reference
+from tests.support.compiler.kernels import reference
 from tinymlaas.compiler.layers import Requantisation
 from tinymlaas.compiler.packers.channel import Channel
 from tinymlaas.compiler.packers.fold import fold_bias

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels.test_soft_float import CHECKED, INPUTS, normal, spread
-from tests.unit.compiler.operators.running import Module
+from tests.support.compiler.operators.running import Module
+from tests.unit.compiler.kernels.float_inputs import CHECKED, INPUTS, normal, spread
 from tinymlaas.compiler.build import assemble
 from tinymlaas.compiler.kernels.soft_float.layers import is_soft_float_kernel
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer

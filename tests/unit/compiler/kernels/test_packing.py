@@ -7,7 +7,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels import firmware, random_layers, reference
+from tests.support.compiler.kernels import firmware, random_layers, reference
 from tinymlaas.compiler.kernels.choice.table import fast_kernel, specialised_kernels
 from tinymlaas.compiler.kernels.common.code import Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels import firmware, random_layers, reference
+from tests.support.compiler.kernels import firmware, random_layers, reference
 from tinymlaas.compiler.kernels.choice.table import specialised_kernels
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.switches import Switches

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels import firmware, windows
+from tests.support.compiler.kernels import firmware, windows
 from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel, small_layer_factor
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer, TransposeConvLayer

@@ -5,61 +5,30 @@ The C is plain, so this machine runs it, with a trap for undefined behaviour.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import OPTIMISED, Module
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import Module
+from tests.unit.compiler.kernels.float_inputs import (
+    CHECKED,
+    INPUTS,
+    nearly_two,
+    normal,
+    sparse,
+    spread,
+    with_specials,
+)
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, MemoryKind, MemoryRegion
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
-CHECKED = (*OPTIMISED, "-fsanitize=undefined", "-fsanitize-undefined-trap-on-error")
 CORES = (Core.RV32IMC, Core.CORTEX_M3, Core.CORTEX_M0PLUS)  # each has a loop of its own
 RV32 = CapabilityClass(core=Core.RV32IMC)
 LARGEST, SMALLEST = float(np.finfo("f4").max), 2.0**-149
-Draw = Callable[[np.random.Generator, tuple[int, ...]], np.ndarray]
-
-
-def normal(rng, shape):
-    return rng.standard_normal(shape)
-
-
-def spread(least: int, most: int) -> Draw:
-    """Numbers whose exponents lie anywhere between these."""
-    return lambda rng, shape: np.ldexp(rng.uniform(-1, 1, shape), rng.integers(least, most, shape))
-
-
-def sparse(share: float, draw: Draw = normal) -> Draw:
-    return lambda rng, shape: np.where(rng.random(shape) < share, draw(rng, shape), 0)
-
-
-def nearly_two(_, shape):
-    """All significands are as large as they can be, and nothing cancels."""
-    return np.full(shape, 2 - 2.0**-23)
-
-
-def with_specials(rng, shape):
-    specials = rng.choice([np.inf, -np.inf, np.inf, np.nan, -np.nan, -0.0], shape)
-    return np.where(rng.random(shape) < 1 / shape[-1], specials, normal(rng, shape))
-
-
-INPUTS = (
-    normal,
-    nearly_two,
-    with_specials,
-    sparse(0.0),
-    sparse(0.05),
-    sparse(0.5, spread(-12, 12)),
-    spread(-40, 40),
-    spread(-149, -120),
-    spread(-149, 128),
-    lambda rng, shape: -np.abs(normal(rng, shape)),
-)
 WEIGHTS = (
     normal,
     nearly_two,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels import firmware, reference, windows
+from tests.support.compiler.kernels import firmware, reference, windows
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.onnx.ort import ort

@@ -8,25 +8,18 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper
 
+from tests.support.compiler.kernels.forests import CHECKED, NO_FPU, fit_forest
+from tests.support.compiler.operators.running import HOST, Module
 from tests.support.random_trees import Ensembles
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.emit.large_arrays import define_large
 from tinymlaas.compiler.kernels.classical import tree_table
 from tinymlaas.compiler.kernels.common.code import define_c_array
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import fix_shapes
 from tinymlaas.workers.compilers.native.compile_model import build
 
-NO_FPU = CapabilityClass(core=Core.CORTEX_M3)
-CHECKED = (
-    *UNOPTIMISED,
-    "-Wconversion",
-    "-fsanitize=undefined",
-    "-fsanitize-undefined-trap-on-error",
-)
 # The target, the objective, what to change in `tree_table`, and a text that only this form has.
 FORMS = {
     "keys beforehand": (HOST, "latency", {"_VISITS_PER_KEY": 0}, "key = spare["),
@@ -86,23 +79,6 @@ def test_random_tree_ensembles_match_onnxruntime(seed, tmp_path, monkeypatch):
 @pytest.mark.parametrize("seed", range(100, 125))
 def test_many_random_tree_ensembles_match_onnxruntime(seed, tmp_path, monkeypatch):
     compare(seed, 40, forms_for(seed), tmp_path, monkeypatch)
-
-
-def fit_forest(seed, classes, depth, offset=0.0):
-    """Return a forest as ONNX, and inputs on and beside its thresholds, with special numbers."""
-    skl2onnx = pytest.importorskip("skl2onnx", reason="the exporter (extra dev) is not installed")
-    from sklearn.ensemble import RandomForestClassifier
-
-    rng = np.random.default_rng(seed)
-    x = (rng.normal(size=(300, 5)) + offset).astype(np.float32)
-    y = (np.argsort(x[:, 0] + rng.normal(size=300) / 4).argsort() * classes // 300) * 3
-    fitted = RandomForestClassifier(7, max_depth=depth, random_state=seed).fit(x, y)
-    model = skl2onnx.to_onnx(fitted, x[:1], options={"zipmap": False}).SerializeToString()
-    trees = [each.tree_ for each in fitted.estimators_]
-    edges = np.concatenate([each.threshold[each.feature >= 0] for each in trees]).astype("f4")
-    specials = np.float32([np.nan, -np.nan, np.inf, -np.inf, 0.0, -0.0, 1e-45, -1e-45, -1.0])
-    values = np.concatenate([edges, np.nextafter(edges, np.float32(9e9)), *[specials] * 9])
-    return model, rng.choice(values, (200, 1, 5))
 
 
 @pytest.mark.parametrize(

@@ -7,38 +7,26 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compiler.kernels import firmware, random_layers, reference
-from tests.unit.compiler.kernels.windows import scaled
+from tests.support.compiler.kernels import firmware, random_layers, reference
+from tests.support.compiler.kernels.unusual_layers import (
+    _draw_weights,
+    _make_conv,
+    _with_large_scale,
+    _with_shifts,
+    conv,
+    dense,
+    depthwise,
+    long_conv,
+    long_dense,
+    many_pixels,
+)
+from tests.support.compiler.kernels.windows import scaled
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
-from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer
+from tinymlaas.compiler.layers import DepthwiseLayer
 
 M4 = firmware.BOARDS["m4"].target
 _WINDOWS = ((1, 3), (5, 5), (4, 3))  # each has a kernel of its own on Helium
-
-
-def _draw_weights(rng, *shape):
-    weights = rng.integers(-128, 128, shape)
-    return np.where(rng.random(shape) < rng.choice([0, 0.01, 0.2]), -128, weights).astype(np.int8)
-
-
-def _make_conv(rng, size, window, inputs, outputs):
-    weights, pad = _draw_weights(rng, outputs, window, window, inputs), window // 2
-    shapes = (1, *size, inputs), (1, *size, outputs)
-    return ConvLayer(*shapes, weights, *scaled(rng, weights, outputs), padding=(pad,) * 4)
-
-
-def conv(rng):
-    size, window = rng.integers(2, 8, 2).tolist(), int(rng.choice([1, 3]))
-    return _make_conv(rng, size, window, int(rng.integers(1, 20)), int(rng.integers(4, 12)))
-
-
-def many_pixels(rng):
-    return _make_conv(rng, (9, int(rng.integers(9, 14))), int(rng.choice([1, 3])), 3, 5)
-
-
-def long_conv(rng):
-    return _make_conv(rng, (2, 3), 3, int(rng.integers(120, 200)), int(rng.integers(4, 8)))
 
 
 def longest_whole_conv(rng):
@@ -49,27 +37,6 @@ def longest_whole_conv(rng):
 def wide_conv(rng):
     size, outputs = (2, int(rng.integers(2, 6))), int(rng.choice([513, 1024, 1280, 1367]))
     return _make_conv(rng, size, 1, int(rng.integers(3, 9)), outputs)
-
-
-def _make_dense(rng, taps):
-    weights = _draw_weights(rng, int(rng.choice([8, 15, 16, 22])), taps)
-    return DenseLayer(1, weights, *scaled(rng, weights, len(weights)))
-
-
-def dense(rng):
-    return _make_dense(rng, 4 * int(rng.integers(8, 30)))
-
-
-def long_dense(rng):
-    return _make_dense(rng, 4 * int(rng.integers(270, 500)))
-
-
-def depthwise(rng):
-    channels, stride = int(rng.choice([5, 5, 513, 960])), int(rng.integers(1, 3))
-    weights, width = _draw_weights(rng, 1, 3, 3, channels), int(rng.integers(3, 10))
-    shapes = (1, 2, width, channels), (1, 1 // stride + 1, (width - 1) // stride + 1, channels)
-    numbers = scaled(rng, weights, channels)
-    return DepthwiseLayer(*shapes, weights, *numbers, (stride, stride), padding=(1,) * 4)
 
 
 def make_depthwise(window):
@@ -87,23 +54,6 @@ def any_depthwise(rng):
 
 def pointwise(rng):
     return _make_conv(rng, (3, 5), 1, int(rng.integers(4, 17)), 12)
-
-
-def _with_shifts(rng, layer, shifts):
-    """Return `layer` with `shifts` for some channels, and biases near a step of their results."""
-    quant, count = layer.quant, len(layer.bias)
-    chosen = (rng.random(count) < 0.3) | (np.arange(count) == 1)
-    shifts = np.where(chosen, rng.choice(shifts, count), quant.shifts).astype(np.int32)
-    multipliers = np.broadcast_to(quant.multipliers, count).copy()
-    steps = (rng.integers(-60, 60, count) + 0.5) * 2.0 ** (31 - shifts) / multipliers
-    bias = np.where(chosen, steps, layer.bias).astype(np.int32)
-    return replace(layer, bias=bias, quant=replace(quant, multipliers=multipliers, shifts=shifts))
-
-
-def _with_large_scale(rng, layer):
-    """Return `layer` with scales of 0.5 to 4, and weights with which few results saturate."""
-    weights = (np.sign(layer.weights) * (rng.random(layer.weights.shape) < 0.03)).astype(np.int8)
-    return _with_shifts(rng, replace(layer, weights=weights), [0, 1, 2])
 
 
 def _with_dead_channel(layer):

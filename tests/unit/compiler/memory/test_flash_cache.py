@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.compiler.memory.test_kernel_choice import built
+from tests.unit.compiler.memory.scratch_builds import built
 from tinymlaas.scheduler.rules.board_options import board_options
 from tinymlaas.targets import catalog
 

@@ -5,15 +5,15 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.networks import conv, depthwise, weights_of
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.operators.networks import conv, depthwise, weights_of
+from tests.support.compiler.operators.options import (
     AddOptions,
     MulOptions,
     StridedSliceOptions,
     SubOptions,
 )
-from tests.unit.compiler.operators.running import UNOPTIMISED, Oracle, assert_equal, compiled
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.running import UNOPTIMISED, Oracle, assert_equal, compiled
+from tests.support.compiler.operators.schema import Model, T
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.workers.compilers.native.compile_model import build

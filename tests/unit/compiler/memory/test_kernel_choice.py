@@ -1,29 +1,17 @@
 """Scratch takes spare bytes; only for latency up to a tenth more, if the board has it."""
 
-import numpy as np
 import pytest
 
-from tests.integration.module.exports.kernel_models import int16
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.passes.test_passes import conv
+from tests.support.module.exports.kernel_models import int16
+from tests.unit.compiler.memory.scratch_builds import built
 from tinymlaas.compiler.kernels.common.code import Body, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.memory.kernel_choice import KernelChooser
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion, Mve
+from tinymlaas.contract.device import CapabilityClass, Core, Mve
 from tinymlaas.workers.compilers.native.compile_model import build
 
 OBJECTIVES = ("latency", "flash")
-
-
-def built(side, ram=1 << 20, depth=16, **options):
-    model, shape = Model(), (1, side, side, 16)
-    weights = np.random.default_rng(1).integers(-127, 128, (16, 3, 3, depth)).astype(np.int8)
-    source = model.input(T((1, side, side, depth), "int8", 0.05, -7))
-    model.outputs.append(conv(model, source, weights, shape))
-    region = MemoryRegion(name="ram", kind=MemoryKind.RAM, origin=0, length=ram)
-    target = CapabilityClass(core=Core.CORTEX_M4, dsp=True, memory=(region,))
-    return build(model.to_bytes(), "m_run", target, parse(options))
 
 
 def test_only_the_latency_objective_spends_ram_on_scratch():

@@ -6,10 +6,10 @@ import numpy as np
 import pytest
 from onnx.helper import make_node as node
 
-from tests.integration.workers.compilers.tvm.onnx_models import build, reference
-from tests.unit.compiler.operators.networks import KIND
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module, Oracle, compiled
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.networks import KIND
+from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module, Oracle, compiled
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.workers.compilers.tvm.onnx_models import build, reference
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.compiler.memory.tall_networks import Network
-from tests.unit.compiler.memory.test_strips import built, check
+from tests.support.compiler.memory.strip_checks import built, check
+from tests.support.compiler.memory.tall_networks import Network
 
 
 @pytest.mark.parametrize("dtype", ["int8", "float32"])

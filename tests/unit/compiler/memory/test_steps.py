@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.compiler.memory.tall_networks import Network
-from tests.unit.compiler.memory.test_strips import CHECKED, TARGETS, built, chains
-from tests.unit.compiler.operators.running import Module, Oracle, assert_equal
+from tests.support.compiler.memory.strip_checks import CHECKED, TARGETS, built, chains
+from tests.support.compiler.memory.tall_networks import Network
+from tests.support.compiler.operators.running import Module, Oracle, assert_equal
 from tinymlaas.scheduler.rules.candidates import list_candidates
 from tinymlaas.workers.compilers.native import plugin as native
 

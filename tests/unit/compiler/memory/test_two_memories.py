@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.compiler.memory.tall_networks import Branching, Network
-from tests.unit.compiler.memory.test_strips import TARGETS, built, check
+from tests.support.compiler.memory.strip_checks import TARGETS, built, check
+from tests.support.compiler.memory.tall_networks import Branching, Network
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
 from tinymlaas.scheduler.rules.board_options import board_options

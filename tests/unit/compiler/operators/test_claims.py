@@ -7,24 +7,24 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.tvm import harness, tflite_cases
-from tests.unit.compiler.operators import (
-    test_int16,
-    test_pools_and_sums,
-    test_single_input_operators,
-    test_state,
-    test_weighted_operators,
+from tests.support.compiler.operators import (
+    random_int16,
+    random_pools_and_sums,
+    random_single_input_operators,
+    random_state,
+    random_weighted_operators,
 )
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.operators.options import (
     BatchMatMulOptions,
     Pool2DOptions,
     ReducerOptions,
     VarHandleOptions,
 )
-from tests.unit.compiler.operators.random_cases import draw, values
-from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
-from tests.unit.compiler.operators.schema import Model, Op, T
-from tests.unit.project.project import ROOT
+from tests.support.compiler.operators.random_cases import draw, values
+from tests.support.compiler.operators.running import Oracle, assert_equal, compiled
+from tests.support.compiler.operators.schema import Model, Op, T
+from tests.support.project.project import ROOT
+from tests.support.workers.compilers.tvm import harness, tflite_cases
 from tinymlaas.compiler.lower.table import BEYOND_TFLM, MOVES, OPERATORS
 from tinymlaas.compiler.supported import tflite_operators
 from tinymlaas.contract.models.model import ModelFormat
@@ -33,11 +33,11 @@ from tinymlaas.models.summary import summarise
 from tinymlaas.models.tflite import tflm_operators
 
 _RANDOM = (
-    test_int16,
-    test_pools_and_sums,
-    test_single_input_operators,
-    test_state,
-    test_weighted_operators,
+    random_int16,
+    random_pools_and_sums,
+    random_single_input_operators,
+    random_state,
+    random_weighted_operators,
 )
 # These operators name or fill a variable, and read no tensor with an element type.
 _UNTYPED = {"ASSIGN_VARIABLE", "CALL_ONCE", "VAR_HANDLE"}

@@ -7,8 +7,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.running import UNOPTIMISED, Oracle, assert_equal, compiled
-from tests.unit.compiler.small_graphs import add_int8, one_operator, open_subgraph, tensor
+from tests.support.compiler.operators.running import UNOPTIMISED, Oracle, assert_equal, compiled
+from tests.support.compiler.small_graphs import add_int8, one_operator, open_subgraph, tensor
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Affine, Graph, Operator, constant, indices

@@ -7,9 +7,9 @@ import numpy as np
 import pytest
 from ai_edge_litert import schema_py_generated as schema
 
-from tests.unit.compiler.operators.running import assert_equal, compiled
-from tests.unit.compiler.operators.test_indexing import Case, tflm
-from tests.unit.models.builders import INT32, TfliteBuilder
+from tests.support.compiler.operators.running import assert_equal, compiled
+from tests.support.models.builders import INT32, TfliteBuilder
+from tests.unit.compiler.operators.indexing_cases import Case, tflm
 from tinymlaas.compiler.layers.indexing import GatherLayer
 from tinymlaas.compiler.pipeline import to_program
 from tinymlaas.compiler.switches import parse

@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
-from tests.unit.compiler.small_graphs import one_operator, tensor
+from tests.support.compiler.operators.running import Oracle, assert_equal, compiled
+from tests.support.compiler.small_graphs import one_operator, tensor
 from tinymlaas.contract.codes import Code
 from tinymlaas.models.reference import IntegerReference
 from tinymlaas.workers.build.inspection.sum_overflows import inspect_with_sums

@@ -4,38 +4,20 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import numpy as np
 import pytest
 
-from benchmarks import mlperf
-from tests.unit.compiler.operators.running import ALL_OFF, HOST, Oracle, assert_equal, compiled
+from tests.support.compiler.operators.mlperf_files import (
+    ARENA_GOALS,
+    DATA_GOALS,
+    MODELS,
+    content,
+    samples,
+)
+from tests.support.compiler.operators.running import ALL_OFF, HOST, Oracle, assert_equal, compiled
 from tinymlaas.compiler.switches import OPTIONS, parse
 from tinymlaas.workers.compilers.native.compile_model import build
 
-FOLDER = mlperf.FOLDER
-MODELS = ("ad", "kws", "ic", "vww")
-_RANDOM = 20
-# arena bytes of direct CMSIS-NN calls without an interpreter: ours may not be larger
-ARENA_GOALS = {"ad": 768, "kws": 16_000, "ic": 49_728, "vww": 64_512}
-DATA_GOALS = {"ad": 270_880, "kws": 28_976, "ic": 81_432, "vww": 60_000}
-
 pytestmark = pytest.mark.shared
-
-
-def content(name: str) -> bytes:
-    path = FOLDER / f"{name}_int8.tflite"
-    if not path.is_file():
-        pytest.skip(mlperf.MISSING)
-    return path.read_bytes()
-
-
-def samples(shape: tuple[int, ...]) -> list[np.ndarray]:
-    """A ramp, both ends of the range, and random tensors."""
-    rng = np.random.default_rng(3)
-    ramp = (np.arange(np.prod(shape)) % 256 - 128).reshape(shape)
-    ends = [np.full(shape, end) for end in (-128, 127)]
-    random = [rng.integers(-128, 128, shape) for _ in range(_RANDOM)]
-    return [sample.astype(np.int8) for sample in (ramp, *ends, *random)]
 
 
 def one_changed() -> list[object]:

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.networks import KIND, int32
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.operators.networks import KIND, int32
+from tests.support.compiler.operators.options import (
     AddOptions,
     ConcatenationOptions,
     Conv2DOptions,
@@ -19,12 +19,11 @@ from tests.unit.compiler.operators.options import (
     ResizeNearestNeighborOptions,
     SoftmaxOptions,
     SplitOptions,
-    SVDFOptions,
-    UnidirectionalSequenceLSTMOptions,
     VarHandleOptions,
 )
-from tests.unit.compiler.operators.running import Module, Oracle, assert_equal, compiled
-from tests.unit.compiler.operators.schema import Model, Op, T
+from tests.support.compiler.operators.running import Module, Oracle, assert_equal, compiled
+from tests.support.compiler.operators.schema import Model, Op, T
+from tests.support.compiler.operators.well_formed import biased, lstm, svdf
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.lower.table import LOWERINGS
@@ -177,19 +176,6 @@ def test_inconsistent_operator_is_refused(model: Model, why: str) -> None:
     assert "malformed" not in reason
 
 
-def svdf(features: tuple[int, ...], times: tuple[int, ...], biases: int = 4) -> Model:
-    model = Model()
-    numbers = [
-        model.input(T((1, 4), *KIND)),
-        model.add(T(features, "int8", 0.1, 0, np.ones(features, np.int8))),
-        model.add(T(times, "int16", 0.1, 0, np.ones(times, np.int16))),
-        model.add(T((biases,), "int32", 0.1, 0, np.ones(biases, np.int32))),
-        model.add(T((1, 8), "int16", 0.1, 0, variable=True)),
-    ]
-    model.outputs.append(model.op("SVDF", numbers, T((1, 4), *KIND), SVDFOptions(1, 0)))
-    return model
-
-
 def test_svdf_with_weights_or_biases_of_another_size_is_refused() -> None:
     lower(from_tflite.read(svdf((4, 4), (4, 2)).to_bytes()))
     assert "weights of shape (4,) and (4, 2)" in refusal(svdf((4,), (4, 2)))
@@ -201,26 +187,6 @@ def test_variable_as_a_model_output_is_refused() -> None:
     model = svdf((4, 4), (4, 2))
     model.outputs.append(4)
     assert refusal(model) == "tensor 't4' is a variable and an input or output of the model"
-
-
-def lstm(cell_scale: float, states: int = 3) -> Model:
-    """Three units over three steps of four inputs; `states` are what the hidden state holds."""
-    model = Model()
-    rng = np.random.default_rng(3)
-    numbers = [model.input(T((3, 1, 4), "int8", 0.02, 0))]
-    for depth in (4,) * 4 + (3,) * 4:
-        data = rng.integers(-127, 128, (3, depth)).astype(np.int8)
-        numbers.append(model.add(T((3, depth), "int8", 0.01, 0, data)))
-    numbers += [-1] * 3
-    numbers += [model.add(T((3,), "int32", 2e-4, 0, np.full(3, 9000))) for _ in range(4)]
-    numbers += [-1] * 2
-    numbers.append(model.add(T((1, states), "int8", 1 / 128, 0, variable=True)))
-    numbers.append(model.add(T((1, 3), "int16", cell_scale, 0, variable=True)))
-    numbers += [-1] * 4
-    options = UnidirectionalSequenceLSTMOptions(4, 0.0, 0.0, True)
-    target = T((3, 1, 3), "int8", 1 / 128, 0)
-    model.outputs.append(model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", numbers, target, options))
-    return model
 
 
 def test_lstm_with_a_cell_that_overflows_is_refused(tmp_path: Path) -> None:
@@ -255,19 +221,6 @@ def test_assign_variable_without_a_value_is_refused() -> None:
     model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", "held")))
     model.operators.append(Op("ASSIGN_VARIABLE", (handle,), ()))
     assert refusal(model) == ("operator 2 (ASSIGN_VARIABLE): it cannot have 1 inputs and 0 outputs")
-
-
-def biased(bias: int, zero: int) -> Model:
-    """One weight of 1 and a scale ratio of 1 - 2^-28: what is requantised is almost the bias."""
-    model = Model()
-    source = model.input(T((1, 1, 1, 1), "int8", 1 + 512 * 2.0**-23, 0))
-    data = np.ones((1, 1, 1, 1), np.int8)
-    weights = model.add(T((1, 1, 1, 1), "int8", 1 - 1024 * 2.0**-24, 0, data))
-    biases = model.add(T((1,), "int32", 1.0, 0, np.array([bias], np.int32)))
-    options = Conv2DOptions(0, 1, 1, 1, 1, 0)
-    target = T((1, 1, 1, 1), "int8", 1.0, zero)
-    model.outputs.append(model.op("CONV_2D", (source, weights, biases), target, options))
-    return model
 
 
 def requantised() -> Model:

@@ -5,8 +5,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.running import compiled
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.running import compiled
+from tests.support.compiler.operators.schema import Model, T
 
 
 @pytest.mark.parametrize("dtype", ["int8", "int16", "float32"])

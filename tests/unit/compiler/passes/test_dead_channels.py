@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.networks import (
+from tests.support.compiler.operators.networks import (
     KIND,
     both,
     conv,
@@ -17,13 +17,13 @@ from tests.unit.compiler.operators.networks import (
     int32,
     weights_of,
 )
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.operators.options import (
     AddOptions,
     ConcatenationOptions,
     FullyConnectedOptions,
     Pool2DOptions,
 )
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.schema import Model, T
 
 
 def _dead(data: np.ndarray, axis: int, channels: list[int]) -> np.ndarray:

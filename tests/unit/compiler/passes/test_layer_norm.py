@@ -9,9 +9,9 @@ import pytest
 
 from tests.fuzz.graphs import tflite_moves
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
-from tests.unit.compiler.kernels import firmware
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import UNOPTIMISED, Module
+from tests.support.compiler.kernels import firmware
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import UNOPTIMISED, Module
 from tinymlaas.compiler.layers.normalisation import (
     KerasLayerNormLayer,
     LayerNormF32Layer,

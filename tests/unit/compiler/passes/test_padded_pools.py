@@ -7,11 +7,11 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.networks import KIND, both, conv, int32, kinds, weights_of
-from tests.unit.compiler.operators.options import Pool2DOptions
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.stream.running import Module
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.networks import KIND, both, conv, int32, kinds, weights_of
+from tests.support.compiler.operators.options import Pool2DOptions
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.stream.running import Module
 from tinymlaas.compiler.layers import MoveLayer
 from tinymlaas.models.onnx.ort import ort
 

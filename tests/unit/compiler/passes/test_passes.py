@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.networks import (
+from tests.support.compiler.operators.networks import (
     KIND,
     RUNS,
     both,
@@ -17,15 +17,15 @@ from tests.unit.compiler.operators.networks import (
     kinds,
     weights_of,
 )
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.operators.options import (
     AddOptions,
     ConcatenationOptions,
     FullyConnectedOptions,
     MulOptions,
     SplitOptions,
 )
-from tests.unit.compiler.operators.running import ALL_OFF, Oracle, assert_equal, compiled
-from tests.unit.compiler.operators.schema import Model, Op, T
+from tests.support.compiler.operators.running import ALL_OFF, Oracle, assert_equal, compiled
+from tests.support.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.layers import (
     AddLayer,
     ConvLayer,

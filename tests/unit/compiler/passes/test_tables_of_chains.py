@@ -6,9 +6,9 @@ from pathlib import Path
 
 import numpy as np
 
-from tests.unit.compiler.operators.networks import KIND, both, kinds
-from tests.unit.compiler.operators.options import AddOptions, MulOptions
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.networks import KIND, both, kinds
+from tests.support.compiler.operators.options import AddOptions, MulOptions
+from tests.support.compiler.operators.schema import Model, T
 from tinymlaas.compiler.layers import ElementwiseLayer, LutLayer
 
 _SHAPE = (1, 10, 20)

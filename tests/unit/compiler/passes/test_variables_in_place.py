@@ -7,14 +7,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.operators.networks import KIND, conv, int32, weights_of
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.operators.networks import KIND, conv, int32, weights_of
+from tests.support.compiler.operators.options import (
     ConcatenationOptions,
     StridedSliceOptions,
     VarHandleOptions,
 )
-from tests.unit.compiler.operators.running import UNOPTIMISED, Module, Oracle, assert_equal
-from tests.unit.compiler.operators.schema import Model, Op, T
+from tests.support.compiler.operators.running import UNOPTIMISED, Module, Oracle, assert_equal
+from tests.support.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat

@@ -7,12 +7,12 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
-from tests.unit.compiler.operators.options import AddOptions, VarHandleOptions
-from tests.unit.compiler.operators.schema import Model, Op, T
-from tests.unit.compiler.stream.running import Module
+from tests.support.compiler.operators.options import AddOptions, VarHandleOptions
+from tests.support.compiler.operators.schema import Model, Op, T
+from tests.support.compiler.stream.running import Module
+from tests.support.compiler.stream.stateful_models import accumulator, model, node
 from tinymlaas.toolchain.c_interface import generate_header
 
 NOT_FINITE = -1000
@@ -24,24 +24,6 @@ FORMS = {
     "updatable steps": {"options": {"steps": "layers", "weights-block": "on"}},
     "wrapped": {"wrapped": True},
 }
-node = helper.make_node
-
-
-def model(nodes: list, inputs: dict, outputs: dict, **constants: object) -> bytes:
-    sides = (
-        [helper.make_tensor_value_info(name, TensorProto.FLOAT, x) for name, x in side.items()]
-        for side in (inputs, outputs)
-    )
-    weights = [numpy_helper.from_array(np.float32(x), name) for name, x in constants.items()]
-    graph = helper.make_graph(nodes, "net", *sides, weights)
-    opsets = [helper.make_opsetid("", 17)]
-    return helper.make_model(graph, opset_imports=opsets, ir_version=8).SerializeToString()
-
-
-def accumulator(*first: object, **constants: object) -> bytes:
-    """Return a model that sums what the `first` nodes make of x, and hides NaN behind a Relu."""
-    nodes = [*first, node("Add", ["h", "v" if first else "x"], ["H"]), node("Relu", ["H"], ["y"])]
-    return model(nodes, dict.fromkeys("xh", (1, 3)), dict.fromkeys("yH", (1, 3)), **constants)
 
 
 def row(last: float) -> list[np.ndarray]:

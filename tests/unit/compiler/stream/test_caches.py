@@ -9,8 +9,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.running import Module
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.stream.running import Module
 from tinymlaas.models.onnx.ort import ort
 
 HEADS, ROWS, SIZE = 2, 40, 6

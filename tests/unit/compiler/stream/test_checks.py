@@ -7,7 +7,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec

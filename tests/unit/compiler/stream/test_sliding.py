@@ -9,10 +9,10 @@ import pytest
 
 from tests.fuzz.graphs import onnx_moves, tflite_moves
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.stream.networks import Causal, onnx_network, tflite_network
-from tests.unit.compiler.stream.running import Module, ending, recording
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import Oracle, assert_equal
+from tests.support.compiler.stream.networks import Causal, onnx_network, tflite_network
+from tests.support.compiler.stream.running import Module, ending, recording
 from tinymlaas import read_features
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.front_ends.stream import StreamRequest, window_of

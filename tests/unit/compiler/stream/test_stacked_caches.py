@@ -7,9 +7,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.stream.running import M4, Module
 from tests.support.updatable import stored_layout
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.running import M4, Module
 from tinymlaas.compiler import pipeline
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.front_ends.stream import StreamRequest

@@ -8,33 +8,17 @@ import numpy as np
 import pytest
 
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.draws import weights
-from tests.unit.compiler.operators.options import UnidirectionalSequenceLSTMOptions as LSTMOptions
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.operators.test_state import streaming
-from tests.unit.compiler.stream.running import Module, ending, recording
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.random_state import streaming
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.stream.running import Module, ending, recording
+from tests.support.compiler.stream.stateful_models import sequence_classifier, two_lstms
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models import state_pairs
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
-
-
-def two_lstms() -> bytes:
-    """One step of two layers, whose four states have the same shape."""
-    n = Net(1, 1, 4)
-    n.inputs |= dict.fromkeys(("h1", "cell1", "h2", "cell2"), (1, 1, 8))
-    x, states = "x", []
-    for layer, depth in (("1", 4), ("2", 8)):
-        weights = (3 * n.weights(1, 32, depth), 3 * n.weights(1, 32, 8))
-        _, x, cell = n(
-            "LSTM", x, *weights, "", "", f"h{layer}", f"cell{layer}", results=3, hidden_size=8
-        )
-        states += [x, cell]
-    return n.model(n("MatMul", x, n.weights(8, 2)), *states)
 
 
 @pytest.mark.parametrize("wrapped", [False, True])
@@ -70,22 +54,6 @@ def test_an_int8_state_is_brought_to_the_scale_of_its_input(tmp_path: Path) -> N
             state = (np.rint(state * float(own) / float(scale)) + zero).astype(np.int8)
             np.testing.assert_array_equal(module.run([step])[0], wanted)
         module.reset()
-
-
-def sequence_classifier(then: str | None = None) -> bytes:
-    """TFLite's fused LSTM over 12 steps, whose state is in variables; `then` follows it."""
-    rng, model = np.random.default_rng(0), Model()
-    numbers = [model.input(T((1, 12, 3), "int8", 0.02, 0))]
-    for shape in [(6, 3)] * 4 + [(6, 6)] * 4:
-        numbers.append(model.add(T(shape, "int8", 2**-8, 0, weights(rng, shape))))
-    biases = (T((6,), "int32", 0.02 * 2**-8, 0, np.full(6, n)) for n in (0, 40_000, 0, 0))
-    numbers += [-1] * 3 + [*map(model.add, biases)] + [-1] * 2
-    numbers.append(model.add(T((1, 6), "int8", 2**-7, 5, variable=True)))
-    numbers += [model.add(T((1, 6), "int16", 2**-11, 0, variable=True))] + [-1] * 4
-    options, result = LSTMOptions(4, 10.0, 0.0, False), T((1, 12, 6), "int8", 2**-7, 5)
-    x = model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", numbers, result, options)
-    model.outputs.append(model.op(then, [x], result) if then else x)
-    return model.to_bytes()
 
 
 @pytest.mark.parametrize("hop", [4, 12])

@@ -22,16 +22,15 @@ import layer_cases
 import numpy as np
 
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
-from tests.integration.compiler import test_front_ends, test_image_front_ends
-from tests.integration.module.exports import kernel_models
+from tests.support.compiler import camera_front_ends, rounded_networks, signal_front_ends
+from tests.support.compiler.float_builds import ALL
+from tests.support.compiler.kernels.forests import fit_forest
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.stream.networks import keywords
+from tests.support.module.exports import kernel_models
 from tests.support.random_trees import Ensembles
-from tests.unit.compiler import rounded_networks
-from tests.unit.compiler.kernels.test_trees import fit_forest
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.stream.networks import keywords
-from tests.unit.compiler.test_float_layers import ALL
-from tests.unit.compiler.updatable.test_packers import ARCHIVE, read_pins
-from tests.unit.compiler.updatable.test_trees import draw_regressor
+from tests.unit.compiler.updatable.ensembles import draw_regressor
+from tests.unit.compiler.updatable.pinned_packers import ARCHIVE, read_pins
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.front_ends.stream import StreamRequest
@@ -108,8 +107,8 @@ def _list_models(only: str) -> Iterator[tuple[bytes, ModelSummary]]:
         return
     found = add_stream_summary(inspect(keywords(), "model"), StreamRequest(hop=2, axis=1))
     yield found.model, found.summary
-    ends = (*test_front_ends.kinds(fpu=True)[:1], *test_front_ends.kinds(fpu=False)[:5])
-    for end in (*ends, *test_image_front_ends.front_ends(8)[:4]):
+    ends = (*signal_front_ends.kinds(fpu=True)[:1], *signal_front_ends.kinds(fpu=False)[:5])
+    for end in (*ends, *camera_front_ends.front_ends(8)[:4]):
         model, steps = Model(), end.feeds.quantization
         kind = T(
             end.feeds.shape, end.feeds.dtype.value, *(steps.model_dump().values() if steps else ())

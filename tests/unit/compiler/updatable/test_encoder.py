@@ -9,10 +9,10 @@ import pytest
 
 from tests.fuzz.graphs.onnx_graph import OnnxGrower
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
+from tests.support.compiler.operators.running import Oracle, assert_equal
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.updatable.running import M4, Updated, lowered, updatable
 from tests.support.updatable import Training, build_updatable, stored_layout
-from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.updatable.running import M4, Updated, lowered, updatable
 from tinymlaas.compiler.kernels.choice.table import GENERIC, KERNELS, Kernel
 from tinymlaas.compiler.kernels.softmax.generic import softmax_s8
 from tinymlaas.compiler.layers import SoftmaxLayer

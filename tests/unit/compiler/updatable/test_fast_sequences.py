@@ -5,12 +5,12 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from tests.support.compiler.kernels.firmware import BOARDS
+from tests.support.compiler.operators import options
+from tests.support.compiler.operators.running import Oracle, assert_equal
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.updatable.running import lowered
 from tests.support.updatable import build_updatable, run_with_weights_of
-from tests.unit.compiler.kernels.firmware import BOARDS
-from tests.unit.compiler.operators import options
-from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.updatable.running import lowered
 from tinymlaas.compiler.layers import LstmLayer
 from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.packers.int8_elements import pack_sum_s16

@@ -7,14 +7,14 @@ import onnx
 import pytest
 from onnx import numpy_helper
 
-from tests.integration.compiler.int8_graphs import S3
-from tests.integration.compiler.operators.simulate import CORES
-from tests.integration.compiler.test_xtensa import with_tools
+from tests.support.compiler.float_builds import ALL
+from tests.support.compiler.int8_graphs import S3
+from tests.support.compiler.operators.running import HOST, UNOPTIMISED
+from tests.support.compiler.operators.simulate import CORES
+from tests.support.compiler.updatable.running import lowered
+from tests.support.compiler.xtensa_tools import with_tools
 from tests.support.updatable import build_updatable, run_with_weights_of
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED
-from tests.unit.compiler.test_float_layers import ALL
-from tests.unit.compiler.updatable.running import lowered
-from tests.unit.compiler.updatable.test_trees import ModuleWithConstants, build_onnx, open_session
+from tests.unit.compiler.updatable.ensembles import ModuleWithConstants, build_onnx, open_session
 from tinymlaas.compiler.kernels.choice import worth
 from tinymlaas.contract.errors import UnsupportedModel
 

@@ -7,17 +7,17 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from tests.support.updatable import build_updatable, program_of, run_with_weights_of
-from tests.unit.compiler.kernels import firmware, random_layers, reference, windows
-from tests.unit.compiler.operators import (
+from tests.support.compiler.kernels import firmware, random_layers, reference, windows
+from tests.support.compiler.operators import (
     random_cases,
-    test_int16,
-    test_single_input_operators,
-    test_state,
+    random_int16,
+    random_single_input_operators,
+    random_state,
 )
-from tests.unit.compiler.operators.running import UNOPTIMISED, Oracle, compiled
-from tests.unit.compiler.operators.test_dilation_uint8_and_detection import detector
-from tests.unit.compiler.updatable.running import Updated, lowered
+from tests.support.compiler.operators.litert_cases import detector
+from tests.support.compiler.operators.running import UNOPTIMISED, Oracle, compiled
+from tests.support.compiler.updatable.running import Updated, lowered
+from tests.support.updatable import build_updatable, program_of, run_with_weights_of
 from tinymlaas.compiler.layers import AddLayer, PoolLayer, PoolS16Layer
 from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.switches import Switches
@@ -119,7 +119,7 @@ def test_int16_kernels_take_any_values(board, rounds):
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "case",
-    dict.fromkeys((*test_int16.CASES, *test_state.CASES, *test_single_input_operators.CASES)),
+    dict.fromkeys((*random_int16.CASES, *random_state.CASES, *random_single_input_operators.CASES)),
     ids=lambda case: f"{case.__module__.rpartition('_')[2]}-{case.__name__}",
 )
 @pytest.mark.exhaustive(every=3)

@@ -11,15 +11,15 @@ import pytest
 import tinymlaas
 from tests.fuzz.graphs import updatable as sweep
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
-from tests.integration.compiler import test_front_ends, test_image_front_ends
-from tests.integration.workers.compilers.tvm import harness
+from tests.support.compiler import camera_front_ends, signal_front_ends
+from tests.support.compiler.loop_models import looping
+from tests.support.compiler.memory.strip_checks import TARGETS, chains
+from tests.support.compiler.operators.running import Oracle, assert_equal
+from tests.support.compiler.stream.networks import tflite_network
+from tests.support.compiler.stream.running import ending, recording
+from tests.support.compiler.updatable.running import Updated, lowered, updatable
 from tests.support.updatable import Training
-from tests.unit.compiler.memory.test_strips import TARGETS, chains
-from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.stream.networks import tflite_network
-from tests.unit.compiler.stream.running import ending, recording
-from tests.unit.compiler.test_loops import looping
-from tests.unit.compiler.updatable.running import Updated, lowered, updatable
+from tests.support.workers.compilers.tvm import harness
 from tinymlaas.compiler.layers.steps import Program, Value
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
@@ -153,7 +153,8 @@ def _side_by_side(ends: list) -> Program:
 
 @pytest.mark.parametrize("fpu", [True, False])
 @pytest.mark.parametrize(
-    "make", [test_front_ends.kinds, pytest.param(test_front_ends.variants, marks=pytest.mark.slow)]
+    "make",
+    [signal_front_ends.kinds, pytest.param(signal_front_ends.variants, marks=pytest.mark.slow)],
 )
 def test_front_ends_take_new_scaling(make, fpu: bool, tmp_path: Path) -> None:
     first = make(fpu=fpu)
@@ -166,7 +167,7 @@ def test_front_ends_take_new_scaling(make, fpu: bool, tmp_path: Path) -> None:
 
 
 def test_cameras_take_new_scaling(tmp_path: Path) -> None:
-    first = test_image_front_ends.front_ends(12)
+    first = camera_front_ends.front_ends(12)
     second, rng = [_refit(end) for end in first], np.random.default_rng(0)
     module = Updated(_side_by_side(first), _side_by_side(second), tmp_path)
     frames = [rng.integers(0, 256, end.input.shape, np.uint8) for end in second]

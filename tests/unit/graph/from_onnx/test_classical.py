@@ -7,8 +7,8 @@ import onnx
 import pytest
 from onnx import helper
 
-from tests.unit.cli.test_too_large_hints import LARGE
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tests.support.cli.large_results import LARGE
+from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.models.classes import find_classification_output

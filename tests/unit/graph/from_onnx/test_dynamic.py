@@ -9,9 +9,9 @@ import numpy as np
 import onnx
 import pytest
 
-from tests.unit.compiler.onnx_networks import NETWORKS, Net
-from tests.unit.compiler.operators.running import HOST, Module
-from tests.unit.compiler.test_float_layers import checked, layers
+from tests.support.compiler.float_builds import checked, layers
+from tests.support.compiler.onnx_networks import NETWORKS, Net
+from tests.support.compiler.operators.running import HOST, Module
 from tinymlaas.compiler.layers.float32 import ConvolutionF32
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph.from_onnx.reading import OnnxModel

@@ -9,26 +9,16 @@ import onnx
 import pytest
 from onnx import TensorProto, helper
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.running import Module
-from tests.unit.graph.from_onnx.test_decompositions import checked
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.stream.running import Module
+from tests.support.graph.from_onnx.exported_models import without_shapes
+from tests.support.graph.from_onnx.transformers import checked
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.pipeline import to_decomposed_graph
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import inspect
-
-
-def without_shapes(n: Net, *outputs: str, functions=()) -> bytes:
-    """Return the file of a network whose float outputs declare no shapes."""
-    inputs = [helper.make_tensor_value_info(k, TensorProto.FLOAT, v) for k, v in n.inputs.items()]
-    results = [helper.make_tensor_value_info(name, TensorProto.FLOAT, None) for name in outputs]
-    constants = [onnx.numpy_helper.from_array(data, name) for name, data in n.constants.items()]
-    opsets = [helper.make_opsetid("", 17), *(helper.make_opsetid(f.domain, 1) for f in functions)]
-    graph = helper.make_graph(n.nodes, "net", inputs, results, constants)
-    model = helper.make_model(graph, opset_imports=opsets, ir_version=8, functions=functions)
-    return model.SerializeToString()
 
 
 def test_transposed_convolutions_with_groups_and_dilations(tmp_path: Path) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net, quantised
-from tests.unit.compiler.test_float_layers import WAYS, checked
-from tests.unit.graph.from_onnx.test_quantised_onnx import FORMS, assert_every_layer_within_one_step
+from tests.support.compiler.float_builds import WAYS, checked
+from tests.support.compiler.onnx_networks import Net, quantised
+from tests.support.graph.from_onnx.quantised_forms import FORMS, assert_every_layer_within_one_step
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.graph.from_onnx.exported_models import normalised_between_reshapes
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.graph import float_run
 from tinymlaas.graph.from_onnx.reading import translate
@@ -81,15 +81,6 @@ def test_sign_in_int8_does_not_take_the_coarse_scale_of_its_input():
     x = np.array([[-90, -5, 0, 5, 70]], np.float32)
     got, _ = run_in_int8(translated("Sign", x), x)
     np.testing.assert_allclose(got, [[-1, -1, 0, 1, 1]], atol=0.01)
-
-
-def normalised_between_reshapes(bands: int, *, alike: bool) -> bytes:
-    """Return a convolution whose rows are batch-normalised in `bands`, as in BC-ResNet."""
-    net = Net(1, 3, 6, 5)
-    y = net("Reshape", net.conv("x", 4, 3, 1, 1), [1, 4 * bands, 6 // bands, 5])
-    numbers = net.rng.uniform(0.5, 2, (4, 4 if alike else 4 * bands))
-    y = net("BatchNormalization", y, *(numbers.repeat(bands, axis=1) if alike else numbers))
-    return net.model(net("Reshape", y, [1, 4, 6, 5]))
 
 
 @pytest.mark.parametrize(

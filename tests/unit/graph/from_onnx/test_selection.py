@@ -4,30 +4,16 @@ from __future__ import annotations
 
 import numpy as np
 import pytest
-from onnx import TensorProto, helper, numpy_helper
 
-from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module, assert_equal
+from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module, assert_equal
+from tests.support.graph.from_onnx.onnx_builders import FLOAT, INT, model, node
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
-node, FLOAT, INT = helper.make_node, TensorProto.FLOAT, TensorProto.INT64
 BOXES = {"boxes": (2, 30, 4), "scores": (2, 3, 30)}
-
-
-def model(nodes, inputs, outputs, opset=17, **constants):
-    """`outputs` have a type and a rank."""
-    graph = helper.make_graph(
-        nodes,
-        "g",
-        [helper.make_tensor_value_info(name, FLOAT, shape) for name, shape in inputs.items()],
-        [helper.make_tensor_value_info(n, t, [None] * rank) for n, (t, rank) in outputs.items()],
-        [numpy_helper.from_array(np.asarray(value), name) for name, value in constants.items()],
-    )
-    opsets = [helper.make_opsetid("", opset)]
-    return helper.make_model(graph, opset_imports=opsets, ir_version=8).SerializeToString()
 
 
 def both(data, folder):

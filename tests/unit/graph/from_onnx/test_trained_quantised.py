@@ -8,12 +8,12 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import HOST
-from tests.unit.compiler.test_float_layers import layers
-from tests.unit.graph.from_onnx.test_int8_operators import stepped
-from tests.unit.graph.from_onnx.test_quantised_onnx import ONNX, assert_every_layer_within_one_step
-from tests.unit.graph.test_quantised_conversion import checked, names
+from tests.support.compiler.float_builds import layers
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import HOST
+from tests.support.graph.converted_models import checked, names
+from tests.support.graph.from_onnx.qdq_operators import stepped
+from tests.support.graph.from_onnx.quantised_forms import ONNX, assert_every_layer_within_one_step
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.convert import convert_and_check

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.unit.models.onnx.test_ml import run, value
+from tests.unit.models.onnx.ml_models import run, value
 from tinymlaas.models.summary import inspect
 
 

@@ -5,7 +5,7 @@ import pytest
 from skl2onnx import to_onnx
 from sklearn.preprocessing import OneHotEncoder, OrdinalEncoder
 
-from tests.unit.models.onnx.test_ml import ml, model, run, value
+from tests.unit.models.onnx.ml_models import ml, model, run, value
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import inspect
 

@@ -6,8 +6,8 @@ import numpy as np
 import onnx
 import pytest
 
-from tests.integration.workers.compilers.tvm.onnx_models import build
-from tests.unit.compiler.onnx_networks import Net, samples
+from tests.support.compiler.onnx_networks import Net, samples
+from tests.support.workers.compilers.tvm.onnx_models import build
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference

@@ -7,7 +7,7 @@ import onnx
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.unit.models.builders import onnx_model
+from tests.support.models.builders import onnx_model
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.onnx.exact_integer_ops import avoid_int8_saturation
 from tinymlaas.models.reference import open_reference

@@ -7,8 +7,8 @@ import onnx
 import pytest
 from onnx import TensorProto, helper
 
-from tests.integration.workers.compilers.tvm.onnx_models import reference
 from tests.support.random_trees import Ensembles
+from tests.unit.models.onnx.ml_models import FEATURES, ml, model, run, value
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, TreeSummary
 from tinymlaas.graph.from_onnx.decompositions.trees import REWRITES
@@ -18,7 +18,6 @@ from tinymlaas.models.onnx.tree_reading import read_ensemble
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import fix_shapes, inspect
 
-FEATURES = 4
 RNG = np.random.default_rng(17)
 
 
@@ -50,31 +49,6 @@ def trees(kind: str, depths=(3, 1, 0, 2), mode="BRANCH_LEQ", columns=3, **more) 
         f"{kind}_weights": [float(value) for value in RNG.random(len(votes)).astype("f4")],
     }
     return attributes | more
-
-
-def model(nodes, outputs, batch: int | str = 1) -> bytes:
-    graph = helper.make_graph(
-        nodes,
-        "learnt",
-        [helper.make_tensor_value_info("x", TensorProto.FLOAT, (batch, FEATURES))],
-        outputs,
-    )
-    sets = [helper.make_opsetid("", 17), helper.make_opsetid("ai.onnx.ml", 3)]
-    return helper.make_model(graph, opset_imports=sets, ir_version=8).SerializeToString()
-
-
-def ml(operator: str, inputs="x", outputs="y", **attributes) -> onnx.NodeProto:
-    return helper.make_node(
-        operator, inputs.split(), outputs.split(), domain="ai.onnx.ml", **attributes
-    )
-
-
-def value(name: str, kind=TensorProto.FLOAT, shape=None) -> onnx.ValueInfoProto:
-    return helper.make_tensor_value_info(name, kind, shape)
-
-
-def run(data: bytes, x: np.ndarray) -> list:
-    return reference(data, [x])
 
 
 def without_trees(data: bytes) -> bytes:

@@ -9,7 +9,7 @@ import onnx
 import pytest
 from onnx import TensorProto, helper
 
-from tests.unit.models.builders import onnx_model
+from tests.support.models.builders import onnx_model
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.onnx.exact_integer_ops import avoid_int8_saturation
 from tinymlaas.models.onnx.ort import ort

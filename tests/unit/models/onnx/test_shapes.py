@@ -7,7 +7,7 @@ import onnx
 import pytest
 from onnx import TensorProto, helper
 
-from tests.unit.models.builders import cnn, onnx_model, tiny_onnx
+from tests.support.models.builders import cnn, onnx_model, tiny_onnx
 from tinymlaas.contract.errors import InvalidModel, Rejection, UnsupportedModel, UsageError
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.onnx.shapes import infer

@@ -9,7 +9,7 @@ import onnx
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.integration.workers.compilers.tvm.onnx_models import reference
+from tests.support.workers.compilers.tvm.onnx_models import reference
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.equivalence import check_same_outputs

@@ -7,8 +7,9 @@ import struct
 import pytest
 from ai_edge_litert import schema_py_generated as schema
 
-from tests.unit.models.builders import pack, tflite_builder, tiny_tflite
-from tests.unit.project.project import DIGITS
+from tests.support.models.builders import pack, tflite_builder, tiny_tflite
+from tests.support.models.tflite.unusual_files import changed, sparse
+from tests.support.project.project import DIGITS
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.tflite.checks import check_tflite
@@ -20,13 +21,6 @@ def reason(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> str:
     with pytest.raises(InvalidModel) as caught:
         check_tflite(data, limits)
     return str(caught.value)
-
-
-def changed(change) -> bytes:
-    build, inputs, outputs = tflite_builder()
-    tree = build.tree(inputs, outputs)
-    change(tree)
-    return pack(tree)
 
 
 def test_valid_tflite_model_is_read():
@@ -347,36 +341,6 @@ def test_too_many_tensors_or_subgraphs_are_refused():
 
 def test_elements_read_count_towards_the_limit():
     assert "more than 50 elements" in reason(tiny_tflite(), ModelLimits(elements=50))
-
-
-def sparse(**changes):
-    """The kernel (2, 3, 3, 1), its first dimension compressed: row 1 alone is there."""
-
-    def change(tree):
-        def dimension(format, size=0, segments=None, indices=None):
-            made = schema.DimensionMetadataT()
-            made.format, made.denseSize = format, size
-            for name, values in (("arraySegments", segments), ("arrayIndices", indices)):
-                if values is not None:
-                    vector = schema.Int32VectorT()
-                    vector.values = values
-                    setattr(made, name, vector)
-                    setattr(made, f"{name}Type", schema.SparseIndexVector.Int32Vector)
-            return made
-
-        given = {"segments": [0, 1], "indices": [1], "order": [0, 1, 2, 3], "size": 3, **changes}
-        parameters = schema.SparsityParametersT()
-        parameters.traversalOrder = given["order"]
-        parameters.blockMap = given.get("blocks", [])
-        parameters.dimMetadata = [
-            dimension(1, 0, given["segments"], given["indices"]),
-            *(dimension(0, size) for size in (given["size"], 3, 1)),
-        ]
-        tensor = tree.subgraphs[0].tensors[1]
-        tensor.sparsity = parameters
-        tree.buffers[tensor.buffer].data = bytes(given.get("bytes", 9 * 4))
-
-    return changed(change)
 
 
 def test_sparse_constants_pass():

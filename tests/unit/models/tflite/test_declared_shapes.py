@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import numpy as np
 
-from tests.unit.compiler.operators.options import DepthwiseConv2DOptions, TransposeConvOptions
-from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.options import DepthwiseConv2DOptions, TransposeConvOptions
+from tests.support.compiler.operators.running import Oracle, assert_equal, compiled
+from tests.support.compiler.operators.schema import Model, T
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.model import read_tflite
 

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from tests.unit.compiler.small_graphs import one_operator, tensor
+from tests.support.compiler.small_graphs import one_operator, tensor
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, constant, indices
 from tinymlaas.graph.to_tflite import write

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.graph import float_run, from_tflite
 from tinymlaas.models.reference import TfliteReference
 

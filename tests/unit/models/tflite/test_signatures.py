@@ -2,48 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import numpy as np
 import pytest
-from ai_edge_litert import schema_py_generated as schema
 
-from tests.unit.models.builders import TfliteBuilder, pack, tiny_onnx, tiny_tflite
+from tests.support.models.builders import tiny_onnx, tiny_tflite
+from tests.support.models.tflite.unusual_files import signed
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.model import read_tflite
-
-
-def signed(**operators: str) -> bytes:
-    """One subgraph a signature, each of one operator on two rows and on a constant of its own."""
-    trees: list[Any] = []
-    buffers: list[Any] = [schema.BufferT()]
-    build = TfliteBuilder()
-    for name, operator in operators.items():
-        build.tensors, build.operators, build.buffers = [], [], buffers
-        a, y = build.tensor(f"{name}_a", (1, 4)), build.tensor(f"{name}_y", (1, 4))
-        own = build.tensor(f"{name}_b", (1, 4), data=np.full((1, 4), len(trees) + 3, "f4"))
-        options = f"{operator.capitalize()}Options"
-        build.operator(operator, [a, own], [y], options)
-        trees.append(build.tree([a], [y]))
-    whole = trees[-1]
-    whole.subgraphs = [tree.subgraphs[0] for tree in trees]
-    whole.signatureDefs = [_signature(name, place) for place, name in enumerate(operators)]
-    return pack(whole)
-
-
-def _signature(name: str, place: int) -> Any:
-    made = schema.SignatureDefT()
-    made.signatureKey, made.subgraphIndex = name, place
-    maps = []
-    for tensor, key in ((0, "a"), (1, "y")):
-        each = schema.TensorMapT()
-        each.name, each.tensorIndex = key, tensor
-        maps.append(each)
-    made.inputs, made.outputs = maps[:1], maps[1:]
-    return made
 
 
 def computed(data: bytes) -> list[float]:

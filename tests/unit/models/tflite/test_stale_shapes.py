@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.tvm import harness
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
-from tests.unit.compiler.operators.running import Oracle
+from tests.support.compiler.operators.running import Oracle
+from tests.support.workers.compilers.tvm import harness
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.summary import fix_shapes

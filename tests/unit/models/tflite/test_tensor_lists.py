@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 from ai_edge_litert import schema_py_generated as schema
 
-from tests.unit.compiler.operators.running import compiled
-from tests.unit.models.builders import FLOAT, INT32, TfliteBuilder, pack
+from tests.support.compiler.operators.running import compiled
+from tests.support.models.builders import FLOAT, INT32, TfliteBuilder, pack
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import inspect

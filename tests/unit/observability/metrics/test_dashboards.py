@@ -9,8 +9,8 @@ import sys
 
 import yaml
 
-from tests.unit.observability.metrics.shipped import GRAFANA, dashboards, panels
-from tests.unit.project.project import ROOT
+from tests.support.observability.metrics.shipped import GRAFANA, dashboards, panels
+from tests.support.project.project import ROOT
 
 # A rate is over what Grafana thinks right; an increase is over the window that its alert has.
 _FIXED = re.compile(r"rate\([^\[]*\[(?!\$__rate_interval\])")

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+from tests.support.observability.metrics.shipped import dashboards, panels, recordings, rules
 from tests.unit.observability.metrics.promql import names, selectors
-from tests.unit.observability.metrics.shipped import dashboards, panels, recordings, rules
 from tinymlaas.observability.metrics import METRICS, Kind
 
 # Exported for people who look at a single process; no dashboard or rule needs it.

@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 import yaml
 
-from tests.unit.observability.metrics.promql import names
-from tests.unit.observability.metrics.shipped import (
+from tests.support.observability.metrics.shipped import (
     PROMETHEUS,
     RULES,
     TESTS,
@@ -21,7 +20,8 @@ from tests.unit.observability.metrics.shipped import (
     panels,
     recordings,
 )
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
+from tests.unit.observability.metrics.promql import names
 from tinymlaas.contract.fleets.field import FieldReport
 from tinymlaas.observability.metrics import DeviceMetrics
 

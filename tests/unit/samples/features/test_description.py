@@ -8,26 +8,19 @@ import numpy as np
 import pytest
 
 from tests.support.feature_libraries import CASES, WAKE_WORD, signal_for, sound
+from tests.support.samples.features.descriptions import MEL, fitted
 from tinymlaas import Features, UsageError, compute_features, read_features
 from tinymlaas.checks.gate.config import read_config
 from tinymlaas.client.orders import make_farm_order
-from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.contract.tensors import Quantization, TensorSpec
+from tinymlaas.contract.tensors import Quantization
 from tinymlaas.module.notice import notice
 from tinymlaas.samples.features.extraction import Extractor
 
-MEL = {"kind": "log-mel", "like": "librosa", "sample_rate": 16000, "fft": 400, "hop": 160}
-MEL |= {"bands": 40}
 TOML = (
     'kind = "Log-Mel"\nlike = "librosa"\nsr = 16000\nn_fft = 400\nhop-length = 160\nn_mels = 40\n'
 )
-
-
-def fitted(keys: dict, *shape: int, continuous: bool = False, **feeds):
-    spec = TensorSpec(name="x", shape=shape, **{"dtype": "float32"} | feeds)
-    return front_end(read_features(keys), spec, continuous=continuous, fpu=True)
 
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])

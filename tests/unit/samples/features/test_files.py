@@ -9,7 +9,7 @@ import pytest
 from scipy.io import wavfile
 
 from tests.support.feature_libraries import CASES, sound
-from tests.unit.samples.features.test_description import fitted
+from tests.support.samples.features.descriptions import fitted
 from tinymlaas import UsageError, compute_features, write_features
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.samples.features.extraction import Extractor

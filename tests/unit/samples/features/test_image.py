@@ -7,7 +7,8 @@ import pytest
 from PIL import Image
 
 import tinymlaas
-from tests.unit.compiler.onnx_networks import Net
+from tests.support.compiler.onnx_networks import Net
+from tests.support.samples.features.descriptions import FORMATS
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
 from tinymlaas.contract.job.order import CompileOrder, Payload
@@ -16,7 +17,6 @@ from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.features.image import encode_camera_frame
 
 KEYS = {"kind": "image", "format": "rgb888", "width": 8, "height": 6, "deviation": 1}
-FORMATS = ("rgb565-le", "rgb565-be", "rgb888", "bgr888", "yuyv", "uyvy", "grey")
 RANDOM_SIZES = np.random.RandomState(0).randint(1, 330, (24, 4)).tolist()
 SIZES = [(240, 320, 96, 96), (3, 4096, 2, 4095), (1, 1, 5, 7), *RANDOM_SIZES]
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tests.support.feature_libraries import CASES, KWS, sound
-from tests.unit.samples.features.test_description import MEL, fitted
+from tests.support.samples.features.descriptions import MEL, fitted
 from tinymlaas import UsageError, compute_features, read_features
 from tinymlaas.contract.tensors import Quantization
 from tinymlaas.samples.features.extraction import Extractor

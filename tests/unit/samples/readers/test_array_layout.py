@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.files import npz, read, spec, values
+from tests.support.samples.readers.files import npz, read, spec, values
 from tinymlaas.contract.errors import UsageError
 
 N = 5

@@ -7,8 +7,8 @@ import pytest
 
 from tests.fuzz.data_sets.layouts import encode_wav
 from tests.fuzz.data_sets.mishaps import BOOT_TEXT
-from tests.unit.samples.readers.files import spec
-from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tests.support.samples.readers.files import spec
+from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.samples.readers import ModelTensors, load

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.training_sets import shared_runs

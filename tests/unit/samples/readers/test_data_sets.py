@@ -12,7 +12,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.files import spec
+from tests.support.samples.readers.files import spec
 from tinymlaas import read_features, write_features
 from tinymlaas.checks.detect.sources import find_recordings
 from tinymlaas.contract.errors import UsageError

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.files import npz, read, spec, values
+from tests.support.samples.readers.files import npz, read, spec, values
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.requests.options import Options

@@ -11,7 +11,7 @@ import pytest
 
 from tests.fuzz.data_sets.checks import describe_takes
 from tests.fuzz.data_sets.layouts import encode_wav
-from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
 from tinymlaas.samples.readers.folders.index_files import (

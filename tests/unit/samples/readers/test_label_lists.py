@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tests.fuzz.data_sets.layouts import encode_wav
-from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.folders.sample_folders import FolderChoice
 from tinymlaas.samples.readers.training_sets.file_listing import open_folder

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.folders.index_files import IndexFile
 from tinymlaas.samples.readers.folders.sample_folders import FolderChoice

@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.files import npy, npz, read, spec, values
+from tests.support.samples.readers.files import npy, npz, read, spec, values
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers import check_file, check_labelled, load_samples
 

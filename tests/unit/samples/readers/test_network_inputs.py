@@ -5,7 +5,7 @@ import io
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
-from tests.unit.scheduler.facts import summary_of
+from tests.support.scheduler.facts import summary_of
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.calibration import MAX_SAMPLES, from_recording, has_state_arrays

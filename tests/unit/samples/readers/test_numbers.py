@@ -5,7 +5,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.files import int8, npz, read, spec, values
+from tests.support.samples.readers.files import int8, npz, read, spec, values
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType
 

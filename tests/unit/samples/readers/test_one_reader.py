@@ -9,7 +9,7 @@ import numpy as np
 import pytest
 
 from tests.fuzz.data_sets.layouts import encode_wav
-from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.checks.detect.sources import find_recordings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Detector

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tests.fuzz.data_sets.mishaps import BOOT_TEXT
-from tests.unit.samples.readers.logs import list_lengths, noise, read, write
+from tests.support.samples.readers.logs import list_lengths, noise, read, write
 from tinymlaas.samples.readers.recordings import read_log
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.logs import noise, read, to_lines, write
+from tests.support.samples.readers.logs import noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.inputs.data_set_summary import is_data_set
 from tinymlaas.samples.readers.folders.index_files import IndexFile

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.files import read, spec, values
+from tests.support.samples.readers.files import read, spec, values
 from tinymlaas import compute_features
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.formats.python_objects import pack_samples

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.logs import list_lengths, noise, read, to_lines, write
+from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.training import Training
 from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training

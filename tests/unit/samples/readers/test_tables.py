@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tests.unit.samples.readers.files import read, spec, values
+from tests.support.samples.readers.files import read, spec, values
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers import check_labelled
 

@@ -11,7 +11,18 @@ import pandas as pd
 import pytest
 from scipy.io import wavfile
 
-from tests.unit.samples.readers.files import read, spec, values
+from tests.support.samples.readers.data_set_layouts import (
+    CLASSES,
+    PEOPLE,
+    STEPS,
+    by_path,
+    by_person,
+    rows_of,
+    take,
+    text,
+    write,
+)
+from tests.support.samples.readers.files import read, spec, values
 from tinymlaas import inspect_data, write_features
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
@@ -28,42 +39,7 @@ from tinymlaas.samples.readers.training_sets.file_listing import open_folder
 from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.readers.training_sets.whole_data_set import read_data_set
 
-CLASSES, PEOPLE, STEPS = ("idle", "walk", "wave"), ("ann", "bob"), 32
 MOTION = {"kind": "motion", "sample_rate": 50, "axes": 3, "resolution": 0.01, "window": STEPS}
-
-
-def take(kind: int, person: int, steps: int = 2 * STEPS) -> np.ndarray:
-    """Return readings whose mean tells the class on x, and the person on y."""
-    noise = np.random.default_rng([kind, person]).uniform(-0.4, 0.4, (steps, 3))
-    return (noise + np.array([kind, person, 9])).round(2) + 0.0625
-
-
-def text(rows, heading="", separator=",") -> str:
-    lines = (separator.join(map(str, row)) for row in rows)
-    return "\n".join([*filter(None, [heading.replace(",", separator)]), *lines, ""])
-
-
-def write(folder: Path, files: dict[str, str]) -> Path:
-    for name, content in files.items():
-        (folder / name).parent.mkdir(parents=True, exist_ok=True)
-        (folder / name).write_text(content)
-    return folder
-
-
-def by_path(form: str) -> dict[str, str]:
-    return {
-        form.format(c=CLASSES[c], p=PEOPLE[p], n=p + 1): text(take(c, p), "x,y,z")
-        for c, p in product(range(3), range(2))
-    }
-
-
-def rows_of(person: int) -> list[list]:
-    rows = [[*row, CLASSES[kind]] for kind in range(3) for row in take(kind, person)]
-    return [[20 * at, *row] for at, row in enumerate(rows)]
-
-
-def by_person(heading: str, separator: str = ",") -> dict[str, str]:
-    return {f"0{p}/log.csv": text(rows_of(p), heading, separator) for p in range(2)}
 
 
 def one_table(heading: str) -> dict[str, str]:

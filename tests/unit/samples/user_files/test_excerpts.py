@@ -7,7 +7,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tests.unit.samples.readers.files import spec, values
+from tests.support.samples.readers.files import spec, values
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
 from tinymlaas.samples.readers import LoadResult, ModelTensors, load_excerpt
 from tinymlaas.samples.readers.tables.table_text import MAX_TEXT_BYTES

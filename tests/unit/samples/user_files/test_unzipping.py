@@ -7,26 +7,18 @@ import struct
 import unicodedata
 import zipfile
 import zlib
-from collections.abc import Mapping
 from pathlib import Path
 
 import numpy as np
 import pytest
 
+from tests.support.samples.user_files.archives import zip_files
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.zip_formats import is_zipped_folder
 from tinymlaas.samples.user_files.unzipping import unzip
 from tinymlaas.samples.user_files.zip_files import ZipLimits
 
 LIMITS = ZipLimits(members=50, unpacked_bytes=1 << 20)
-
-
-def zip_files(files: Mapping[str, bytes], method: int = zipfile.ZIP_DEFLATED) -> bytes:
-    sink = io.BytesIO()
-    with zipfile.ZipFile(sink, "w") as archive:
-        for name, content in files.items():
-            archive.writestr(zipfile.ZipInfo(name), content, method)
-    return sink.getvalue()
 
 
 def list_unzipped(data: bytes, parent: Path) -> list[str]:

@@ -8,9 +8,9 @@ import time
 import traceback
 from dataclasses import replace
 
-from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
+from tests.support.scheduler.simulation.faulty_world import FaultyWorld
+from tests.support.scheduler.simulation.schedule import Schedule
 from tests.unit.scheduler.simulation.scenarios import make_scenario
-from tests.unit.scheduler.simulation.schedule import Schedule
 
 
 def find_failure(world: FaultyWorld) -> Exception | None:

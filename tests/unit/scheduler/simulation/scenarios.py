@@ -13,7 +13,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from tests.support.s3_stand_in.dialects import DIALECTS
-from tests.unit.scheduler.simulation.schedule import (
+from tests.support.scheduler.simulation.schedule import (
     EVERYBODY,
     NODES,
     TENANTS,

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
+from tests.support.scheduler.simulation.faulty_world import FaultyWorld
+from tests.support.scheduler.simulation.schedule import EVERYBODY, Fault, Job, Kind, Schedule
+from tests.support.scheduler.simulation.threads import current_process
 from tests.unit.scheduler.simulation.scenarios import make_scenario
-from tests.unit.scheduler.simulation.schedule import EVERYBODY, Fault, Job, Kind, Schedule
-from tests.unit.scheduler.simulation.threads import current_process
 from tinymlaas.broker.topology import Topology
 from tinymlaas.contract.job.usage import MonthlyLimits
 from tinymlaas.farm import connections

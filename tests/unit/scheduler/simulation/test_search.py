@@ -9,10 +9,10 @@ from dataclasses import replace
 
 import pytest
 
+from tests.support.scheduler.simulation.faulty_world import FaultyWorld
+from tests.support.scheduler.simulation.schedule import Kind, make_schedule
 from tests.unit.scheduler.simulation import scenarios
-from tests.unit.scheduler.simulation.faulty_world import FaultyWorld
 from tests.unit.scheduler.simulation.scenarios import make_scenario
-from tests.unit.scheduler.simulation.schedule import Kind, make_schedule
 from tinymlaas.scheduler.core import Core
 
 

@@ -8,8 +8,8 @@ from itertools import product
 
 import pytest
 
-from tests.unit.targets.test_pipelines import code
-from tests.unit.verify.cycles.test_on_boards import work
+from tests.support.targets.machine_code import code
+from tests.unit.verify.cycles.timed_results import work
 from tinymlaas.targets import catalog, speed
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.instructions import Kind, decode_riscv

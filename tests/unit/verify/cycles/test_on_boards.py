@@ -4,38 +4,22 @@ import json
 
 import pytest
 
-from tests.unit.scheduler.test_choice import VERIFIED, report
+from tests.support.scheduler.candidate_reports import VERIFIED, report
+from tests.unit.verify.cycles.timed_results import BOARD, candidate, ended, work
 from tinymlaas.contract.device import Timing
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
-from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import Objective
 from tinymlaas.contract.wire import MalformedMessage, parse
 from tinymlaas.scheduler.rules.plan import CandidateRow
-from tinymlaas.scheduler.rules.race_rules import broken_limits, make_compile_result, rank
+from tinymlaas.scheduler.rules.race_rules import broken_limits, rank
 from tinymlaas.targets import catalog, speed
 from tinymlaas.verify.board.protocol import BatchTiming
 from tinymlaas.verify.board.stopwatch import time_inference
 from tinymlaas.verify.cycles.sample_work import measure_sample_work
-
-BOARD = catalog.get("nucleo-l4r5zi")
-
-
-def work(cycles, lines):
-    """A loop of 64 bytes that reads `lines` of 8 bytes once."""
-    reads = tuple((lines >> step,) * 16 for step in range(3))
-    flash = FlashReads(
-        code_bytes=(4000,) * 4 + (64,) * 12, jumps=(60,) * 4 + (0,) * 12, lines=reads
-    )
-    return Work(cycles=cycles, instructions=1000, flash=flash)
-
-
-def candidate(instructions, done, board=BOARD):
-    built = report(VERIFIED, instructions, 50, 40).model_copy(update={"work": done})
-    return speed.with_estimated_time(built, board)
 
 
 @pytest.mark.parametrize(
@@ -98,18 +82,6 @@ def test_the_same_modules_rank_differently_on_another_flash():
 def test_instructions_decide_if_an_older_worker_has_built_a_candidate():
     found = rank([candidate(1000, None), candidate(1500, work(900, 0))], Objective.LATENCY)
     assert found.won == "the fewest instructions (1,000) of 2"
-
-
-def ended():
-    model = Payload(digest="0" * 64, reference=upload_key("t", "0" * 64))
-    order = CompileOrder(tenant="t", name="m", model=model, device=BOARD)
-    result = make_compile_result(
-        [candidate(1, None), candidate(1000, work(2000, 200))], Objective.LATENCY
-    )
-    coded = result.candidates[0].model_copy(update={"reason_code": ReasonCode.TOO_LARGE})
-    result = result.model_copy(update={"candidates": (coded, result.candidates[1])})
-    end = JobEnd(tenant="t", job_id="j", state=JobState.DONE, result=result, order=order)
-    return JobEnded(id="e", source="s", data=end)
 
 
 def test_newer_fields_travel_in_the_envelope():

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from tests.unit.verify.cycles.test_on_boards import BOARD, candidate, ended, work
+from tests.unit.verify.cycles.timed_results import BOARD, candidate, ended, work
 from tinymlaas.contract.device import Core, Timing
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.timing import FirstCall, SampleWork, TimeError, WorstCase

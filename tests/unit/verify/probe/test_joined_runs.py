@@ -2,26 +2,8 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.module.manifest import Level
-from tinymlaas.contract.module.measurement import CodePlace, Measurement
+from tests.unit.verify.probe.run_pieces import piece
 from tinymlaas.verify.replay.archive_run import merge_runs
-from tinymlaas.verify.run_job import RunResult
-
-
-def piece(least: int | None, most: int | None) -> RunResult:
-    found = Measurement(
-        place=CodePlace.RAM, min_cycles=least, max_cycles=most, first_run_cycles=most
-    )
-    return RunResult(
-        outputs=(),
-        instructions=None,
-        instructions_by_sample=(),
-        stack_bytes=None,
-        machine="a board",
-        simulator="",
-        level=Level.MEASURED,
-        measurement=found,
-    )
 
 
 def test_the_range_of_cycles_covers_every_piece() -> None:

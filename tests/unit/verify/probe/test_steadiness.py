@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.verify.probe.test_joined_runs import piece
+from tests.unit.verify.probe.run_pieces import piece
 from tinymlaas.contract.module.measurement import CycleCounter, MeasuredLayer
 from tinymlaas.reports.render import measurement
 from tinymlaas.verify.probe.core import TimedCall

@@ -26,7 +26,7 @@ from cryptography.hazmat.primitives.asymmetric import ec, padding, rsa, utils
 from typer.testing import CliRunner
 
 from tests.support.http_api import Http
-from tests.unit.web.api.test_requests import ACME, LAB, served
+from tests.support.web.api.served_api import ACME, LAB, served
 from tinymlaas.cli.farm import app
 from tinymlaas.contract.errors import RetryableFailure, UsageError
 from tinymlaas.contract.job.job_status import JobStatus

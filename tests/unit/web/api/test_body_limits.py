@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.support.http_api import Http
-from tests.unit.web.api.test_requests import ACME, MODEL, served, typed
+from tests.support.web.api.served_api import ACME, MODEL, served, typed
 from tinymlaas.client.http.requests import multipart
 from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.fleets.devices import ImportedKeys

@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.support.http_api import Http
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.web.api.served_api import ACME, served
 from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.models.zip_formats import is_zipped_folder
 from tinymlaas.web.api import form_folders

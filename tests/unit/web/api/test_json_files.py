@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.support.http_api import Http
-from tests.unit.web.api.test_requests import ACME, served, typed
+from tests.support.web.api.served_api import ACME, served, typed
 from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError

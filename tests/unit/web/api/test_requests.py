@@ -14,8 +14,9 @@ import numpy as np
 import pytest
 from openapi_spec_validator import OpenAPIV31SpecValidator
 
+from tests.support.farms.http_requests import get, spoken
 from tests.support.http_api import SECONDS, Http
-from tests.unit.farm.test_web import get, spoken
+from tests.support.web.api.served_api import ACME, LAB, MODEL, served, typed
 from tinymlaas import Client, HttpClient
 from tinymlaas.client.http import requests
 from tinymlaas.client.orders import make_farm_order
@@ -26,39 +27,13 @@ from tinymlaas.contract.job.queue_messages import JobList
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.devices.management.fleet_devices import Devices
-from tinymlaas.farm.http_server import serve
 from tinymlaas.inputs.uploads import Upload
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.targets import catalog
 from tinymlaas.web.api import application, bodies, job_routes, tokens
-from tinymlaas.web.api.application import Api
 from tinymlaas.web.api.job_routes import NewJob
-from tinymlaas.web.status.application import Health, Pages
-
-ACME, LAB = "acme-0123456789abcdef==", "lab-0123456789abcdef"
-MODEL = {"model": ("m.onnx", b"x")}
-
-
-def served(
-    client: Any,
-    given: str = f"acme={ACME},\n lab={LAB}\n",
-    access: object = "",
-    removed: tuple[str, ...] = (),
-    answers_early: bool = False,
-) -> str:
-    variables = {tokens.TOKENS_VARIABLE: given, tokens.ACCESS_VARIABLE: str(access)}
-    api = Api(
-        tokens.from_environment(variables),
-        lambda status: None,
-        removed=removed,
-        answers_early=answers_early,
-    )
-    if client is not None:
-        api.open(lambda tenant: client, Mock(), Mock())
-    well = Health(True, "well")
-    return serve(Pages(lambda _: ("", b""), lambda: well, lambda: well, api=api), "127.0.0.1", 0)
 
 
 @pytest.fixture(scope="module")
@@ -111,10 +86,6 @@ def test_unknown_paths_methods_and_parameters_get_4xx(http: Http) -> None:
     answer = http.session.put(f"{http.url}/v1/jobs/")
     assert (answer.status_code, answer.headers["Allow"]) == (405, "POST, GET")
     assert http.reason("GET", "/v1/jobs/a?wait=soon", 400).startswith("wait: ")
-
-
-def typed(media: str, data: Any) -> dict[str, Any]:
-    return {"headers": {"Content-Type": media}, "data": data}
 
 
 @pytest.mark.parametrize(

@@ -10,9 +10,9 @@ import jsonschema
 import pytest
 from pydantic import ValidationError
 
+from tests.support.cli.option_forms import NATIVE, TYPED
 from tests.support.http_api import Http
-from tests.unit.cli.test_options import NATIVE, TYPED
-from tests.unit.web.api.test_requests import ACME, MODEL, served
+from tests.support.web.api.served_api import ACME, MODEL, served
 from tinymlaas.client.orders import deadline_seconds, make_farm_order
 from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.errors import UsageError

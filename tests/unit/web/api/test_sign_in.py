@@ -26,8 +26,8 @@ from tests.support.identity_provider import (
     IdentityProvider,
     identity_provider,
 )
-from tests.unit.project.project import ROOT
-from tests.unit.web.api.test_requests import ACME, served
+from tests.support.web.api.served_api import ACME, served
+from tests.support.web.api.sign_in_recipes import recipe
 from tinymlaas import HttpClient
 from tinymlaas.client import FarmUnavailable
 from tinymlaas.contract.errors import RetryableFailure, UsageError
@@ -38,13 +38,6 @@ from tinymlaas.web.api.grant import BadToken, Grant
 
 FARM = "https://farm.example.com"
 WRITE = ("jobs:read", "jobs:write")
-
-
-def recipe(heading: str) -> dict[str, str]:
-    """Return the code blocks of a section of the manual, by their language."""
-    page = (ROOT / "docs/sign-in.md").read_text()
-    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
-    return dict(re.findall(r"```(\w+)\n(.*?)```", section, re.DOTALL))
 
 
 @pytest.fixture

@@ -12,7 +12,7 @@ import pytest
 
 from tests.support.http_api import SECONDS
 from tests.support.waiting import until
-from tests.unit.web.api.test_requests import ACME, LAB, served
+from tests.support.web.api.served_api import ACME, LAB, served
 from tinymlaas.web.api import bodies
 from tinymlaas.web.api.upload_space import UploadSpace
 

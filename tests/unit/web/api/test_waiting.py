@@ -9,7 +9,7 @@ from unittest.mock import Mock
 import pytest
 
 from tests.support.http_api import Http
-from tests.unit.web.api.test_requests import ACME, MODEL, served
+from tests.support.web.api.served_api import ACME, MODEL, served
 from tinymlaas.contract.client_errors import NoScheduler, NotFinished, Refused
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.web.api import job_routes, waiting

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.unit.web.status.facts import TOKEN, Farm, make_request
+from tests.support.web.status.facts import TOKEN, Farm, make_request
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.web.status.access import (
     FROM_VARIABLE,

@@ -2,20 +2,27 @@
 
 from __future__ import annotations
 
-import html
 import itertools
 import json
 import re
 import threading
-from html.parser import HTMLParser
 from types import SimpleNamespace
 
 import pytest
 
-from tests.unit.devices.test_rollout_evaluation import Counting
-from tests.unit.web.status.facts import ARCHIVE, EVIL, TRACE, Farm, record, report, standing, view
+from tests.support.devices.counting_fleet import Counting
+from tests.support.web.status.facts import (
+    ARCHIVE,
+    EVIL,
+    TRACE,
+    Farm,
+    record,
+    report,
+    standing,
+    view,
+)
+from tests.support.web.status.page_text import Outline, ready, text_of
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.queue_messages import PoolQueue, QueueStatusReply
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
@@ -34,44 +41,6 @@ PAGES = [
     "/jobs/acme/none",
     "/fleets/acme",
 ]
-
-
-def ready() -> Farm:
-    farm = Farm()
-    log = f"line one\n{EVIL}\nlast".encode()
-    farm.store.put(keys.tenant_log("acme", sha256(log)), log)
-    farm.keep(record(log=sha256(log)))
-    facts = [DeviceFacts(name=f"{EVIL}{i}", board=EVIL, module=EVIL) for i in range(150)]
-    FleetStore(farm.store, "acme").write_devices(
-        DeviceList(devices=[DeviceStatus(facts=each) for each in facts])
-    )
-    return farm
-
-
-def text_of(page: str) -> str:
-    return html.unescape(re.sub(r"<[^>]*>", " ", page))
-
-
-class Outline(HTMLParser):
-    """Landmarks, headings, labels and ids, as far as assistive technology is told of them."""
-
-    def __init__(self, page: str) -> None:
-        super().__init__()
-        self.tags: list[tuple[str, dict[str, str]]] = []
-        self.labelled = 0  # inputs within a label
-        self._within = False
-        self.feed(page)
-
-    def handle_starttag(self, tag: str, attributes: list[tuple[str, str | None]]) -> None:
-        self.tags.append((tag, {name: value or "" for name, value in attributes}))
-        self._within |= tag == "label"
-        self.labelled += tag == "input" and self._within
-
-    def handle_endtag(self, tag: str) -> None:
-        self._within &= tag != "label"
-
-    def of(self, *names: str) -> list[dict[str, str]]:
-        return [attributes for tag, attributes in self.tags if tag in names]
 
 
 def test_overview_page_summarises_jobs_and_workers() -> None:

@@ -9,10 +9,10 @@ import tomllib
 
 import pytest
 
-from tests.unit.reports.test_layer_names import MODULES
-from tests.unit.web.status.evaluations import EVALUATED, MARKUP
-from tests.unit.web.status.facts import ARCHIVE, EVIL, order, report
-from tests.unit.web.status.test_pages import Outline, ready
+from tests.support.reports.released_modules import MODULES
+from tests.support.web.status.evaluations import EVALUATED, MARKUP
+from tests.support.web.status.facts import ARCHIVE, EVIL, order, report
+from tests.support.web.status.page_text import Outline, ready
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.results.report import CompileResult, ResultStatus

@@ -10,7 +10,7 @@ import onnx
 import pytest
 from onnx import helper
 
-from tests.unit.models.builders import tiny_onnx
+from tests.support.models.builders import tiny_onnx
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
+from tests.support.workers.tasks.build_tasks import build_task
 from tests.unit.workers.tasks.benches import open_bench
-from tests.unit.workers.tasks.test_pool_worker import build_task
 from tinymlaas.contract.errors import MachineFault, ToolchainError
 from tinymlaas.contract.job.pool_messages import FinishTask
 from tinymlaas.contract.module.module_record import JobFacts

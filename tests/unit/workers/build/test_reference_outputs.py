@@ -12,9 +12,9 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper
 
-from tests.integration.cli.models import small_onnx
-from tests.integration.workers.build.compilers import Handmade
-from tests.unit.models.builders import onnx_model
+from tests.support.cli.models import small_onnx
+from tests.support.models.builders import onnx_model
+from tests.support.workers.build.compilers import Handmade
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed

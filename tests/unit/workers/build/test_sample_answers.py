@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from tests.unit.scheduler.facts import summary
+from tests.support.scheduler.facts import summary
 from tinymlaas.module.golden_vectors import Vectors
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.sample_answers import SampleAnswers

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.models.model import ModelSummary

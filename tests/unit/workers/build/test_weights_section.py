@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.scheduler.facts import BOARD
+from tests.support.scheduler.facts import BOARD
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.workers.build.compiling.weights_section import place_weights

@@ -3,55 +3,20 @@
 import json
 import os
 import stat
-import textwrap
 from pathlib import Path
 
 import pytest
 
-from tests.integration.workers.compilers.plugins.cases import task_of
 from tests.support import processes
 from tests.support.waiting import until
+from tests.support.workers.compilers.external_plugin import plugin
+from tests.support.workers.compilers.plugins.cases import task_of
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, UsageError
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.interface import CompilerOutput
 from tinymlaas.workers.compilers.registry import discover, get_pool_compiler
-
-GOOD = {
-    "compiler": "bad",
-    "version": "1",
-    "entry": "tiny_run",
-    "inputs": [],
-    "outputs": [],
-    "arena": {"size": 64},
-    "sources": ["m.c"],
-    "weight_bytes": 0,
-}
-
-
-def plugin(
-    folder: Path, compile_body: str, describe: str | None = None
-) -> external_compiler.CommandCompiler:
-    """Make a compiler called `bad` whose compile step is `compile_body` (Python)."""
-    description = {"name": "bad", "version": "1", "cores": ["host"], "operators": []}
-    code = f"""
-import json, os, pathlib, sys, time
-if sys.argv[1] == "describe":
-    print({describe or json.dumps(description)!r})
-elif sys.argv[1] == "supports":
-    print("{{}}")
-else:
-    out = pathlib.Path(sys.argv[3])
-    good = {GOOD!r}
-{textwrap.indent(textwrap.dedent(compile_body), "    ")}
-"""
-    folder.mkdir()
-    (folder / "p.py").write_text(code)
-    (folder / "compiler.toml").write_text(
-        'name = "bad"\nversion = "1"\ncommand = ["python3", "p.py"]\n'
-    )
-    return external_compiler.load(folder)
 
 
 def test_compiler_configuration_may_have_a_byte_order_mark(tmp_path: Path) -> None:

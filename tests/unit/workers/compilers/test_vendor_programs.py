@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.project.project import ROOT
-from tests.unit.scheduler.test_accelerators import PLAIN, race
+from tests.support.project.project import ROOT
+from tests.support.scheduler.races import PLAIN, race
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.system import extras
 from tinymlaas.workers.compilers import registry

@@ -9,7 +9,7 @@ import time
 from pathlib import Path
 from types import SimpleNamespace
 
-from tests.unit.scheduler.facts import compiler
+from tests.support.scheduler.facts import compiler
 from tinymlaas.contract.errors import RetryableFailure, StoreError, UnsupportedModel
 from tinymlaas.contract.progress import Silent
 from tinymlaas.signing.keys import LocalSigner

@@ -13,17 +13,17 @@ from types import SimpleNamespace
 
 import pytest
 
+from tests.support.models.builders import tiny_onnx
+from tests.support.scheduler.facts import compiler
+from tests.support.storage.stored_modules import SIGNER, sign_any_archive
 from tests.support.waiting import alive, until
-from tests.unit.models.builders import tiny_onnx
-from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
-from tests.unit.storage.stored_modules import SIGNER, sign_any_archive
+from tests.support.workers.tasks.build_tasks import build_task
 from tests.unit.workers.tasks.benches import open_bench
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
-    BuildTask,
     InspectTask,
     ModelFile,
     PoolTask,
@@ -39,10 +39,7 @@ from tinymlaas.contract.job.pool_messages import (
     WorkerSeen,
 )
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, parse
-from tinymlaas.scheduler.rules.candidate_jobs import make_job
-from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.tasks import task_process
@@ -82,15 +79,6 @@ class Bench:
 
     def do(self, behaviour: str, deliveries: int = 1, **changes: object) -> TaskEnd:
         return self.worker.handle(message(build_task(behaviour, **changes)), deliveries)
-
-
-def build_task(behaviour: str, version: str = "1", **changes: object) -> PoolTask:
-    candidate = Candidate(compiler("cc"), "generated")
-    found = inspection(summary(Relu=DType.FLOAT32))
-    job = make_job(candidate, found, name=behaviour, target=BOARD, shapes={}, service="s")
-    work = BuildTask(job=job.model_copy(update={"compiler": behaviour}), version=version, build="b")
-    whole = {"task_id": "1" * 32, "service": "s", "seconds": 60.0} | changes
-    return PoolTask(action=job.action_digest, pool="cc", work=work, **whole)
 
 
 def message(task: PoolTask) -> bytes:

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from tests.unit.workers.tasks.test_pool_worker import build_task
+from tests.support.workers.tasks.build_tasks import build_task
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.jobs import Inspection, Outcome

@@ -12,8 +12,8 @@ from unittest.mock import Mock, patch
 
 import pytest
 
-from tests.unit.scheduler.facts import BOARD
-from tests.unit.scheduler.world import World, request
+from tests.support.scheduler.facts import BOARD
+from tests.support.scheduler.world import World, request
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.front_ends.sensor import Sensor, TrainedWindows
 from tinymlaas.contract.job import task_kinds as kinds

@@ -20,10 +20,10 @@ from unittest import mock
 import numpy as np
 from elftools.elf.elffile import ELFFile
 
-from tests.integration.compiler.int8_graphs import P4, S3
-from tests.integration.compiler.operators.simulate import CORES
 from tests.integration.compiler.operators.sweep.cases import PREFIX, SweepCase
 from tests.integration.compiler.operators.sweep.series import INFERENCES
+from tests.support.compiler.int8_graphs import P4, S3
+from tests.support.compiler.operators.simulate import CORES
 from tinymlaas import sandbox
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.emit.source import emit_weights

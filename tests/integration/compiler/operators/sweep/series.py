@@ -13,18 +13,18 @@ import numpy as np
 from onnx import TensorProto, helper
 
 import tinymlaas
-from tests.integration.compiler.chain_graphs import Chain
-from tests.integration.compiler.int8_graphs import Network
-from tests.integration.compiler.test_front_ends import end_of
+from tests.support.compiler import rounded_networks
+from tests.support.compiler.banded_models import draw_banded
+from tests.support.compiler.chain_graphs import Chain
+from tests.support.compiler.int8_graphs import Network
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.litert_cases import detector
+from tests.support.compiler.operators.networks import KIND
+from tests.support.compiler.operators.options import FullyConnectedOptions, SoftmaxOptions
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.signal_front_ends import end_of
+from tests.support.project.project import ROOT
 from tests.support.random_trees import Ensembles
-from tests.unit.compiler import rounded_networks
-from tests.unit.compiler.banded_models import draw_banded
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.networks import KIND
-from tests.unit.compiler.operators.options import FullyConnectedOptions, SoftmaxOptions
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.operators.test_dilation_uint8_and_detection import detector
-from tests.unit.project.project import ROOT
 from tinymlaas.compiler.kernels.elementwise.chains.worth import MIN_SIZE as MIN_CHAIN_SIZE
 from tinymlaas.compiler.layers import ExternalCallLayer
 from tinymlaas.compiler.layers.history import HistoryLayer

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
 from tests.support.optional import needs
-from tests.unit.workers.compilers.ethos_u.running import gated, network
+from tests.support.workers.compilers.ethos_u.running import gated, network
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.module.archive import Archive, read_archive

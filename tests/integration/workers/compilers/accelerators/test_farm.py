@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.farm.processes.running_up import farm_up
+from tests.support.cli.runner import Cli
 from tests.support.optional import needs
-from tests.unit.workers.compilers.ethos_u.running import network
+from tests.support.workers.compilers.ethos_u.running import network
 from tinymlaas.system import guardian
 
 needs("ethosu", "ethos-u")

@@ -14,15 +14,15 @@ from pathlib import Path
 import pytest
 
 from scripts.reference_combinations import FEATURE_KEYS, INT8_TFLITE
-from tests.integration.cli.runner import Cli
 from tests.integration.farm.processes.running_up import farm_up
-from tests.integration.workers.compilers.test_combinations import files
+from tests.integration.workers.compilers.model_files import files
+from tests.support.cli.runner import Cli
+from tests.support.compiler.onnx_networks import classifier, quantised
+from tests.support.compiler.operators.mlperf_files import content
+from tests.support.graph.converted_models import trained
 from tests.support.optional import needs
-from tests.unit.compiler.onnx_networks import classifier, quantised
-from tests.unit.compiler.operators.test_mlperf import content
-from tests.unit.graph.test_quantised_conversion import trained
-from tests.unit.project.project import ROOT
-from tests.unit.workers.compilers.fpga.running import compiled
+from tests.support.project.project import ROOT
+from tests.support.workers.compilers.fpga.running import compiled
 from tinymlaas.contract.module.manifest import STEPWISE
 from tinymlaas.module.archive import read_archive
 from tinymlaas.system import guardian

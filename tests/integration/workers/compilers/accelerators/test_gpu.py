@@ -13,14 +13,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.runner import Cli
+from tests.support.cli.runner import Cli
+from tests.support.compiler.operators.mlperf_files import FOLDER, MODELS, content
+from tests.support.compiler.operators.running import Oracle, assert_equal
+from tests.support.compiler.stream.networks import KEYWORD_FRAMES, keywords
+from tests.support.compiler.stream.running import ending, recording
 from tests.support.optional import needs, optional
-from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.operators.test_mlperf import FOLDER, MODELS, content
-from tests.unit.compiler.stream.networks import KEYWORD_FRAMES, keywords
-from tests.unit.compiler.stream.running import ending, recording
-from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
-from tests.unit.workers.compilers.ethos_u.running import network
+from tests.support.workers.compilers.ethos_u.graphs import GRAPHS
+from tests.support.workers.compilers.ethos_u.running import network
 from tinymlaas.models.summary import inspect
 
 needs("wgpu", "gpu")
@@ -164,7 +164,7 @@ def test_mlperf_tiny_on_the_cpu_and_by_webgpu(cli: Cli, name: str, kind: str) ->
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["residual", "gated", "branches"])
 def test_quantised_onnx_is_verified_layer_by_layer_for_a_gpu(cli: Cli, name: str) -> None:
-    from tests.unit.compiler import onnx_networks
+    from tests.support.compiler import onnx_networks
 
     (cli.home / f"{name}.onnx").write_bytes(onnx_networks.quantised(getattr(onnx_networks, name)()))
     made = cli("compile", f"{name}.onnx", "--board", "gpu", "--json").json

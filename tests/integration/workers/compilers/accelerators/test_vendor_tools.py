@@ -20,11 +20,11 @@ import pytest
 from onnx.helper import make_node
 
 from benchmarks import mlperf
-from tests.integration.cli.runner import Cli
 from tests.integration.farm.processes.running_up import farm_up
+from tests.support.cli.runner import Cli
+from tests.support.models.builders import float_onnx
 from tests.support.optional import optional
-from tests.unit.models.builders import float_onnx
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow

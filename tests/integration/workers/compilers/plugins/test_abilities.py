@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.workers.compilers.plugins.vendor import M4, built, times, vendor
+from tests.support.cli.runner import Cli
 
 
 @pytest.mark.parametrize("wrapped", [False, True])

@@ -7,10 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cli.runner import Cli
 from tests.integration.workers.compilers.plugins.vendor import PLAIN, SCALE, WEIGHTS, vendor
+from tests.support.cli.runner import Cli
 from tests.support.optional import optional
-from tests.unit.project.project import ROOT
+from tests.support.project.project import ROOT
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 from tinymlaas.workers.compilers.registry import discover, discover_accelerators
 

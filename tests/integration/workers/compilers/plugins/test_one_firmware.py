@@ -12,10 +12,10 @@ from pathlib import Path
 import pytest
 
 from tests.integration.module.exports import builds
-from tests.integration.module.exports.test_systems import program_for
-from tests.integration.workers.build.networks import BOARD, build_with
 from tests.integration.workers.compilers.plugins.vendor import vendor
-from tests.unit.project.project import PLUGIN
+from tests.support.module.exports.exported_projects import program_for
+from tests.support.project.project import PLUGIN
+from tests.support.workers.build.networks import BOARD, build_with
 from tinymlaas.checks.conformance.models import MODELS
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import Archive, read_archive

@@ -12,12 +12,12 @@ import numpy as np
 import pytest
 from onnx.helper import make_node
 
-from tests.integration.cli.runner import Cli, Ran
-from tests.integration.farm.versions.released import released
-from tests.integration.workers.compilers.plugins.test_chips import SIMULATOR, board, npu
 from tests.integration.workers.compilers.plugins.vendor import times
-from tests.unit.models.builders import float_onnx
-from tests.unit.project.project import ROOT
+from tests.integration.workers.compilers.plugins.vendor_chip import SIMULATOR, board, npu
+from tests.support.cli.runner import Cli, Ran
+from tests.support.farms.versions.released import released
+from tests.support.models.builders import float_onnx
+from tests.support.project.project import ROOT
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.module.archive import read_archive

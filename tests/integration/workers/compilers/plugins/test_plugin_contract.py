@@ -5,8 +5,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.plugins.cases import run_on_host, task_of
-from tests.unit.project.project import PLUGIN
+from tests.support.project.project import PLUGIN
+from tests.support.workers.compilers.plugins.cases import run_on_host, task_of
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType

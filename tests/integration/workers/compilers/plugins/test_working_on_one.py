@@ -11,12 +11,12 @@ import pytest
 from ai_edge_litert.interpreter import Interpreter
 from onnx import TensorProto, helper
 
-from tests.integration.cli.models import small_onnx
-from tests.integration.cli.runner import Cli
-from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.compilers.plugins.vendor import PLAIN, SCALE, times, vendor
-from tests.unit.models.builders import tiny_tflite
-from tests.unit.workers.compilers.test_external_compiler import plugin
+from tests.support.cli.models import small_onnx
+from tests.support.cli.runner import Cli
+from tests.support.models.builders import tiny_tflite
+from tests.support.workers.build.networks import build_with
+from tests.support.workers.compilers.external_plugin import plugin
 from tinymlaas import Client
 from tinymlaas.checks.conformance.models import MODELS
 from tinymlaas.contract.device import CapabilityClass, Core

@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 from onnx.helper import make_node
 
-from tests.integration.workers.build.networks import build_with
-from tests.unit.models.builders import float_onnx
+from tests.support.models.builders import float_onnx
+from tests.support.workers.build.networks import build_with
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.storage import keys

@@ -8,11 +8,11 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.cli.test_state_and_labels import tally
-from tests.integration.workers.compilers.tflm import fake_tree
+from tests.support.cli.stateful_models import tally
+from tests.support.compiler.operators.options import AddOptions, VarHandleOptions
+from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.optional import needs, optional
-from tests.unit.compiler.operators.options import AddOptions, VarHandleOptions
-from tests.unit.compiler.operators.schema import Model, Op, T
+from tests.support.workers.compilers.tflm import fake_tree
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import ArenaTensor, CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec

@@ -9,21 +9,17 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.integration.compiler.operators.simulate import NAME
-from tests.integration.compiler.operators.test_arm_tree import (
-    deep_transpose_conv,
-    drawn,
-    in_groups,
-)
+from tests.support.compiler.operators import random_int16 as wide
+from tests.support.compiler.operators import random_pools_and_sums as sums
+from tests.support.compiler.operators import random_state as state
+from tests.support.compiler.operators import random_weighted_operators as weighted
+from tests.support.compiler.operators.arm_cases import deep_transpose_conv, drawn, in_groups
+from tests.support.compiler.operators.random_cases import merged, values
+from tests.support.compiler.operators.running import Oracle, assert_equal
+from tests.support.compiler.operators.schema import Model
+from tests.support.compiler.operators.simulate import NAME
 from tests.support.optional import optional
-from tests.unit.compiler.operators import test_int16 as wide
-from tests.unit.compiler.operators import test_pools_and_sums as sums
-from tests.unit.compiler.operators import test_state as state
-from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.random_cases import merged, values
-from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.operators.schema import Model
-from tests.unit.workers.compilers.tflm.test_arm_faults import svdf
+from tests.support.workers.compilers.tflm.recurrent_layers import svdf
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask

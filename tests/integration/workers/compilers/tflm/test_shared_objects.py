@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.workers.build.networks import build_with
-from tests.integration.workers.compilers.tflm import fake_tree
-from tests.integration.workers.compilers.tflm.test_tflm import model
+from tests.support.workers.build.networks import build_with
+from tests.support.workers.compilers.tflm import fake_tree
+from tests.support.workers.compilers.tflm.small_model import model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.progress import Silent
 from tinymlaas.signing.authenticated_store import AuthenticatedStore

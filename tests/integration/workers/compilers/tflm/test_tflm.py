@@ -5,10 +5,11 @@ import zipfile
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.tflm import fake_tree
+from tests.support.compiler.operators.options import FullyConnectedOptions
+from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import needs
-from tests.unit.compiler.operators.options import FullyConnectedOptions
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.workers.compilers.tflm import fake_tree
+from tests.support.workers.compilers.tflm.small_model import SHAPE, model
 from tinymlaas.contract.errors import ToolchainError, UnsupportedModel
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -17,17 +18,6 @@ from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tflm.cpp_source import TflmModule, generate_source
 
 needs("tflite_micro", "tflm")
-
-SHAPE = (2, 3, 4)
-
-
-def model():
-    """Reshape (2, 3, 4) to (1, 24), int8: what an interpreter that copies computes too."""
-    made = Model()
-    source = made.input(T(SHAPE, "int8", 0.5, 3))
-    target = made.add(T((2,), "int32", data=np.array([1, 24], np.int32)))
-    made.outputs.append(made.op("RESHAPE", (source, target), T((1, 24), "int8", 0.5, 3)))
-    return made.to_bytes()
 
 
 def compiled(cli, path, compiler="tflm/source", **environment):

@@ -8,11 +8,11 @@ import numpy as np
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.workers.build.networks import build_with, five_layers
-from tests.integration.workers.compilers.tvm import harness, tflite_cases
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
-from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.running import Oracle
+from tests.support.compiler.onnx_networks import Net
+from tests.support.compiler.operators.running import Oracle
+from tests.support.workers.build.networks import build_with, five_layers
+from tests.support.workers.compilers.tvm import harness, tflite_cases
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.compiler.supported import exact_tflite_operators
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat

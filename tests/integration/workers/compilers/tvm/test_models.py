@@ -6,12 +6,12 @@ import numpy as np
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.workers.compilers.tvm import harness
+from tests.support.workers.compilers.tvm import harness
+from tests.support.workers.compilers.tvm.tflite_models import FOLDER
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
-FOLDER = mlperf.FOLDER
 HOST = CapabilityClass(core=Core.HOST)
 
 

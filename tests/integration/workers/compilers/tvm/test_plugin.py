@@ -11,8 +11,8 @@ import numpy as np
 import pytest
 from onnx import helper
 
-from tests.integration.workers.compilers.tvm.onnx_models import build
-from tests.unit.scheduler.facts import summary_of
+from tests.support.scheduler.facts import summary_of
+from tests.support.workers.compilers.tvm.onnx_models import build
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.models.model import ModelFormat, OperatorUse

@@ -11,8 +11,8 @@ import pytest
 from elftools.elf.elffile import ELFFile
 from onnx import helper
 
-from tests.integration.workers.compilers.tvm import harness
-from tests.integration.workers.compilers.tvm.onnx_models import build, reference
+from tests.support.workers.compilers.tvm import harness
+from tests.support.workers.compilers.tvm.onnx_models import build, reference
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat

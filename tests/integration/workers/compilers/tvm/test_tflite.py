@@ -5,9 +5,9 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.tvm import harness, tflite_cases
-from tests.unit.models.builders import TfliteBuilder
-from tests.unit.models.tflite.test_checks import sparse
+from tests.support.models.builders import TfliteBuilder
+from tests.support.models.tflite.unusual_files import sparse
+from tests.support.workers.compilers.tvm import harness, tflite_cases
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel

@@ -7,9 +7,9 @@ import pytest
 from onnx.helper import make_node as node
 from onnx.reference import ReferenceEvaluator
 
-from tests.integration.workers.compilers.tvm import harness, tflite_models
-from tests.integration.workers.compilers.tvm.onnx_models import build, reference
-from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor
+from tests.support.workers.compilers.tvm import harness, tflite_models
+from tests.support.workers.compilers.tvm.onnx_models import build, reference
+from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor
 from tinymlaas.compiler.layers import ExternalCallLayer
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel

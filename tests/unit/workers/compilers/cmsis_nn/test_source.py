@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.compiler.operators.simulate import CORES
-from tests.unit.compiler.operators.random_cases import merged
-from tests.unit.compiler.operators.running import HOST
-from tests.unit.compiler.passes.test_passes import conv, depthwise
-from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import network, padded
+from tests.support.compiler.operators.networks import conv, depthwise
+from tests.support.compiler.operators.random_cases import merged
+from tests.support.compiler.operators.running import HOST
+from tests.support.compiler.operators.simulate import CORES
+from tests.support.workers.compilers.cmsis_nn.stand_in_tree import network, padded
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.models.model import ModelFormat

@@ -7,20 +7,15 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.compiler.loop_models import looping
+from tests.support.compiler.operators import options
+from tests.support.compiler.operators.litert_cases import DILATED, dilated, litert, unsigned_network
+from tests.support.compiler.operators.networks import int32
+from tests.support.compiler.operators.running import assert_equal, compiled
+from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.optional import needs
-from tests.unit.compiler.operators import options
-from tests.unit.compiler.operators.networks import int32
-from tests.unit.compiler.operators.running import assert_equal, compiled
-from tests.unit.compiler.operators.schema import Model, Op, T
-from tests.unit.compiler.operators.test_dilation_uint8_and_detection import (
-    DILATED,
-    dilated,
-    litert,
-    unsigned_network,
-)
-from tests.unit.compiler.test_loops import looping
-from tests.unit.workers.compilers.ethos_u.graphs import SHAPE, layer
-from tests.unit.workers.compilers.ethos_u.running import Module
+from tests.support.workers.compilers.ethos_u.graphs import SHAPE, layer
+from tests.support.workers.compilers.ethos_u.running import Module
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.sample_inputs import golden_inputs

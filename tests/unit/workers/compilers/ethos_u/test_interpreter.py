@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from tests.support.optional import needs
-from tests.unit.workers.compilers.ethos_u.running import network
+from tests.support.workers.compilers.ethos_u.running import network
 from tinymlaas.compiler.layers.arithmetic import doubling_high_mul, rounding_shift_right
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.verify.ethos_u.bridge import emulate_npu

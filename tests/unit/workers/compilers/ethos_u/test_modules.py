@@ -7,27 +7,27 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.support.optional import needs
-from tests.unit.compiler.operators import test_int16 as wide
-from tests.unit.compiler.operators import test_pools_and_sums as sums
-from tests.unit.compiler.operators import test_single_input_operators as single
-from tests.unit.compiler.operators import test_state as state
-from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.networks import KIND, conv, weights_of
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.operators import random_int16 as wide
+from tests.support.compiler.operators import random_pools_and_sums as sums
+from tests.support.compiler.operators import random_single_input_operators as single
+from tests.support.compiler.operators import random_state as state
+from tests.support.compiler.operators import random_weighted_operators as weighted
+from tests.support.compiler.operators.litert_cases import litert
+from tests.support.compiler.operators.mlperf_files import MODELS, content, samples
+from tests.support.compiler.operators.networks import KIND, conv, weights_of
+from tests.support.compiler.operators.options import (
     Conv2DOptions,
     DepthwiseConv2DOptions,
     FullyConnectedOptions,
     LeakyReluOptions,
     MulOptions,
 )
-from tests.unit.compiler.operators.random_cases import Case, draw, merged, values
-from tests.unit.compiler.operators.running import Oracle, assert_equal
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.compiler.operators.test_dilation_uint8_and_detection import litert
-from tests.unit.compiler.operators.test_mlperf import MODELS, content, samples
-from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS, dequantise
-from tests.unit.workers.compilers.ethos_u.running import Module, gated, network
+from tests.support.compiler.operators.random_cases import Case, draw, merged, values
+from tests.support.compiler.operators.running import Oracle, assert_equal
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.optional import needs
+from tests.support.workers.compilers.ethos_u.graphs import GRAPHS, dequantise
+from tests.support.workers.compilers.ethos_u.running import Module, gated, network
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.contract.accelerators import ETHOS_U

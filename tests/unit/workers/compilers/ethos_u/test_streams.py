@@ -8,20 +8,20 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.support.feature_libraries import sound
-from tests.support.optional import needs
-from tests.unit.compiler.operators.networks import KIND
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.stream.networks import (
+from tests.support.compiler.operators.networks import KIND
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.stream.networks import (
     KEYWORD_FEATURES,
     KEYWORD_FRAMES,
     keywords,
     recurrent_cell,
     tflite_network,
 )
-from tests.unit.compiler.stream.running import ending, recording
-from tests.unit.compiler.stream.test_state import sequence_classifier
-from tests.unit.workers.compilers.ethos_u.running import Module
+from tests.support.compiler.stream.running import ending, recording
+from tests.support.compiler.stream.stateful_models import sequence_classifier
+from tests.support.feature_libraries import sound
+from tests.support.optional import needs
+from tests.support.workers.compilers.ethos_u.running import Module
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.model import ModelSummary

@@ -11,8 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.workers.compilers.fpga.running import compiled
-from tests.unit.workers.compilers.fpga.test_compile import grower
+from tests.support.workers.compilers.fpga.running import compiled, grower
 
 
 @pytest.fixture

@@ -11,9 +11,9 @@ import pytest
 from tests.fuzz.graphs import tflite_moves as moves
 from tests.fuzz.graphs.graph import NoReference
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
+from tests.support.compiler.operators import mlperf_files
 from tests.support.optional import needs
-from tests.unit.compiler.operators import test_mlperf
-from tests.unit.workers.compilers.fpga.running import assert_as_tflm, compiled
+from tests.support.workers.compilers.fpga.running import assert_as_tflm, compiled
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.fpga.lowering import lower
 from tinymlaas.workers.compilers.fpga.tflite_file import read
@@ -125,8 +125,8 @@ def test_the_ratio_of_a_relus_scales_is_taken_in_float64(tmp_path: Path) -> None
 def test_mlperf_tiny_on_the_fpga_matches_tflm(
     name: str, board: str, lanes: int, tmp_path: Path
 ) -> None:
-    model = test_mlperf.content(name)
+    model = mlperf_files.content(name)
     made = compiled(model, tmp_path, board, lanes)
-    samples = [[each] for each in test_mlperf.samples(made.inputs[0].spec.shape)]
+    samples = [[each] for each in mlperf_files.samples(made.inputs[0].spec.shape)]
     assert len(samples) >= 20
     assert_as_tflm(model, made, tmp_path, samples)

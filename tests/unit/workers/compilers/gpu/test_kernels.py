@@ -13,16 +13,16 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.compiler.operators import random_pools_and_sums as sums
+from tests.support.compiler.operators import random_single_input_operators as single
+from tests.support.compiler.operators import random_state as state
+from tests.support.compiler.operators import random_weighted_operators as weighted
+from tests.support.compiler.operators.networks import KIND, conv, weights_of
+from tests.support.compiler.operators.random_cases import Case, draw, merged, values
+from tests.support.compiler.operators.running import HOST, Oracle, assert_equal
+from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import needs
-from tests.unit.compiler.operators import test_pools_and_sums as sums
-from tests.unit.compiler.operators import test_single_input_operators as single
-from tests.unit.compiler.operators import test_state as state
-from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.networks import KIND, conv, weights_of
-from tests.unit.compiler.operators.random_cases import Case, draw, merged, values
-from tests.unit.compiler.operators.running import HOST, Oracle, assert_equal
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
+from tests.support.workers.compilers.ethos_u.graphs import GRAPHS
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import inspect

@@ -8,11 +8,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.unit.compiler.memory.tall_networks import Network
-from tests.unit.compiler.operators.options import AddOptions, Pool2DOptions
-from tests.unit.compiler.operators.running import HOST
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.project.project import ROOT
+from tests.support.compiler.memory.tall_networks import Network
+from tests.support.compiler.operators.options import AddOptions, Pool2DOptions
+from tests.support.compiler.operators.running import HOST
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.project.project import ROOT
+from tests.support.workers.compilers.native.small_tasks import KIND, small, task_of
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
@@ -20,41 +21,13 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import Compiled, CompileTask, Unsupported
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import from_tflite
-from tinymlaas.models.summary import inspect, summarise
+from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 from tinymlaas.workers.compilers.native import compile_model, plugin
 from tinymlaas.workers.compilers.native.compile_model import build
 from tinymlaas.workers.compilers.registry import discover
 from tinymlaas.workers.compilers.sandbox_jobs import compile_folder, estimate_built_in
-
-KIND = ("int8", 0.1, 3)
-
-
-def task_of(data: bytes, folder: Path, **changes) -> Path:
-    """Write ``task.json`` and the model; return the former's path."""
-    summary = summarise(data, ModelFormat.TFLITE)
-    task = CompileTask(
-        name="net",
-        model="model.tflite",
-        format=ModelFormat.TFLITE,
-        summary=summary,
-        target=HOST,
-        kernels=changes.pop("kernels", "portable"),
-        **changes,
-    )
-    folder.mkdir(parents=True, exist_ok=True)
-    (folder / "model.tflite").write_bytes(data)
-    (folder / "task.json").write_text(task.model_dump_json())
-    return folder / "task.json"
-
-
-def small() -> Model:
-    model = Model()
-    source = model.input(T((1, 4, 4, 2), *KIND))
-    last = model.op("ADD", (source, source), T((1, 4, 4, 2), *KIND), AddOptions(1, False))
-    model.outputs.append(model.op("LOGISTIC", (last,), T((1, 4, 4, 2), "int8", 1 / 256, -128)))
-    return model
 
 
 def test_describe_names_operators_cores_and_kernels() -> None:

@@ -5,17 +5,16 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-import numpy as np
 import pytest
 
-from tests.integration.workers.build.networks import build_with
+from tests.support.compiler.operators import random_int16, random_state
+from tests.support.compiler.operators.random_cases import draw
+from tests.support.compiler.operators.schema import Model
 from tests.support.optional import needs
-from tests.unit.compiler.operators import test_int16, test_state
-from tests.unit.compiler.operators.options import SVDFOptions
-from tests.unit.compiler.operators.random_cases import draw
-from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.workers.compilers.native.test_plugin import task_of
-from tests.unit.workers.compilers.tflm.test_source_tree import ARMS, MICRO, OPTIMISED, written
+from tests.support.workers.build.networks import build_with
+from tests.support.workers.compilers.native.small_tasks import task_of
+from tests.support.workers.compilers.tflm.recurrent_layers import svdf
+from tests.unit.workers.compilers.tflm.outline_trees import ARMS, MICRO, OPTIMISED, written
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.models.model import ModelSummary
@@ -27,20 +26,6 @@ from tinymlaas.workers.compilers.tflm import plugin, source_tree
 from tinymlaas.workers.compilers.tflm.arm_faults import decline_wrong_layers
 
 needs("tflite_micro", "tflm")
-
-
-def svdf(reach: float, dtype: str = "int8", zero_point: int = 0) -> Model:
-    """An SVDF whose extreme inputs give a state of `reach` steps."""
-    model, largest = Model(), 100 * (127 + 28) + 50 * (128 - 28)
-    inputs = (
-        model.input(T((1, 2), "int8", 0.5, -28)),
-        model.add(T((2, 2), "int8", 0.25, 0, np.array([[3, 1], [100, -50]]))),
-        model.add(T((2, 3), dtype, 0.001, 0, np.arange(6).reshape(2, 3) * 20)),
-        model.add(T((2,), "int32", 0.001 * largest / 8 / reach, 0, np.zeros(2))),
-        model.add(T((1, 6), dtype, largest / 8 / reach, zero_point, variable=True)),
-    )
-    model.outputs.append(model.op("SVDF", inputs, T((1, 2), "int8", 4.0, 0), SVDFOptions(1, 0)))
-    return model
 
 
 @pytest.mark.parametrize("model", [svdf(126.9), svdf(50_000, "int16")], ids=["int8", "int16"])
@@ -59,7 +44,7 @@ def test_an_svdf_that_would_be_wrong_is_declined(model: Model, fault: str) -> No
 
 
 def lstm_with_cell_scale(scale: float) -> bytes:
-    model = draw(test_state.lstm, 1)[0]
+    model = draw(random_state.lstm, 1)[0]
     cell = model.operators[0].inputs[19]
     model.tensors[cell] = replace(model.tensors[cell], scale=scale)
     return model.to_bytes()
@@ -79,7 +64,7 @@ def test_the_compiler_declines_an_lstm_whose_cell_could_wrap(
     assert decline_wrong_layers(lstm_with_cell_scale(2.0**-15)) is None
 
 
-@pytest.mark.parametrize("case", [test_state.lstm, test_int16.lstm], ids=["int8", "int16"])
+@pytest.mark.parametrize("case", [random_state.lstm, random_int16.lstm], ids=["int8", "int16"])
 def test_a_build_declines_an_lstm_that_keeps_its_state(case, tmp_path: Path) -> None:
     data, compiler = draw(case, 1)[0].to_bytes(), BuiltInCompiler(plugin.__name__)
     outcome, *_ = build_with(compiler, data, "model", tmp_path, "cmsis-nn", "host")

@@ -3,14 +3,14 @@
 import numpy as np
 import pytest
 
-from tests.integration.workers.compilers.tvm import tflite_cases
-from tests.unit.compiler.operators.options import (
+from tests.support.compiler.operators.options import (
     ConcatenationOptions,
     PackOptions,
     StridedSliceOptions,
 )
-from tests.unit.compiler.operators.running import Oracle
-from tests.unit.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.workers.compilers.tvm import tflite_cases
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tests.unit.workers.compilers.native.test_plugin import small, task_of
+from tests.support.workers.compilers.native.small_tasks import small, task_of
 from tinymlaas.contract.models.model import OperatorUse
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import DType

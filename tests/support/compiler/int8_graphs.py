@@ -1,0 +1,248 @@
+"""Random int8 networks for the ESP32-S3's and P4's vector kernels, and a comparison with TFLM.
+
+    python -m tests.integration.compiler.int8_graphs [--graphs 500] [--first 0] [--chip p4]
+
+A number always gives the same graph. Several graphs share a module, since building takes longest.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import tempfile
+from collections.abc import Iterable, Mapping
+from dataclasses import replace
+from itertools import cycle
+from math import prod
+from pathlib import Path
+
+import numpy as np
+from tflite import ActivationFunctionType as Activation
+
+from tests.support.compiler.operators import draws
+from tests.support.compiler.operators.options import (
+    AddOptions,
+    Conv2DOptions,
+    DepthwiseConv2DOptions,
+    FullyConnectedOptions,
+    Pool2DOptions,
+)
+from tests.support.compiler.operators.random_cases import merged, values
+from tests.support.compiler.operators.running import Oracle
+from tests.support.compiler.operators.schema import Model, T
+from tests.support.compiler.operators.simulate import simulate
+from tinymlaas.contract.device import ESP32_P4, CapabilityClass, Core, FloatAbi, Fpu
+from tinymlaas.contract.module.stand_in import XTENSA_MACHINE
+
+S3 = CapabilityClass(core=Core.XTENSA_LX7, fpu=Fpu.SINGLE)
+P4 = CapabilityClass(core=Core.RV32IMAFC, cpu=ESP32_P4, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD)
+_CHANNELS = (1, 3, 4, 5, 8, 8, 12, 16, 16, 20, 24, 32, 33, 48, 64, 80, 100, 112)
+_MAX_MACS = 60_000  # of a layer
+_GRAPHS_A_MODULE = 10
+_OPTIONS = ({}, {}, {"weights": "ram"}, {}, {"packing": "huffman"}, {}, {"steps": "layers"})
+_SCALE = 0.04
+
+
+class Network:
+    """A chain of layers, whose scales mostly keep the results between their bounds."""
+
+    def __init__(self, seed: int, shape: tuple[int, ...]) -> None:
+        self.rng, self.model = np.random.default_rng(seed), Model()
+        self.last = self.model.input(self._tensor(shape))
+
+    @property
+    def shape(self) -> tuple[int, ...]:
+        return self.model.tensors[self.last].shape
+
+    def finish(self) -> Model:
+        self.model.outputs.append(self.last)
+        return self.model
+
+    def conv(
+        self,
+        channels,
+        window=(1, 1),
+        stride=(1, 1),
+        dilation=(1, 1),
+        padding=0,
+        scales=None,
+        multiplier=1,
+    ):
+        """Add a convolution; without `channels`, a depthwise one with that depth `multiplier`."""
+        _, *size, depth = self.shape
+        parts = zip(size, window, stride, dilation, strict=True)
+        shape = (
+            1,
+            *(draws.out_size(*part, padding) for part in parts),
+            channels or depth * multiplier,
+        )
+        steps = (padding, stride[1], stride[0])
+        rest = (dilation[1], dilation[0], self._activation())
+        if channels:
+            numbers = self._weighted((channels, *window, depth), 0, scales)
+            self._add("CONV_2D", numbers, shape, Conv2DOptions(*steps, *rest))
+        else:
+            numbers = self._weighted((1, *window, shape[3]), 3, scales)
+            options = DepthwiseConv2DOptions(*steps, multiplier, *rest)
+            self._add("DEPTHWISE_CONV_2D", numbers, shape, options)
+        return self
+
+    def dense(self, units: int, depth: int):
+        numbers, shape = self._weighted((units, depth), 0), (prod(self.shape) // depth, units)
+        options = FullyConnectedOptions(self._activation(), 0, False)
+        self._add("FULLY_CONNECTED", numbers, shape, options)
+        return self
+
+    def add(self, other: int):
+        self._add("ADD", [other], self.shape, AddOptions(self._activation()))
+        return self
+
+    def max_pool(self, window, stride):
+        sides = zip(self.shape[1:3], window, stride, strict=True)
+        shape = (1, *(draws.out_size(*side, 1, 1) for side in sides), self.shape[3])
+        options = Pool2DOptions(1, *stride[::-1], *window[::-1], self._activation())
+        result = replace(self.model.tensors[self.last], shape=shape)
+        self.last = self.model.op("MAX_POOL_2D", (self.last,), result, options)
+        return self
+
+    def _add(self, name: str, others: Iterable[int], shape: tuple[int, ...], options) -> None:
+        self.last = self.model.op(name, (self.last, *others), self._tensor(shape), options)
+
+    def _tensor(self, shape: tuple[int, ...]) -> T:
+        zero = self.rng.choice([-128, 0, self.rng.integers(-100, 100)])
+        return T(shape, "int8", float(np.float32(_SCALE * self.rng.uniform(0.8, 1.25))), int(zero))
+
+    def _activation(self) -> int:
+        return int(self.rng.choice([Activation.NONE] * 2 + [Activation.RELU, Activation.RELU6]))
+
+    def _weighted(self, shape: tuple[int, ...], axis: int, scales=None) -> list[int]:
+        rng, count = self.rng, shape[axis]
+        taps, kind = prod(shape) // count, rng.random() if scales is None else 1
+        data = rng.integers(-128, 128, shape)
+        wanted = 2.0 ** rng.uniform(-1.5, 0.5, count) / 74 / taps**0.5
+        if kind < 0.1:
+            data, wanted = draws.weights(rng, shape), draws.effective_scales(rng, taps, count)
+        elif kind < 0.25 or scales is not None:  # few small weights, so that large scales matter
+            data = rng.integers(-1, 2, shape) * (rng.random(shape) < 3 / taps)
+            wanted = (
+                2.0 ** rng.uniform(-4, 2, count) if scales is None else np.resize(scales, count)
+            )
+        elif kind < 0.35:  # powers of two make ties, which show how each of the roundings goes
+            wanted = 2.0 ** np.round(np.log2(wanted))
+        source = self.model.tensors[self.last].scale
+        scale = (wanted * _SCALE / source).astype(np.float32)
+        bias = np.rint(rng.uniform(-1, 1, count) * np.minimum(30 / wanted, 2.0**28))
+        return [
+            self.model.add(T(shape, "int8", list(scale), 0, data.astype(np.int8), axis)),
+            self.model.add(T((count,), "int32", list(source * scale), 0, bias.astype(np.int32))),
+        ]
+
+
+def random_graph(seed: int) -> Model:
+    """Return a network of two to four layers, some with a residual connection."""
+    rng = np.random.default_rng([seed, 1])
+    sides = [rng.integers(2, 13, 2), (1, rng.integers(1, 40)), (rng.integers(1, 40), 1)]
+    size = sides[rng.choice([0, 0, 0, 1, 2])]
+    net = Network(seed, (1, *map(int, size), int(rng.choice(_CHANNELS))))
+    for _ in range(rng.integers(2, 4)):
+        before = net.last
+        _add_random_layer(net, rng)
+        if net.shape == net.model.tensors[before].shape and rng.random() < 0.3:
+            net.add(before)
+        if rng.random() < 0.3:  # else the next layer may work in place
+            net.model.outputs.append(before if before not in net.model.inputs else net.last)
+    if rng.random() < 0.4:
+        depth = int(rng.choice([net.shape[3], prod(net.shape)]))
+        net.dense(int(rng.integers(1, 2 + min(40, _MAX_MACS // prod(net.shape)))), depth)
+    elif rng.random() < 0.5:
+        window = [int(rng.integers(1, min(side, 6) + 1)) for side in net.shape[1:3]]
+        net.max_pool(window, rng.integers(1, 4, 2).tolist())
+    model = net.finish()
+    model.outputs[:] = dict.fromkeys(model.outputs)
+    return model
+
+
+def _add_random_layer(net: Network, rng: np.random.Generator) -> None:
+    _, *size, depth = net.shape
+    kind = rng.choice(["pointwise", "depthwise", "window"])
+    longest = [1 if n == 1 else 12 if 1 in size else 5 for n in size]
+    window = [1 if kind == "pointwise" else int(rng.integers(1, n + 1)) for n in longest]
+    stride, dilation = (rng.choice([1, 1, 1, 2, 3], 2).tolist() for _ in range(2))
+    stride = [1, 1] if kind == "pointwise" else stride
+    fits = all((w - 1) * d < n for w, d, n in zip(window, dilation, size, strict=True))
+    room = max(1, _MAX_MACS // (prod(size) * prod(window) * depth))
+    channels = None if kind == "depthwise" else min(int(rng.choice(_CHANNELS)), max(room, 8))
+    net.conv(channels, window, stride, dilation, int(fits and rng.random() < 0.4))
+
+
+def random_signal_graph(seed: int, training: int = 0) -> Model:
+    """Return a long window of few channels, and a depthwise layer with a depth multiplier.
+
+    `seed` decides the shapes, and `training` the weights and scales.
+    """
+    rng = np.random.default_rng([seed, 2])
+    order = slice(None, None, int(rng.choice([1, -1])))
+    sensors = int(rng.choice([1, 1, 2, 3]))
+    size = (sensors, int(rng.integers(100, 200)))[order]
+    net = Network(seed + 1000 * training, (1, *size, int(rng.choice([1, 1, 2, 3, 4]))))
+    window = (int(rng.choice([1, 1, sensors])), int(rng.integers(3, rng.choice([16, 33]))))[order]
+    stride, dilation = ((1, int(rng.choice([1, 1, 1, 2, 3])))[order] for _ in range(2))
+    net.conv(int(rng.choice([4, 8, 8, 12, 16])), window, stride, dilation, int(rng.integers(2)))
+    net.model.outputs.append(net.last)
+    across = (net.shape[1:3][order][0], int(rng.choice([1, 1, 3])))[order]
+    multiplier = int(rng.choice([1, 2, 2, 3, 4, 8, 16]))
+    return net.conv(None, across, padding=1, multiplier=multiplier).finish()
+
+
+def draw_samples(model: Model) -> list[list[np.ndarray]]:
+    rng = np.random.default_rng(1)
+    return [[values(rng, model.tensors[n]) for n in model.inputs] for _ in range(3)]
+
+
+def find_wrong_outputs(model: Model, outputs) -> list[int]:
+    """Return the numbers of the outputs that differ from TFLM's on any of `draw_samples`."""
+    oracle, wrong = Oracle(model.to_bytes()), set()
+    for sample, got in zip(draw_samples(model), outputs, strict=True):
+        pairs = enumerate(zip(got, oracle.run(sample, len(model.outputs)), strict=True))
+        wrong |= {n for n, (a, b) in pairs if not np.array_equal(a.ravel(), b.ravel())}
+    return sorted(wrong)
+
+
+def run_on_s3(model: Model, folder: Path, options: Mapping[str, str] | None = None) -> list[int]:
+    """Build and run `model`, and return the numbers of its wrong outputs."""
+    _, ran = simulate(model.to_bytes(), S3, folder, draw_samples(model), options)
+    assert ran.machine == XTENSA_MACHINE
+    return find_wrong_outputs(model, ran.outputs)
+
+
+def run_on_p4(model: Model, folder: Path, options: Mapping[str, str] | None = None) -> list[int]:
+    """Like `run_on_s3`. The samples take turns with the two encodings."""
+    _, ran = simulate(model.to_bytes(), P4, folder, draw_samples(model), options)
+    return find_wrong_outputs(model, ran.outputs)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--graphs", type=int, default=500)
+    parser.add_argument("--first", type=int, default=0)
+    parser.add_argument("--chip", choices=("s3", "p4"), default="s3")
+    given, failed = parser.parse_args(), False
+    run = run_on_p4 if given.chip == "p4" else run_on_s3
+    end = given.first + given.graphs
+    for first, options in zip(range(given.first, end, _GRAPHS_A_MODULE), cycle(_OPTIONS)):
+        seeds = range(first, min(first + _GRAPHS_A_MODULE, end))
+        graphs = [random_graph(seed) for seed in seeds]
+        owners = [seed for seed, each in zip(seeds, graphs, strict=True) for _ in each.outputs]
+        with tempfile.TemporaryDirectory() as folder:
+            wrong = {owners[n] for n in run(merged(graphs), Path(folder), options)}
+            layers = Path(folder, "out/model.c").read_text().count("TK_PIE_SHARED")
+        print(
+            f"to {seeds[-1]} {options}: {layers} vector kernels, wrong: {wrong or 'none'}",
+            flush=True,
+        )
+        failed |= bool(wrong)
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
