@@ -32,6 +32,7 @@ jobs:
           - AREA=max_loss
           - AREA=clients
           - AREA=modules
+          - AREA=builds
           - AREA=training
           - AREA=devices
           - AREA=vendors
