@@ -81,7 +81,11 @@ KNOWN_FAULTS: dict[str, list[Change]] = {
         Change("storage.s3", "if self._read_tag(key, expected=old) is None:", "if True:"),
     ],
     "backlog-costs-the-lead": [
-        Change("broker.scheduler_source", "[dead, compile_requests]", "[compile_requests, dead]"),
+        Change(
+            "broker.scheduler_source",
+            "[expired_requests, compile_requests]",
+            "[compile_requests, expired_requests]",
+        ),
         Change("broker.link", "self.is_ready or self._has_done_work", "self.is_ready"),
     ],
     "restart-loses-cancellation": [
