@@ -54,9 +54,11 @@ def stand_in_for(name: str, shim: ModuleType) -> None:
     """
     is_program = shim.__name__ == "__main__"
     user_spec = find_users_package(name)
-    if user_spec is None or (is_program and not _is_runnable(user_spec)):
+    if user_spec is None:
         alias_package(name)
         name = _with_package(name)
+    elif is_program and not _is_runnable(user_spec):
+        name = _with_package(name)  # a plugin may still import from the user's package
     else:
         sys.modules[name] = util.module_from_spec(user_spec)
         if user_spec.loader is not None:
