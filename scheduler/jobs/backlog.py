@@ -19,9 +19,9 @@ class TakeoverBacklog:
 
     def __init__(self, clock: Clock) -> None:
         """Start at the moment when this scheduler becomes active."""
-        # This is wall-clock time, to compare with a job's `sent`, which is by the client's clock.
+        # Wall-clock time, to compare with a job's `sent_at`, which is by the client's clock.
         self._activated = clock.utc().timestamp()
-        # This is by the scheduler's monotonic clock, as a job's `received` is.
+        # This is by the scheduler's monotonic clock, as a job's `received_at` is.
         self._trust_times_until = clock.seconds() + _MAX_PAUSE_SECONDS
 
     def includes(self, job: FarmJob) -> bool:

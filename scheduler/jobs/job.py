@@ -87,7 +87,7 @@ class FarmJob:
     Attributes:
         order: The order as JSON, with references to its files. It lacks the reply queue, so the
             same order from two senders compares equal.
-        order_digest: The first bytes of the order's digest.
+        order_digest: The first 16 bytes of the order's digest, as `CompileOrder.mark` gives them.
         key: The tenant and the job id; all queues and tables share this tuple.
         is_admitted: Whether the job counts towards its tenant's limits. A job that does not has
             been refused, or only repeats its stored end.

@@ -83,7 +83,7 @@ def current_job_status(
 def _labels(job: FarmJob) -> dict[str, str] | None:
     if job.plan is not None:
         return job.plan.order.labels
-    if job.end is not None:  # its order may have been released already
+    if job.end is not None:
         return job.end.data.labels or None
     return read_order(job.order).labels
 

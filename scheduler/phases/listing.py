@@ -204,7 +204,6 @@ class ListCandidates(JobPhase):
         """
         pools = self.shared.pools
         compilers = pools.all_compilers()
-        # `mark` is the start of the order's digest.
         key = self.job.order_digest, inspection.source_digest
         cached = self.shared.listed.get(key)
         if (

@@ -16,7 +16,7 @@ from tinymlaas.scheduler.rules.plan import Phase
 
 
 class Outages:
-    """Records in each job's `held_up` field which outage or fault is blocking it, if any."""
+    """Records in each job's `unavailable_service` which outage or fault is blocking it, if any."""
 
     def __init__(self, shared: SharedState, faults: Faults, dropped_files: DroppedFiles) -> None:
         """Start with no outage."""
@@ -38,7 +38,7 @@ class Outages:
         self._has_outage = is_cut_off or bool(self._faults) or shared.actions.any_blocked()
         for job in shared.jobs.values() if had_outage or self._has_outage else ():
             cause = self._find_blocking_cause(job, away)
-            # `until` is the end of the job's time budget; moving it pauses the budget.
+            # Moving the end of the time budget pauses that budget.
             if cause is not None and job.times.budget_ends_at is not None:
                 job.times.budget_ends_at += seconds
             # Workers that cannot start do not pause the budget, just as missing ones do not.

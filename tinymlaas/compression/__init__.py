@@ -10,6 +10,4 @@ far a network's outputs are from the original's. A *head* is a tensor at which t
 The samples form three sets: *fitting* for training, *choosing* for validation, and *checking*, the
 held-out test set. A *value* is the number of a tensor in a `Network`. `parts` are the terms of the
 divergence; `want` are the original's outputs, and `got` those of the network that is compared.
-
-A "value" is the number of a tensor.
 """

@@ -97,7 +97,7 @@ class Evaluator:
         """
         stream = playback.stream
         model_boundary = model.boundary
-        # Only the inputs (`given`) and outputs (`shown`) that are not state are evaluated.
+        # Only the inputs and outputs that are not state are evaluated.
         boundary = replace(
             model_boundary,
             inputs=tuple(map(stream.module_input, stream.input_positions)),

@@ -1,8 +1,7 @@
 """Plays a recording through a model with state as a device does: in order, with its own state.
 
 A *call* is one inference, which takes one *hop* of new input. All calls are run, to keep the state
-right, but only the outputs of the *judged* calls are evaluated. Of a `Stream`, `given` are the
-inputs that the caller supplies, and `shown` the outputs that are not state.
+right, but only the outputs of the *judged* calls are evaluated.
 
 Successive windows share readings. The `overlap` of `Samples` is the number of samples in which each
 step of the recording occurs; it is 1 if they share nothing.
@@ -176,7 +175,6 @@ def read_playback(
         UsageError: the file does not go with the module's inputs.
     """
     recorded = read_calls(file, name, module, classes, sensor, every_call=every_call)
-    # Here `given` is the recording itself, as the user gave it, cut into calls.
     files = [list(compute_hops(recording, module)) for recording in recorded.all_calls.by_file()]
     hops = [hop for file_hops in files for hop in file_hops]
     samples = [hops[call] for call in recorded.calls]

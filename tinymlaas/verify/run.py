@@ -343,7 +343,7 @@ def _checked_harness_outputs(
     Raises:
         RunFailed: a stream is incomplete, or its content is impossible.
     """
-    if not 0 <= job_result.run_target < len(job.run_targets):
+    if not 0 <= job_result.run_target_index < len(job.run_targets):
         raise RunFailed("the module was run on an unknown machine")
     if sum(part.samples for part in job_result.parts) != len(job.samples):
         raise RunFailed("the module was run on the wrong samples")
@@ -368,7 +368,7 @@ def _result(
     job_result: JobResult, job: RunJob, answers: Sequence[HarnessOutput], measured: int
 ) -> RunResult:
     """Build a run's result: all outputs, and instructions and stack of the first samples."""
-    used_machine = job.run_targets[job_result.run_target].where
+    used_machine = job.run_targets[job_result.run_target_index].where
     has_counts = job.run_targets[0].counter or family_of(job.target.core) is CoreFamily.MSP430
     counts = job_result.instructions if has_counts else ()
     if isinstance(used_machine, Machine):
@@ -386,7 +386,7 @@ def _result(
     if job.target.accelerator == GPU:
         machine = GPU_STAND_IN
         level = Level.HOST
-    if job.run_targets[job_result.run_target].target.core is not job.target.core:
+    if job.run_targets[job_result.run_target_index].target.core is not job.target.core:
         machine = OTHER_CORE
         level = Level.ESTIMATED
     return RunResult(

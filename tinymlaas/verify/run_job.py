@@ -151,7 +151,7 @@ class HarnessRun:
 class JobResult:
     """The raw result of running a module: the index of the machine used, and its outputs."""
 
-    run_target: int
+    run_target_index: int
     parts: tuple[HarnessRun, ...]
     work: ModuleWork | None = None
     instructions: tuple[int, ...] = ()  # of each sample, if the simulator counts them itself

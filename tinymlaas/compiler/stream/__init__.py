@@ -42,7 +42,7 @@ def make_streaming(
         # functions that every stream has.
         nothing = Value("nothing", (1,), DType.INT8, initial=np.zeros(1, np.int8))
         program = replace(program, values={**program.values, max(program.values) + 1: nothing})
-    # The caller sees only the inputs (`given`) and outputs (`shown`) that are not state.
+    # The caller sees only the inputs and outputs that are not state.
     inputs = tuple(program.inputs[position] for position in stream.input_positions)
     return replace(program, inputs=inputs, outputs=tuple(program.outputs[n] for n in stream.shown))
 

@@ -1,6 +1,6 @@
 """QuantizeLinear and DequantizeLinear, and which operators between them are computed on int8.
 
-`values.held` maps each name to its tensor and that order.
+`values.held` maps each name to its tensor and the order in which its axes are stored.
 
 An `Affine` is a scale and a zero point. With `values.integers` false, operators on dequantised
 values are computed in float32. With `values.updatable`, the compiled model must accept retrained

@@ -3,8 +3,7 @@
 TensorFlow writes a dilated convolution as SPACE_TO_BATCH_ND, a plain one, and BATCH_TO_SPACE_ND,
 and its converter joins only some of them again. Joined, they compute the same sums without copies.
 
-`graph` is that read-only form, while `tree` and `subgraph` are the unpacked objects that are
-edited.
+`graph` is a read-only view of the file; `tree` and `subgraph` are unpacked objects, for editing.
 """
 
 from __future__ import annotations

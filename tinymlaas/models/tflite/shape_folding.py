@@ -3,7 +3,7 @@
 TFLiteConverter turns Keras' Flatten and Reshape into SHAPE → STRIDED_SLICE → PACK → RESHAPE, and
 other exporters compute sizes in similar ways. Compilers then never see these operators.
 
-`graph` is a read-only view of its main subgraph.
+`graph` is a read-only view of the file's main subgraph.
 """
 
 from __future__ import annotations

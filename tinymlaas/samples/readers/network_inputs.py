@@ -247,7 +247,6 @@ def play_hops(
     hops: Iterable[Sequence[Array]], stream: Stream, run: Run
 ) -> Iterator[tuple[list[Array], Sequence[Array]]]:
     """Yield the network's inputs and outputs at each hop, with its state fed back."""
-    # `given` are the inputs that the caller feeds. `state` pairs the others with their outputs.
     fed_inputs = stream.input_positions
     window = stream.window
     inputs = [

@@ -3,7 +3,7 @@
 A *reference* is an interpreter that runs the model on this machine. Modules must match the first
 one, and a second one cross-checks it on a few samples (see `runners`). The *golden* inputs ship in
 the module. The *watch* is the set of intermediate tensors that guides the search for inputs, and a
-tensor's *tensor id* is the index of its operator and of that operator's output.
+*tensor id* is the index of its operator and of that operator's output.
 """
 
 from __future__ import annotations

@@ -227,8 +227,8 @@ class InputGenerator:
             return 3 * random.standard_normal(prod(shape)) * (random.rand(prod(shape)) < 0.15)
         # Otherwise each axis is cut into blocks of one random level each, with a little noise.
         blocks = [min(n, random.choice((1, 2, 4, 16, n))) for n in shape]
-        flat_indices = np.ix_(*(np.arange(n) * k // n for n, k in zip(shape, blocks, strict=True)))
-        coarse = np.asarray(random.standard_normal(blocks)[flat_indices]).ravel()
+        block_indices = np.ix_(*(np.arange(n) * k // n for n, k in zip(shape, blocks, strict=True)))
+        coarse = np.asarray(random.standard_normal(blocks)[block_indices]).ravel()
         return np.asarray(coarse + random.standard_normal(coarse.size) / 4)
 
     def generate_extreme_inputs(self) -> Iterator[Array]:

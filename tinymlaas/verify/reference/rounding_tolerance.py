@@ -1,7 +1,7 @@
 """Measures how far rounding alone moves a model's outputs.
 
 Near a threshold, at a tie, or where large numbers cancel, two right implementations differ by more
-than any fixed tolerance. The reference shows such tensor ids itself: it gives other outputs when
+than any fixed tolerance. The reference shows such cases itself: it gives other outputs when
 the last digits of the input change, or those before a dynamic-range layer. This is asked only where
 a module exceeds its tolerance, and the model in float64 does not give the module's outputs either.
 
@@ -41,7 +41,7 @@ from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.sample_errors import max_differences
 
 _PERTURBATIONS = 4  # random changes that are tried for each sample
-_ULPS = 4  # the largest change of a float input, in units in the last tensor id
+_ULPS = 4  # the largest change of a float input, in units in the last place
 # A margin is the factor between the measured change of an output and the error that is allowed.
 _QUANTISED_MARGIN = 2.0
 _SUM_MARGIN = 6.0  # a plain loop over a short sum errs more than the vector lanes of a reference

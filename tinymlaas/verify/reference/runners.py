@@ -242,7 +242,7 @@ class _NumPyReference:
     """A reference runtime written in NumPy, whose outputs are cast to the model's types.
 
     Some operators loop over elements in Python. So its calls are counted, and it gives up at the
-    same tensor id on every machine, which a time limit would not.
+    same point on every machine, which a time limit would not.
     """
 
     exact = False

@@ -2,7 +2,7 @@
 
 Nothing here knows how a module streams, so agreeing with it proves that streaming changes nothing.
 
-A *hop* is the new time steps of one call. `Stream.state` pairs each other input with the output
+A *hop* is the new time steps of one call. `Stream.state` pairs each input of state with the output
 that feeds it.
 """
 

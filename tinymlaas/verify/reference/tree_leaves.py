@@ -68,7 +68,7 @@ def trace_trees(
     if tensor is None or not tensor.shaped:
         hints.all_leaves = False
         return
-    # One row of features. Each is `gain` × the model's input element at `places` + `offset`.
+    # One row of features. Each is `gain` × one element of the model's input + `offset`.
     row = tensor.rearrange(lambda array: array.reshape(-1, array.shape[-1])[0])
     sizes = accumulate(tree.size for tree in ensemble.trees)
     trees = ensemble.trees[: bisect_right(list(sizes), _MAX_BRANCHES)]

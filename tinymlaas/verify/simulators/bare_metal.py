@@ -100,8 +100,8 @@ def _link_for_machine(bench: RunFolder, machine: Machine) -> Path:
     )
 
 
-def _run_program(bench: RunFolder, run_target: int, machine: Machine) -> Trace | None:
-    """Link and run the module on `machine`, the job's `run_target`; return any trace."""
+def _run_program(bench: RunFolder, run_target_index: int, machine: Machine) -> Trace | None:
+    """Link and run the module on `machine`, one of the job's run targets; return any trace."""
     job = bench.job
     program = _link_for_machine(bench, machine)
     entry = f"{job.name}_invoke"
@@ -111,7 +111,7 @@ def _run_program(bench: RunFolder, run_target: int, machine: Machine) -> Trace |
         trace = Trace(job.tracing, program, job.target.core, entry, with_capstone=in_unicorn)
     if in_unicorn:
         done = unicorn.run_program(
-            bench, machine, program, job.run_targets[run_target].counter or b"", trace
+            bench, machine, program, job.run_targets[run_target_index].counter or b"", trace
         )
     else:
         done = qemu.run_program(bench, machine, program, trace)

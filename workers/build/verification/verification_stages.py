@@ -1,8 +1,7 @@
 """Runs the stages of a build that verify its module: link, reference, run and compare.
 
-A candidate is one way to compile that model. An `unlinked` module stays source code for a library
-that only the user has; stand-ins are our substitutes for that library. `evidence` is the outcome so
-far.
+An `unlinked` module stays source code for a library that only the user has; stand-ins are our
+substitutes for that library. `evidence` is the outcome so far.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """Writes the kernels that compare their input with stored points: SVMs and distances.
 
-The *capacity* is the bytes that are reserved for the support vectors of later models. In such a
-module, a *masked* layer has C expressions in place of its trained numbers; `unmasked` returns the
-real one.
+The *capacity* is the bytes that are reserved for the support vectors of later models. In an
+updatable module, a *masked* layer has C expressions in place of its trained numbers; `unmasked`
+returns the real one.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Describes an int8 or int16 depthwise layer for the fast kernels, optionally transposed.
 
-A `StandIn` is the folded layer of such a module, whose numbers are read at run time.
+A `StandIn` is the folded layer of an updatable module, whose numbers are read at run time.
 """
 
 from __future__ import annotations
