@@ -21,7 +21,7 @@ from benchmarks.self_tests import make_alarm, make_slow_alarm
 from benchmarks.small_streams import write_classifier
 from tinymlaas.compiler.emit import source
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
+from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.models.summary import inspect
@@ -52,7 +52,7 @@ def run_programs(programs: list[Program], board: str, folder: Path) -> list[Run]
     random = np.random.default_rng(0)
     jobs = [
         (
-            to_c(program, f"net{at}_run", device.capability_class(), Switches()),
+            assemble(program, f"net{at}_run", device.capability_class(), Switches()),
             [random.normal(size=program.values[n].shape).astype("f4") for n in program.inputs],
         )
         for at, program in enumerate(programs)

@@ -24,7 +24,7 @@ from layer_cases import Layers, Written
 from module_batch import Batches
 
 import tinymlaas
-from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
+from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.float_origin import INT8_WEIGHTS_MARK
@@ -133,7 +133,7 @@ def measure_layers(boards: list[str], folder: Path) -> Iterator[str]:
         board = catalog.get(name)
         target = board.capability_class()
         built = {
-            x: to_c(x.program, f"layer{n}_run", target, Switches()) for n, x in enumerate(ours)
+            x: assemble(x.program, f"layer{n}_run", target, Switches()) for n, x in enumerate(ours)
         }
         if tree is not None:
             built |= layer_sweep.build_with_arms_kernels([*int8, *int16], target, tree)

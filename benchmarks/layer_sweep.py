@@ -35,7 +35,7 @@ from module_batch import Batches, Run
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
+from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
@@ -184,7 +184,7 @@ def build_with_arms_kernels(
     for number, (case, program) in enumerate(programs.items()):
         own = [next(codes) for _ in program.steps]
         if any(code.external for code in own):
-            yield case, to_c(program, f"arm{number}_run", target, switches, own)
+            yield case, assemble(program, f"arm{number}_run", target, switches, own)
 
 
 def _build_with_cmsis_dsp(
@@ -192,7 +192,7 @@ def _build_with_cmsis_dsp(
 ) -> Iterator[tuple[Case, BuiltModule]]:
     for number, case in enumerate(case for case in cases if case.names[1] == "float32"):
         if code := cmsis_dsp_layers.write_kernel(case.names[0], case.program, f"dsp{number}"):
-            yield case, to_c(case.program, f"dsp{number}_run", target, Switches(), [code])
+            yield case, assemble(case.program, f"dsp{number}_run", target, Switches(), [code])
 
 
 def measure_arms(
@@ -216,7 +216,7 @@ def measure(cases: Sequence[Case], core: str, folder: Path, dsp: Path | None) ->
     target = board.capability_class()
     batches = Batches(board, folder / core, tree)
     arms = measure_arms(cases, core, batches, tree, dsp)
-    ours = [to_c(c.program, f"layer{n}_run", target, Switches()) for n, c in enumerate(cases)]
+    ours = [assemble(c.program, f"layer{n}_run", target, Switches()) for n, c in enumerate(cases)]
     runs = batches.run([(module, case.inputs) for module, case in zip(ours, cases, strict=True)])
     for case, run in zip(cases, runs, strict=True):
         figures = run.cycles, case.limit(core), arms.get(case)

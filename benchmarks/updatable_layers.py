@@ -20,7 +20,7 @@ from layer_sweep import BOARDS, Case, make_cases
 from module_batch import Batches
 
 from tinymlaas.compiler.built_module import BuiltModule
-from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
+from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.updatable import encode_constants
 from tinymlaas.contract.device import CapabilityClass
@@ -37,7 +37,7 @@ _LINE = "{:<36} {:<8} {:<6} {:<5} {:>10} {:>10} {:>6}  {}"
 
 def _build(data: bytes, entry: str, target: CapabilityClass, switches: Switches) -> BuiltModule:
     program = to_program(to_graph(data, ModelFormat.TFLITE, switches), switches)
-    return to_c(program, entry, target, switches)
+    return assemble(program, entry, target, switches)
 
 
 def _build_from_other_weights(
@@ -49,7 +49,7 @@ def _build_from_other_weights(
     block = other.module.block
     assert block
     block = replace(block, content=encode_constants(block.layout, program))
-    same = other.source == to_c(program, entry, target, _UPDATABLE).source
+    same = other.source == assemble(program, entry, target, _UPDATABLE).source
     return replace(other, module=replace(other.module, block=block)), same
 
 

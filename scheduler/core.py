@@ -251,7 +251,7 @@ class Core:
         return effects
 
     def on_activated(self, saved_cancellations: Sequence[bytes] = ()) -> None:
-        """Start as the active scheduler, perhaps again: see `Source.start`.
+        """Start as the active scheduler, perhaps again: see `MessageSource.start`.
 
         Another scheduler may have been active in between, and may have finished jobs that are still
         known here. So all jobs are dropped, as in a new process. Clients get no message:

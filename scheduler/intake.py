@@ -56,7 +56,7 @@ _TOO_LATE = (
 _ID_REUSED = "job id {} was used by a different request: choose another id"
 
 
-class _CancelOrder(NamedTuple):
+class _Cancellation(NamedTuple):
     key: JobKey
     sent: float | None  # by the client's clock
     token: AckToken | None  # None once the message is saved, and so needs no acknowledgement
@@ -89,7 +89,7 @@ class RequestIntake:
         self._awaiting_record: dict[AckToken, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
         # Retries that wait until the failure of their job's earlier try is published.
         self._deferred_retries: dict[JobKey, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
-        self._doubtful_cancellations: dict[AckToken, _CancelOrder] = {}
+        self._doubtful_cancellations: dict[AckToken, _Cancellation] = {}
         # Of those, the token under which a job's saved ones wait together.
         self._saved_doubtful_tokens: dict[JobKey, AckToken] = {}
         self._held_cancellations: dict[AckToken, JobKey] = {}  # some may be acknowledged by now
@@ -303,28 +303,34 @@ class RequestIntake:
         """
         key = (name.tenant, name.job_id)
         job = self._shared.jobs.get(key)
-        order = _CancelOrder(key, sent.timestamp() if sent else None, token)
+        cancellation = _Cancellation(key, sent.timestamp() if sent else None, token)
         if job is not None and not self._hold_cancellation(token, key):
-            self._cancellations.save(token, key, order.sent, None)
-            order = order._replace(token=None)
-        if job is not None and order.sent is not None and _may_mean_another_try(job, order.sent):
-            self._defer_cancellation(token, order)
+            self._cancellations.save(token, key, cancellation.sent, None)
+            cancellation = cancellation._replace(token=None)
+        if (
+            job is not None
+            and cancellation.sent is not None
+            and _may_mean_another_try(job, cancellation.sent)
+        ):
+            self._defer_cancellation(token, cancellation)
         else:
-            self._apply_cancellation(order, None)
+            self._apply_cancellation(cancellation, None)
 
-    def _defer_cancellation(self, token: AckToken, order: _CancelOrder) -> None:
+    def _defer_cancellation(self, token: AckToken, cancellation: _Cancellation) -> None:
         """Put a cancellation aside until `reconsider_request` is called with its job's record.
 
         The prefetch does not limit saved ones, so only a job's latest is kept: it stops every try
         that an earlier one would.
         """
-        if order.token is None:
-            token = self._saved_doubtful_tokens.setdefault(order.key, token)
-        waiting_order = self._doubtful_cancellations.get(token)
-        if waiting_order is None:
-            self._emit(ReadJobRecord(token, order.key, 0))
-        if waiting_order is None or (order.sent or 0.0) > (waiting_order.sent or 0.0):
-            self._doubtful_cancellations[token] = order
+        if cancellation.token is None:
+            token = self._saved_doubtful_tokens.setdefault(cancellation.key, token)
+        waiting_cancellation = self._doubtful_cancellations.get(token)
+        if waiting_cancellation is None:
+            self._emit(ReadJobRecord(token, cancellation.key, 0))
+        if waiting_cancellation is None or (cancellation.sent or 0.0) > (
+            waiting_cancellation.sent or 0.0
+        ):
+            self._doubtful_cancellations[token] = cancellation
 
     def _hold_cancellation(self, token: AckToken, key: JobKey) -> bool:
         """Count a cancellation as unacknowledged; return False if there are too many already."""
@@ -342,35 +348,37 @@ class RequestIntake:
             job is not None and token in job.request.tokens
         )
 
-    def _apply_cancellation(self, order: _CancelOrder, record: JobEnded | None) -> None:
+    def _apply_cancellation(self, cancellation: _Cancellation, record: JobEnded | None) -> None:
         """Cancel a job, unless its stored `record` shows that another try is meant."""
-        job = self._shared.jobs.get(order.key)
+        job = self._shared.jobs.get(cancellation.key)
         if (
             job is None
             or _has_failed(job)
-            or order.key in self._deferred_retries
+            or cancellation.key in self._deferred_retries
             or (record and not retries_failure(job, record))
         ):
-            self._remember_cancellation(order)
-        elif record is not None and job.request.was_sent_after(order.sent):
-            if order.token is not None:
-                self._emit(Ack(order.token))
+            self._remember_cancellation(cancellation)
+        elif record is not None and job.request.was_sent_after(cancellation.sent):
+            if cancellation.token is not None:
+                self._emit(Ack(cancellation.token))
         else:
-            if order.token is not None:
-                job.request.tokens = (*job.request.tokens, order.token)
+            if cancellation.token is not None:
+                job.request.tokens = (*job.request.tokens, cancellation.token)
             self._end_as_cancelled(job)
 
-    def _remember_cancellation(self, order: _CancelOrder) -> None:
+    def _remember_cancellation(self, cancellation: _Cancellation) -> None:
         """Keep a cancellation for a request that may be on its way, also across a takeover."""
-        if self._finished_jobs.has_ended_permanently(order.key):
-            if order.token is not None:
-                self._emit(Ack(order.token))
+        if self._finished_jobs.has_ended_permanently(cancellation.key):
+            if cancellation.token is not None:
+                self._emit(Ack(cancellation.token))
             return
-        _, refused_sending = self._rejected_as_busy.get(order.key, ((), None))
-        if order.token is not None:
-            self._cancellations.save(order.token, order.key, order.sent, refused_sending)
+        _, refused_sending = self._rejected_as_busy.get(cancellation.key, ((), None))
+        if cancellation.token is not None:
+            self._cancellations.save(
+                cancellation.token, cancellation.key, cancellation.sent, refused_sending
+            )
         self._cancellations.add(
-            order.key, self._shared.clock.seconds(), order.sent, refused_sending
+            cancellation.key, self._shared.clock.seconds(), cancellation.sent, refused_sending
         )
 
     def _end_as_cancelled(self, job: FarmJob) -> None:

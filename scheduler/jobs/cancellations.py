@@ -6,7 +6,7 @@ may also come after its job has failed or was refused, and must then leave the n
 Each is also saved in the broker before it is acknowledged, and the next active scheduler restores
 them, unless their jobs have ended for good. For a failed job, its record shows which try was meant.
 
-A *sending* is one submission of a request. It is named by its id, as in `FarmJob.sendings`.
+A *sending* is one submission of a request. Its id is in `JobRequest.submission_ids`.
 """
 
 from __future__ import annotations

@@ -123,11 +123,11 @@ class Service:
         # What `OrderFacts` said of each job, which spares its later reads of the store.
         self._record_was_read = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         self._model_is_new = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
-        intake = MessageDispatcher(core, name)
+        dispatcher = MessageDispatcher(core, name)
         self._handlers: dict[QueueRole, Callable[[Delivery], None]] = {
             QueueRole.REQUESTS: core.on_compile_request,
-            QueueRole.CONTROL: intake.handle_control_message,
-            QueueRole.WORKERS: intake.handle_worker_message,
+            QueueRole.CONTROL: dispatcher.handle_control_message,
+            QueueRole.WORKERS: dispatcher.handle_worker_message,
         }
         self.last_turn = self._tick_at = ports.clock.seconds()
         self.failed = False

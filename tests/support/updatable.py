@@ -14,7 +14,7 @@ from tinymlaas.compiler.emit.large_arrays import PREAMBLE, define_large
 from tinymlaas.compiler.kernels.common.code import Constant, define_c_array
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
-from tinymlaas.compiler.pipeline import to_c
+from tinymlaas.compiler.pipeline import assemble
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.updatable import encode_constants
 from tinymlaas.contract.device import CapabilityClass
@@ -67,7 +67,9 @@ def build_updatable(
     program: Program, target: CapabilityClass, switches: Switches | None = None
 ) -> BuiltModule:
     """Return the updatable module of `program`."""
-    return to_c(program, "net_first_run", target, replace(switches or Switches(), updatable=True))
+    return assemble(
+        program, "net_first_run", target, replace(switches or Switches(), updatable=True)
+    )
 
 
 def stored_layout(built: BuiltModule) -> WeightsLayout:

@@ -1,5 +1,6 @@
 """Our compiler: turns a model's operators into one C module. See docs/native-compiler.md.
 
-A model passes `read` → `lower` (to `layers`) → `passes` → `kernels` → `memory` → `emit`.
+`tinymlaas.graph` reads the model's file. The graph then passes `lower` (to `layers`) → `passes` →
+`kernels` → `memory` → `emit`.
 `pipeline` is the entry point. It is not imported here, since many modules need only one stage.
 """

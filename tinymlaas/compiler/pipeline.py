@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from tinymlaas.compiler.build import assemble as to_c
+from tinymlaas.compiler.build import assemble
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.lower.lowering import find_refused_operators, lower
 from tinymlaas.compiler.lower.table import Lowering
@@ -42,7 +42,7 @@ from tinymlaas.models.missing_values import model_accepts_nan
 __all__ = [
     "unroll_while_loops",
     "add_stream_and_features",
-    "to_c",
+    "assemble",
     "to_decomposed_graph",
     "to_graph",
     "to_program",

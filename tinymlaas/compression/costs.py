@@ -21,7 +21,7 @@ from tinymlaas.compiler.cycle_estimate import (
     estimate_front_end_cycles,
     estimate_unpacking_cycles,
 )
-from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
+from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import parse
 from tinymlaas.compression.network import Network
 from tinymlaas.compression.request import CompressionRequest
@@ -176,7 +176,7 @@ class VariantEstimator:
         target = self._request.target
         module = self._module_summary(model)
         program = to_program(to_graph(model, ModelFormat.TFLITE, switches), switches, module)
-        built = to_c(program, "model", target, switches)
+        built = assemble(program, "model", target, switches)
         memory = estimate.sizes(built, target)
         cycles = estimate_cycles(built, target, self._request.timing)
         # The compiled layers are matched with the network's nodes by their numbers of weights.
@@ -201,7 +201,7 @@ def original_sizes(
     switches = parse({"objective": objective})
     try:
         program = to_program(to_graph(model.model, model.format, switches), switches)
-        module_sizes = estimate.sizes(to_c(program, "model", target, switches), target)
+        module_sizes = estimate.sizes(assemble(program, "model", target, switches), target)
     except (TooBigToAddress, UnsupportedModel):
         return None
     return ModuleCosts(module_sizes.flash_bytes, module_sizes.ram_bytes, 0)

@@ -261,7 +261,7 @@ def estimate_needs(file: TrainedModelFile, design: Design, request: TrainingRequ
             features, feeds, continuous=design.hop is not None, fpu=has_fpu(target)
         )
         program = prepend_feature_extraction(program, extraction)
-    built = pipeline.to_c(program, "model", target, default_switches)
+    built = pipeline.assemble(program, "model", target, default_switches)
     sizes = estimate.sizes(built, target)
     cycles = estimate_cycles(built, target, request.timing)
     trees = count_tree_bytes(file, target) if request.capacity and design.family == "forest" else 0

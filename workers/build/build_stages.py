@@ -115,7 +115,7 @@ _MAX_NOTE_CHARS = 4000  # of each note from a compiler
 
 
 @dataclass(frozen=True)
-class BuiltModule:
+class PackedModule:
     """A finished module, with the figures for its report.
 
     Attributes:
@@ -222,7 +222,7 @@ class Stages:
 
     def run(
         self, files: ModelFiles, normal: UserFile | None = None, calibration: UserFile | None = None
-    ) -> BuiltModule:
+    ) -> PackedModule:
         """Compile a model into a verified module; `normal` samples set its anomaly threshold.
 
         `calibration` is for a compiler that quantises the model itself.
@@ -404,7 +404,7 @@ class Stages:
 
     def _pack_module(
         self, output: CompilerOutput, library: Library, findings: _Findings
-    ) -> BuiltModule:
+    ) -> PackedModule:
         """Pack the module, with golden vectors if the reference has run."""
         model = findings.model
         evidence = findings.evidence
@@ -445,7 +445,7 @@ class Stages:
         archive = pack(manifest, members)
         memory = output.compiled.own_memory
         movable = output.compiled.movable_weights if evidence.work else None
-        return BuiltModule(
+        return PackedModule(
             manifest=manifest,
             archive=archive,
             remark=remark,
@@ -561,6 +561,7 @@ class Stages:
         support = self._compiler.supports(task, data)
         if not support.ok:
             raise UnsupportedModel(*support.reasons)
+        # Our own compiler writes its C for the estimate, and `_call_compiler` then reuses it.
         self.estimate, self.variants = estimate_with_variants(task, data, self._compiler)
         if self.estimate is not None:
             check_estimate_fits(self.estimate, task.target)

@@ -28,7 +28,7 @@ from tinymlaas.workers.build.delivery.signing import ensure_signed
 from tinymlaas.workers.build.slow_layer_note import slow_layer_notes
 
 if TYPE_CHECKING:  # the stages and their imports are loaded for a build only
-    from tinymlaas.workers.build.build_stages import BuiltModule
+    from tinymlaas.workers.build.build_stages import PackedModule
 
 
 class CompilerVersionChanged(Failure):
@@ -198,7 +198,7 @@ def _estimate_fields(estimate: Estimate | None) -> dict[str, object]:
     }
 
 
-def _make_report(job: CandidateJob, product: BuiltModule, digest: str) -> CandidateReport:
+def _make_report(job: CandidateJob, product: PackedModule, digest: str) -> CandidateReport:
     """Return the report of a finished module, whose archive has this `digest`."""
     report = report_module(product.manifest, product.work, product.coverage, product.own_arithmetic)
     remarks = (Message(product.remark, "candidate-note"),) if product.remark else ()

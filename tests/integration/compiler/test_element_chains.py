@@ -21,14 +21,13 @@ from tests.support.compiler.operators.random_cases import merged
 from tests.support.compiler.operators.running import Oracle
 from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.optional import optional
-from tinymlaas.compiler.build import assemble
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.strips import StripsLayer, all_layers
 from tinymlaas.compiler.memory.taps import describe_debug_copies
 from tinymlaas.compiler.passes.element_chains import fuse_element_chains
-from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
+from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.model import ModelFormat
@@ -56,7 +55,7 @@ def lower(model: Model, switches: Switches) -> Program:
 
 def build(model: Model, core: str, switches: Switches | None = None) -> BuiltModule:
     switches = switches or Switches()
-    return to_c(lower(model, switches), "net_run", TARGETS[core], switches)
+    return assemble(lower(model, switches), "net_run", TARGETS[core], switches)
 
 
 def count_links(program: Program) -> list[int]:

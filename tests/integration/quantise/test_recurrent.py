@@ -19,7 +19,7 @@ from tests.support.compiler.operators.running import (
 from tests.support.quantise.models import onnx_model
 from tests.support.samples.readers.files import npz
 from tinymlaas.compiler.layers.loop import LoopLayer
-from tinymlaas.compiler.pipeline import to_c, to_program, unroll_while_loops
+from tinymlaas.compiler.pipeline import assemble, to_program, unroll_while_loops
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.results.quantisation import Activations
@@ -128,7 +128,7 @@ def test_loop_unrolled_for_kernels_without_loops_gives_the_same_bytes(tmp_path):
     model, switches = quantised(CASES["lstm sequence"], 4).model, parse({})
     program = to_program(unroll_while_loops(from_tflite.read(model)), switches)
     assert not any(isinstance(step.layer, LoopLayer) for step in program.steps)
-    module = Module(to_c(program, "m_run", HOST, switches), tmp_path, UNOPTIMISED)
+    module = Module(assemble(program, "m_run", HOST, switches), tmp_path, UNOPTIMISED)
     x = np.random.default_rng(2).integers(-128, 128, (4, 1, DEPTH)).astype(np.int8)
     assert_equal(module.run([x]), Oracle(model).run([x], 1))
 

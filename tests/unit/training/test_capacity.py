@@ -37,7 +37,7 @@ def fit_noisy_forest(request, classes):
 def compile_updatable(file, request, capacity):
     how = switches.parse({WEIGHTS_BLOCK: "on", CAPACITY: str(capacity)})
     program = pipeline.to_program(pipeline.to_graph(file.data, file.format, how), how)
-    pipeline.to_c(program, "model", request.target, how)
+    pipeline.assemble(program, "model", request.target, how)
 
 
 @pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico"])  # with and without an FPU

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.pipeline import to_c, to_graph, to_program, unroll_while_loops
+from tinymlaas.compiler.pipeline import assemble, to_graph, to_program, unroll_while_loops
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
@@ -66,7 +66,7 @@ def build(
     kernels = arm_kernels.generate(
         [step.layer for step in program.steps], entry, context, tree, header
     )
-    built = to_c(program, entry, target, switches, kernels.codes, tapped=tapped)
+    built = assemble(program, entry, target, switches, kernels.codes, tapped=tapped)
     # The steps that the module really runs. A kernel's `external` names the Arm functions it calls.
     live_steps = built.module.live_steps()
     fallback_reasons = kernels.ours

@@ -12,7 +12,7 @@ from tinymlaas.compiler.estimate import sizes
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.pipeline import (
     add_stream_and_features,
-    to_c,
+    assemble,
     to_decomposed_graph,
     to_graph,
     to_program,
@@ -70,7 +70,7 @@ def build(
             cached.append((key, _make_program(data, fmt, switches, summary)))
         # The program of the cache's only (key, program) pair.
         program = cached[0][1]
-    return to_c(program, entry, target, switches, tapped=tapped)
+    return assemble(program, entry, target, switches, tapped=tapped)
 
 
 def encode_model(

@@ -23,7 +23,7 @@ from tinymlaas.compiler.layers.float32 import (
 )
 from tinymlaas.compiler.layers.indexing import GatherLayer, MinMaxLayer, UnquantisedLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
-from tinymlaas.compiler.pipeline import add_stream_and_features, to_c
+from tinymlaas.compiler.pipeline import add_stream_and_features, assemble
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
@@ -85,7 +85,7 @@ def generate(
                 raise
             native_reasons = _list_own_reasons(parts, fmt, str(error))
             raise UnsupportedModel(*native_reasons, *error.reasons) from error
-    return to_c(
+    return assemble(
         add_stream_and_features(program, summary), f"{name}_run", target, switches, tapped=tapped
     )
 

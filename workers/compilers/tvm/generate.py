@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 
 from tinymlaas.compiler.built_module import BuiltModule
-from tinymlaas.compiler.pipeline import add_stream_and_features, to_c
+from tinymlaas.compiler.pipeline import add_stream_and_features, assemble
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
@@ -86,7 +86,7 @@ def _compile(
     supplier = TvmPartCompiler(target, switches)
     with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print
         program = open_model_parts(data, fmt, switches).compile_part(data, supplier)
-    built = to_c(add_stream_and_features(program, summary), f"{name}_run", target, switches)
+    built = assemble(add_stream_and_features(program, summary), f"{name}_run", target, switches)
     emulated = supplier.emulated
     if fmt is ModelFormat.ONNX and summary is not None and summary.quantised:
         emulated = {_ONNX_LAYERS}

@@ -10,7 +10,7 @@ import numpy as np
 from tests.support.compiler.operators.running import UNOPTIMISED, Module
 from tests.support.updatable import stored_layout
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
+from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.compiler.updatable import encode_constants
 from tinymlaas.contract.device import CapabilityClass, Core
@@ -43,7 +43,9 @@ class Updated(Module):
         switches: Switches | None = None,
         target: CapabilityClass = M4,
     ) -> None:
-        built, other = (to_c(p, "m_run", target, switches or updatable()) for p in (first, second))
+        built, other = (
+            assemble(p, "m_run", target, switches or updatable()) for p in (first, second)
+        )
         assert built.source == other.source
         assert (built.cflags, built.arena_bytes) == (other.cflags, other.arena_bytes)
         constants = encode_constants(stored_layout(built), second)

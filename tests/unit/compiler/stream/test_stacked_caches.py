@@ -130,5 +130,5 @@ def test_an_updatable_module_takes_new_weights(earlier_release: bool) -> None:
     program = pipeline.to_program(graph, switches, found.summary)
     states = sum(value.persistent for value in program.values.values())
     assert states == (1 if earlier_release else LAYERS)
-    layout = stored_layout(pipeline.to_c(program, "net", M4, switches))
+    layout = stored_layout(pipeline.assemble(program, "net", M4, switches))
     assert len(encode_model(layout, found.model, found.format, found.summary)) == layout.size

@@ -18,7 +18,7 @@ from tinymlaas.compiler.kernels.softmax.generic import softmax_s8
 from tinymlaas.compiler.layers import SoftmaxLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.trained import is_within, trained_fields
-from tinymlaas.compiler.pipeline import to_c
+from tinymlaas.compiler.pipeline import assemble
 from tinymlaas.compiler.updatable import encode_constants
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
@@ -136,7 +136,7 @@ def test_scales_that_were_equal_may_differ_later_and_a_channel_may_die(gain, tmp
 def test_what_cannot_be_updatable_is_refused(core, options, reason):
     program = lowered(_network(0).file())
     with pytest.raises(UnsupportedModel, match=f"{reason} .* without --updatable$"):
-        to_c(program, "m_run", CapabilityClass(core=core), updatable(**options))
+        assemble(program, "m_run", CapabilityClass(core=core), updatable(**options))
 
 
 def test_a_kernel_that_looks_at_a_trained_value_is_refused(monkeypatch):

@@ -12,7 +12,7 @@ _MIN_FAST_REGISTERS = 8  # of 32 bits
 
 
 class KernelFamily(Enum):
-    """Kernels that serve one purpose. A layer gets the first family that it can have."""
+    """Kernels that serve one purpose. If several families are asked for, the first one wins."""
 
     SMALL_CORE = auto()
     """Compact int8 kernels for AVR and MSP430."""

@@ -1,4 +1,7 @@
-"""Convolutions of int8 and int16, plain and transposed, as calls of the kernel library."""
+"""Convolutions of int8 and int16, plain and transposed, as calls of the kernel library.
+
+That library has CMSIS-NN's interface and names. It is our own C, unless the compiler is `cmsis-nn`.
+"""
 
 from __future__ import annotations
 
