@@ -1,7 +1,8 @@
 """Lists the kernels of each layer, and finds one in that table, `KERNELS`.
 
 Within a family, the best kernel comes first. `memory.kernel_choice` gives every layer a generic
-kernel, and then replaces it by one of a faster family where the scratch fits.
+kernel, and then replaces it by one of a faster family where the scratch fits. A few families, such
+as that of 8-bit cores, replace it in any case.
 The build, the search for less RAM, the packing of weights and the profile's hints all ask here.
 They differ only in which families they ask for, and with which scratch budget.
 Scratch is the temporary RAM of a kernel. Unless a budget is `final`, a larger one may follow.
