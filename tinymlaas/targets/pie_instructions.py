@@ -97,6 +97,7 @@ _MAC = Kind.VECTOR_MULTIPLY
 _FORMS = {
     "vld.128.ip": _Form(0x830004, _LOAD, (_QU, _AS, _BY_16), "wrr"),
     "vld.128.xp": _Form(0x8D2004, _LOAD, (_QU, _AS, _AD), "wrr"),
+    "vld.h.64.xp": _Form(0x8D6004, _LOAD, (_QU, _AS, _AD), "wrr"),
     "ld.128.usar.xp": _Form(0x8D0004, _LOAD, (_QU, _AS, _AD), "wrr"),
     "ldxq.32": _Form(0xE0700D0E, _LOAD, _INDEXED, "brrrr"),
     "vst.128.ip": _Form(0x8A0004, _NO_LATENCY, (_QU, _AS, _BY_16), "rrr"),

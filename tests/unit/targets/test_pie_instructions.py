@@ -30,6 +30,7 @@ PUBLISHED = {
     "ee.vcmp.lt.s8 q7, q1, q6": "14f1be",
     "ee.vld.128.ip q3, a14, 1248": "e4ce93",
     "ee.vld.128.xp q5, a10, a12": "a4acad",
+    "ee.vld.h.64.xp q7, a4, a8": "44e8bd",
     "ee.vmax.s16 q2, q5, q6": "24759e",
     "ee.vmax.s8 q4, q1, q6": "4471ae",
     "ee.vmin.s8 q7, q6, q0": "74a6be",

@@ -160,6 +160,9 @@ INLINE int load_or_store(uint32_t word, uint32_t *a) {
   } else if ((word & 0xCF500F) == 0x8D0004) { /* EE.LD.128.USAR.XP, EE.VLD.128.XP */
     if (!BITS(13, 1)) unit.sar_byte = *AS % 16;
     copy(QU, access(AS, 16, AD));
+  } else if ((word & 0xCF700F) == 0x8D6004) { /* EE.VLD.H.64.XP */
+    const vector *const from = access(AS, 8, AD);
+    LANES(2) QU->s32[2 + i] = from->s32[i];
   } else if ((word & 0x8F000F) == 0x8A0004) { /* EE.VST.128.IP */
     copy(access(AS, 16, 16 * STEP), QU);
   } else if ((word & 0xCF700F) == 0x8D7004) { /* EE.VST.128.XP */

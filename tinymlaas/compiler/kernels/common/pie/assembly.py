@@ -9,7 +9,7 @@ by a register.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import cache
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
@@ -99,11 +99,58 @@ def repeat(count: str, body: Sequence[str], spare: str | None = None) -> list[st
     return [*begin, f"{label}:", *body, f"addi {left}, {left}, -1", f"bnez {left}, {label}b"]
 
 
+@dataclass(frozen=True)
+class PipelinedLine:
+    """An instruction of a software-pipelined loop, whose turn ends one pixel and begins the next.
+
+    Attributes:
+        old: What it does for the pixel that ends; empty if nothing.
+        new: What it does for the pixel that begins; empty if nothing.
+        both: The one instruction that does both.
+    """
+
+    old: str
+    new: str
+    both: str
+
+
+def old_pixel(line: str) -> PipelinedLine:
+    """Return an instruction that only serves the pixel that ends."""
+    return PipelinedLine(old=line, new="", both=line)
+
+
+def new_pixel(line: str) -> PipelinedLine:
+    """Return an instruction that only serves the pixel that begins."""
+    return PipelinedLine(old="", new=line, both=line)
+
+
+def repeat_pipelined(count: str, turn: Sequence[PipelinedLine]) -> list[str]:
+    """Return a hardware loop around `turn`. The register `count` holds the pixels less one.
+
+    The first pixel begins before the loop, and the last one ends after it. So nothing beyond the
+    pixels is read or written.
+    """
+    return [
+        *(line.new for line in turn if line.new),
+        f"loopnez {count}, 1f",
+        *(line.both for line in turn),
+        "1:",
+        *(line.old for line in turn if line.old),
+    ]
+
+
 @cache
 def copy_snippet() -> Snippet:
     """Return the C of ``tk_pie_copy``, which copies unaligned runs of bytes into whole vectors."""
-    lines = repeat("a4", [*_LOAD_UNALIGNED, "ee.vst.128.xp q0, a3, a8"])
-    registers = {"a2": "from", "a3": "to", "a4": "count", **_PIECE, "a8": "to_step"}
+    # These are the lines of `load_unaligned`. Storing the previous piece hides their latency.
+    turn = [
+        new_pixel("ee.ld.128.usar.xp q0, a2, a5"),
+        new_pixel("ee.vld.128.xp q1, a2, a6"),
+        old_pixel("ee.vst.128.xp q2, a3, a8"),
+        new_pixel("ee.src.q q2, q0, q1"),
+    ]
+    lines = repeat_pipelined("a4", turn)
+    registers = {"a2": "from", "a3": "to", "a4": "count - 1", **_PIECE, "a8": "to_step"}
     return render_shared(
         "common/pie/fast_copy.c.j2", "tk_pie_copy", statement=write_statement(lines, **registers)
     )
@@ -117,7 +164,26 @@ def widen_snippet() -> Snippet:
     row = [*repeat("a4", [*piece, "ee.vst.128.ip q0, a3, 16"]), "add a3, a3, a9"]
     registers = {"a2": "from", "a3": "to", "a4": "count", **_PIECE, "a8": "rows", "a9": "gap"}
     statement = write_statement(["ee.zero.q q2", *repeat("a8", row)], **registers)
-    return render_shared("common/pie/fast_widen.c.j2", "tk_pie_widen", statement=statement)
+    return render_shared(
+        "common/pie/fast_widen.c.j2",
+        "tk_pie_widen",
+        statement=statement,
+        aligned_statement=_write_aligned_widening(),
+    )
+
+
+def _write_aligned_widening() -> str:
+    """Return the statement of ``tk_pie_widen`` for pieces that begin at multiples of 8."""
+    # Zipping moves a register's high half into the other one, so the next load need not wait.
+    turn = [
+        old_pixel("ee.vcmp.lt.s8 q1, q0, q2"),
+        old_pixel("ee.vzip.8 q0, q1"),
+        new_pixel("ee.vld.h.64.xp q0, a2, a6"),
+        old_pixel("ee.vst.128.ip q1, a3, 16"),
+    ]
+    row = [*repeat_pipelined("a4", turn), "add a3, a3, a9"]
+    registers = {"a2": "from", "a3": "to", "a4": "count - 1", "a6": "step", "a8": "rows"}
+    return write_statement(["ee.zero.q q2", *repeat("a8", row)], **registers, a9="gap")
 
 
 def load_unaligned(

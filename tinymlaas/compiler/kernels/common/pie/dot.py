@@ -52,7 +52,9 @@ def write_dot_products(column: int, *, bits: int, step: int = 0) -> str:
     # The loops use further registers. a11 has the bytes of inputs that are loaded again for each
     # channel, and a12 the bytes of a pixel's eight sums that stay unused. For a long column, a13
     # counts the channels down, and a14 has the number of pairs of vectors.
+    setup = list[str]()
     if vectors <= _MAX_UNROLLED_CHANNELS:
+        setup += (f"ee.vld.128.ip q{6 + n}, a3, 16" for n in range(vectors))
         pixel = _unrolled_channels(vectors, mac, in_place=step > 0)
         loop_registers = dict[str, object]()
     elif vectors <= _MAX_UNROLLED_TAPS:
@@ -62,11 +64,11 @@ def write_dot_products(column: int, *, bits: int, step: int = 0) -> str:
         pixel = _looped_taps(mac)
         loop_registers = {"a11": VECTOR_BYTES * vectors, "a12": "32 - 4 * count", "a13": 0}
         loop_registers["a14"] = vectors // 2
-    if loop_registers:
-        registers["a4"] = "(uintptr_t)sums - 4"
+    registers["a4"] = f"(uintptr_t)sums - {4 if loop_registers else 32}"
     if step:  # a13 and a14 are free here, and take the steps of `_load_window`
         loop_registers |= {"a13": VECTOR_BYTES, "a14": step - column}
-    return write_statement(repeat("a5", pixel), **registers, **temporary, **loop_registers)
+    lines = [*setup, *repeat("a5", pixel)]
+    return write_statement(lines, **registers, **temporary, **loop_registers)
 
 
 def write_running_sums() -> str:
@@ -77,15 +79,15 @@ def write_running_sums() -> str:
     """
     pixel = ["ee.zero.accx"]
     for channel in range(LANES):
-        # Each product loads the next row. The pointer returns to the first after the last.
-        step = VECTOR_BYTES * (1 - LANES if channel == LANES - 2 else 1)
-        pixel.append(f"ee.vmulas.s16.accx.ld.ip q0, a3, {step}, q0, q1")
-        # Storing the previous sum hides the latency of this one.
-        pixel.append(f"s32i a10, a4, {4 * channel - 4}" if channel else "addi a4, a4, 32")
-        pixel.append("ee.srs.accx a10, a8, 0")
-    pixel += ["ee.vld.128.ip q1, a2, 16", "s32i a10, a4, 28"]
+        # The first row stays in q2. Each product loads the next row, and the last the next column.
+        if channel == LANES - 1:
+            load = "q1, a2, 16"
+        else:
+            load = f"q0, a3, {VECTOR_BYTES * (2 - LANES if channel == LANES - 2 else 1)}"
+        pixel.append(f"ee.vmulas.s16.accx.ld.ip {load}, {'q0' if channel else 'q2'}, q1")
+        pixel += _read_unrolled_sum(channel)
     return write_statement(
-        ["ee.vld.128.ip q0, a3, 16", "ee.vld.128.ip q1, a2, 16", *repeat("a5", pixel)],
+        ["ee.vld.128.ip q2, a3, 16", "ee.vld.128.ip q1, a2, 16", *repeat("a5", pixel)],
         a2="columns",
         a3="weights",
         a4="(uintptr_t)sums - 32",
@@ -95,16 +97,23 @@ def write_running_sums() -> str:
     )
 
 
+def _read_unrolled_sum(channel: int) -> list[str]:
+    """Return the assembly that follows a channel's last product. a4 starts a pixel early."""
+    # Storing the previous sum hides the one-cycle latency of this one.
+    filler = f"s32i a10, a4, {4 * channel - 4}" if channel else "addi a4, a4, 32"
+    last_store = ["s32i a10, a4, 28"] if channel == LANES - 1 else []
+    return [filler, "ee.srs.accx a10, a8, 0", *last_store]
+
+
 def _load_first_weights(vectors: int) -> list[str]:
     return ["mov a9, a3", *(f"ee.vld.128.ip q{n}, a9, 16" for n in range(min(vectors, 2)))]
 
 
-def _begin_pixel(vectors: int, first: int, *, in_place: bool) -> list[str]:
-    """Return the assembly that loads the first weights, and `vectors` inputs from q`first` on."""
+def _load_inputs(vectors: int, first: int, *, in_place: bool) -> list[str]:
+    """Return the assembly that loads a pixel's `vectors` inputs, from q`first` on."""
     if in_place:
-        return [*_load_window(vectors, first), *_load_first_weights(vectors)]
-    inputs = (f"ee.vld.128.ip q{first + n}, a2, 16" for n in range(vectors))
-    return [*_load_first_weights(vectors), *inputs]
+        return _load_window(vectors, first)
+    return [f"ee.vld.128.ip q{first + n}, a2, 16" for n in range(vectors)]
 
 
 def _load_window(vectors: int, first: int) -> list[str]:
@@ -122,13 +131,20 @@ def _load_window(vectors: int, first: int) -> list[str]:
 
 
 def _unrolled_channels(vectors: int, mac: str, *, in_place: bool) -> list[str]:
-    """Return one pixel's assembly for a short column, with all eight channels unrolled."""
-    lines = _begin_pixel(vectors, 2, in_place=in_place)
+    """Return one pixel's assembly for a short column, with all eight channels unrolled.
+
+    It expects the first channel's weights from q6 on, and leaves them there.
+    """
+    lines = _load_inputs(vectors, 2, in_place=in_place)
     for channel in range(LANES):
-        lines += ["ee.zero.accx", *(f"{mac} q{n}, a9, 16, q{n}, q{2 + n}" for n in range(vectors))]
-        # Storing the previous sum hides the one-cycle latency of the next sum.
-        lines += [f"s32i a10, a4, {4 * channel - 4}"] * (channel > 0) + ["ee.srs.accx a10, a8, 0"]
-    return [*lines, "s32i a10, a4, 28", "addi a4, a4, 32"]
+        lines.append("ee.zero.accx")
+        for n in range(vectors):
+            # Each product loads the next channel's weights, and the last channel's load the first's.
+            returns = (channel, n) == (LANES - 2, vectors - 1)
+            step = VECTOR_BYTES * (1 - LANES * vectors if returns else 1)
+            lines.append(f"{mac} q{6 + n}, a3, {step}, q{6 + n}, q{2 + n}")
+        lines += _read_unrolled_sum(channel)
+    return lines
 
 
 def _unrolled_taps(vectors: int, mac: str, *, in_place: bool) -> tuple[list[str], int]:
@@ -157,7 +173,10 @@ def _unrolled_taps(vectors: int, mac: str, *, in_place: bool) -> tuple[list[str]
         )
         channel += load(n - resident_vectors + 2) if n >= resident_vectors else ()
     channel += _STORE_SUM
-    begin = _begin_pixel(resident_vectors, first, in_place=in_place)
+    inputs_load = _load_inputs(resident_vectors, first, in_place=in_place)
+    weights_load = _load_first_weights(resident_vectors)
+    # A window passes through q0, so it comes before the weights.
+    begin = [*inputs_load, *weights_load] if in_place else [*weights_load, *inputs_load]
     end = ["add a4, a4, a12", *["add a2, a2, a11"] * (streamed > 0)]
     return [*begin, *repeat("a6", channel), *end], streamed
 

@@ -18,7 +18,14 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.pie.assembly import repeat, write_statement
+from tinymlaas.compiler.kernels.common.pie.assembly import (
+    PipelinedLine,
+    new_pixel,
+    old_pixel,
+    repeat,
+    repeat_pipelined,
+    write_statement,
+)
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer, Requantisation
 from tinymlaas.compiler.packers.channel import Channel
@@ -71,12 +78,13 @@ def _render_rescale(signs: tuple[bool, ...]) -> tuple[Snippet, ...]:
 
     A version for True also rounds negative results correctly. One for False suits only a ReLU.
     """
-    # Load the constants into the registers in which `_rescale_pixel` expects them.
-    setup = [f"ee.vld.128.ip q{n}, a3, 16" for n in (5, 6, 7, 2, 3)] + ["ee.vld.128.ip q4, a4, 32"]
-    registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels"}
-    variants = ([*setup, *repeat("a6", _rescale_pixel(signed=signed))] for signed in signs)
+    # These are the constants that `_rescale_pixels` expects in registers.
+    setup = ["ee.vld.128.ip q5, a3, 16", "ee.vld.128.ip q6, a3, 32", "ee.vld.128.ip q2, a3, 16"]
+    setup += ["ee.vld.128.ip q4, a4, 48", "addi a11, a4, 16"]
+    registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels - 1"}
+    variants = ([*setup, *_rescale_pixels(signed=signed)] for signed in signs)
     statements = [
-        write_statement(lines, **registers, a8="step", a9=16, a10=0) for lines in variants
+        write_statement(lines, **registers, a8="step", a9=16, a10=0, a11=0) for lines in variants
     ]
     name = RESCALE + ("_any" if len(signs) > 1 else "" if signs[0] else "_relu")
     return (
@@ -95,51 +103,67 @@ def name_rounding(rescale: Snippet) -> str:
     return rescale.name.removeprefix(RESCALE)
 
 
-def _rescale_pixel(*, signed: bool) -> list[str]:
-    """Return the assembly that rescales one pixel's eight accumulators to int8.
+def _rescale_pixels(*, signed: bool) -> list[str]:
+    """Return the assembly that rescales the eight sums of each of a6 + 1 pixels to int8.
 
-    It expects the multiplier's digits in q5 to q7, −2^15 in q4, and the biases in q2 and q3.
-    `signed` adds the rounding of negative sums, which a ReLU does not need.
+    The accumulators can be shifted only in the second cycle after a product. So each turn of the
+    loop finishes an old pixel in the gaps of a new one.
+
+    It expects the multiplier's two low digits in q5 and q6, −2^15 in q4, and the first four biases
+    in q2. a11 points to the bounds. `signed` adds the rounding of negative sums, which a ReLU does
+    not need.
     """
     # `mac` adds a product to each lane's accumulator, and `load` also fetches a constant. `down`
     # shifts the accumulators right, and copies them to a register with saturation.
     mac = "ee.vmulas.s16.qacc"
     load = "ee.vmulas.s16.qacc.ld.ip"
     down = "ee.srcmb.s16.qacc"
-    sign = [  # turns the 1 in q2 into −1 for sums below 1
-        "ee.vcmp.lt.s16 q3, q0, q2",
-        "ee.vadds.s16 q3, q3, q1",
-        "ee.vadds.s16 q3, q3, q2",
-        "ee.vcmp.lt.s16 q3, q3, q2",
-        "ee.orq q2, q2, q3",
+    store = old_pixel("ee.vst.l.64.xp q3, a5, a8")
+    # The sign is found from the low digit in q0, so there the 1 waits for the register of `store`.
+    one = "q3" if signed else "q0"
+    sign = [  # turns the 1 into −1 for sums below 1
+        "ee.vcmp.lt.s16 q0, q0, q3",
+        "ee.vadds.s16 q0, q0, q1",
+        "ee.vadds.s16 q0, q0, q3",
+        "ee.vcmp.lt.s16 q0, q0, q3",
+        "ee.orq q3, q3, q0",
     ]
-    return [
-        "ee.vld.128.ip q0, a2, 16",
-        "ee.vld.128.ip q1, a2, 16",
-        "ee.vadds.s32 q0, q0, q2",
-        "ee.vadds.s32 q1, q1, q3",
-        "ee.vunzip.16 q0, q1",  # the low and the high digit
-        "ee.xorq q0, q0, q4",  # makes the low digit signed; the bias allows for that
-        "ee.zero.qacc",
-        f"{load} q2, a4, 16, q0, q5",
-        f"{down} q3, a9, 0",
-        f"{mac} q0, q6",
-        f"{mac} q1, q5",
-        f"{down} q3, a9, 0",
-        *(sign if signed else ()),
-        f"{load} q3, a3, -32, q1, q6",
-        f"{load} q0, a4, 16, q0, q7",
-        f"{load} q3, a4, 16, q2, q3",  # the first rounding
-        f"{load} q0, a4, -48, q0, q4",  # the second, and the zero point
-        f"{down} q2, a9, 0",
-        f"{load} q2, a3, 16, q1, q7",
-        f"{down} q1, a10, 0",
-        "ee.vmax.s16 q1, q1, q3",
-        "ee.vld.128.ip q3, a3, 16",
-        "ee.vmin.s16 q1, q1, q0",
-        "ee.vunzip.8 q1, q0",
-        "ee.vst.l.64.xp q1, a5, a8",
+    turn = [
+        new_pixel("ee.vld.128.ip q0, a2, 16"),
+        old_pixel(f"{down} q3, a9, 0"),
+        PipelinedLine(  # multiplies both top digits, and loads the last four biases
+            old=f"{mac} q1, q7",
+            new="ee.vld.128.ip q7, a3, -32",
+            both=f"{load} q7, a3, -32, q1, q7",
+        ),
+        new_pixel("ee.vadds.s32 q0, q0, q2"),
+        old_pixel(f"{down} q3, a10, 0"),  # the results
+        new_pixel("ee.vld.128.ip q1, a2, 16"),
+        old_pixel("ee.vld.128.ip q2, a11, 16"),  # the lower bound
+        new_pixel("ee.zero.qacc"),
+        new_pixel("ee.vadds.s32 q1, q1, q7"),
+        new_pixel("ee.vunzip.16 q0, q1"),  # the low and the high digit
+        new_pixel("ee.xorq q0, q0, q4"),  # makes the low digit signed; the bias allows for that
+        PipelinedLine(  # multiplies both low digits, and loads the upper bound
+            old="ee.vld.128.ip q7, a11, -16",
+            new=f"{mac} q0, q5",
+            both=f"{load} q7, a11, -16, q0, q5",
+        ),
+        old_pixel("ee.vmax.s16 q3, q3, q2"),
+        new_pixel(f"{down} q2, a9, 0"),
+        old_pixel("ee.vmin.s16 q3, q3, q7"),
+        new_pixel(f"{load} q7, a3, 48, q0, q6"),  # loads the multiplier's top digit
+        new_pixel(f"{mac} q1, q5"),
+        old_pixel("ee.vunzip.8 q3, q2"),
+        new_pixel(f"{down} q2, a9, 0"),
+        new_pixel(f"{load} q2, a4, -16, q1, q6"),
+        *([store] if signed else []),
+        new_pixel(f"{load} {one}, a4, 16, q0, q7"),
+        new_pixel(f"{load} q2, a3, -32, q2, q4"),  # the second rounding, and the zero point
+        *(map(new_pixel, sign) if signed else [store]),
+        new_pixel(f"{load} q2, a3, 16, q2, {one}"),  # the first rounding
     ]
+    return repeat_pipelined("a6", turn)
 
 
 @cache
@@ -178,7 +202,7 @@ def int16_rescale_snippets(*, in_halves: bool) -> tuple[Snippet, Snippet]:
         "ee.vadds.s32 q3, q3, q4",
         "ee.vadds.s32 q1, q2, q3",
     ]
-    # `mac`, `load` and `down` are as in `_rescale_pixel`.
+    # `mac`, `load` and `down` are as in `_rescale_pixels`.
     pixel = [
         *(joined_sums if in_halves else whole_sums),
         "ee.vld.128.ip q4, a4, 16",
