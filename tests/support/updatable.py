@@ -89,6 +89,11 @@ def add_entries(source: Path, constants: bytes, module: str, name: str) -> None:
 def write_with_constants(built: BuiltModule, constants: bytes, folder: Path) -> Compiled:
     """Write the module, with further entries that pass it `constants`; return their record."""
     add_entries(built.write(folder), constants, "net_first", "net")
+    return describe_module(built, init="net_setup")
+
+
+def describe_module(built: BuiltModule, init: str | None = None) -> Compiled:
+    """Return the record of a module whose entry is ``net_run``."""
 
     def tensor(number: int) -> ArenaTensor:
         value = built.program.values[number]
@@ -99,7 +104,7 @@ def write_with_constants(built: BuiltModule, constants: bytes, folder: Path) -> 
         compiler="native",
         version="0",
         entry="net_run",
-        init="net_setup",
+        init=init,
         inputs=tuple(map(tensor, built.program.inputs)),
         outputs=tuple(map(tensor, built.program.outputs)),
         arena=ArenaPlan(size=built.arena_bytes),

@@ -64,11 +64,13 @@ class Channel:
     def shorten_shift(self, bias: int, spread: int, right: int) -> tuple[int, int] | None:
         """Return a multiplier for the shorter shift `right`, and what to add to the bias with it.
 
-        They give the same results for all sums within `spread` of `bias`, among which there must be
-        a threshold. The multiplier loses bits, so this can fail, and then returns None.
+        They give the same results for all sums within `spread` of `bias`. The multiplier loses
+        bits, so this can fail, and then returns None. So it does if all those results are equal.
         """
         ends = np.array([bias - spread, bias + spread])
         least, greatest = self.requantise(ends)
+        if least == greatest:
+            return None
         levels = np.arange(least + 1, greatest + 1)
         thresholds = self.find_thresholds(levels)
         nearest = self.multiplier >> self.right - right

@@ -70,3 +70,30 @@ def _with_large_scale(rng, layer):
     """Return `layer` with scales of 0.5 to 4, and weights with which few results saturate."""
     weights = (np.sign(layer.weights) * (rng.random(layer.weights.shape) < 0.03)).astype(np.int8)
     return _with_shifts(rng, replace(layer, weights=weights), [0, 1, 2])
+
+
+def _with_dead_channel(layer):
+    """Return `layer` with a channel whose huge bias and tiny scale give a constant."""
+    count, quant, bias = len(layer.bias), layer.quant, layer.bias.copy()
+    multipliers, shifts = (np.resize(each, count) for each in (quant.multipliers, quant.shifts))
+    bias[2], multipliers[2], shifts[2] = 3 << 28, 1 << 30, -26
+    return replace(layer, bias=bias, quant=replace(quant, multipliers=multipliers, shifts=shifts))
+
+
+def _with_quiet_channel(layer):
+    """Return `layer` with a channel whose bias is over 2^30, and just at a step of its results."""
+    count, quant, bias = len(layer.bias), layer.quant, layer.bias.copy()
+    multipliers, shifts = (np.resize(each, count) for each in (quant.multipliers, quant.shifts))
+    bias[2], multipliers[2], shifts[2] = 41 << 25, 1 << 30, -25
+    quant = replace(quant, input_zero_point=0, multipliers=multipliers, shifts=shifts)
+    return replace(layer, bias=bias, quant=quant)
+
+
+def list_odd_layers(rng, makers, rounds):
+    """Yield the layer of each of the `makers` as it is, and with each kind of odd channel."""
+    for make in makers * rounds:
+        yield make(rng)
+        yield _with_shifts(rng, make(rng), range(-21, -15))
+        yield _with_dead_channel(make(rng))
+        yield _with_quiet_channel(make(rng))
+        yield _with_large_scale(rng, make(rng))

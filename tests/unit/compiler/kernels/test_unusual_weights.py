@@ -11,11 +11,11 @@ from tests.support.compiler.kernels import firmware, random_layers, reference
 from tests.support.compiler.kernels.unusual_layers import (
     _draw_weights,
     _make_conv,
-    _with_large_scale,
-    _with_shifts,
+    _with_quiet_channel,
     conv,
     dense,
     depthwise,
+    list_odd_layers,
     long_conv,
     long_dense,
     many_pixels,
@@ -56,36 +56,10 @@ def pointwise(rng):
     return _make_conv(rng, (3, 5), 1, int(rng.integers(4, 17)), 12)
 
 
-def _with_dead_channel(layer):
-    """Return `layer` with a channel whose huge bias and tiny scale give a constant."""
-    count, quant, bias = len(layer.bias), layer.quant, layer.bias.copy()
-    multipliers, shifts = (np.resize(each, count) for each in (quant.multipliers, quant.shifts))
-    bias[2], multipliers[2], shifts[2] = 3 << 28, 1 << 30, -26
-    return replace(layer, bias=bias, quant=replace(quant, multipliers=multipliers, shifts=shifts))
-
-
-def _with_quiet_channel(layer):
-    """Return `layer` with a channel whose bias is over 2^30, and just at a step of its results."""
-    count, quant, bias = len(layer.bias), layer.quant, layer.bias.copy()
-    multipliers, shifts = (np.resize(each, count) for each in (quant.multipliers, quant.shifts))
-    bias[2], multipliers[2], shifts[2] = 41 << 25, 1 << 30, -25
-    quant = replace(quant, input_zero_point=0, multipliers=multipliers, shifts=shifts)
-    return replace(layer, bias=bias, quant=quant)
-
-
-def _list_layers(rng, makers, rounds):
-    for make in makers * rounds:
-        yield make(rng)
-        yield _with_shifts(rng, make(rng), range(-21, -15))
-        yield _with_dead_channel(make(rng))
-        yield _with_quiet_channel(make(rng))
-        yield _with_large_scale(rng, make(rng))
-
-
 def _check(board, makers, rounds, folder, runner=None, optimise="-O2"):
     """Run each kind of layer with each kind of scale, and return the names of the C functions."""
     rng, target, cases = np.random.default_rng(rounds), firmware.BOARDS[board].target, []
-    layers = _list_layers(rng, makers, rounds)
+    layers = list_odd_layers(rng, makers, rounds)
     for number, layer in enumerate(layers):
         most = 3000 if board == "m0plus" else 20_000
         allowed = ScratchBudget(most, most, long_tiles=bool(rng.integers(2)))
@@ -129,3 +103,23 @@ def test_heliums_depthwise_kernels_are_exact_in_assembly_and_in_plain_c(runner, 
 def test_other_cores_keep_their_fast_convolutions(board, tmp_path):
     makers = [conv, many_pixels, *[wide_conv, any_depthwise, any_depthwise] * (board != "m0plus")]
     _check(board, makers, 2, tmp_path)
+
+
+def test_unsigned_tiles_keep_the_sign_of_a_sum_just_over_two_to_the_thirty(tmp_path):
+    """ARMv6-M stores inputs as 0 to 255, so a sum lies twice as far from the stored bias."""
+    rng = np.random.default_rng(0)
+    layer = _with_quiet_channel(make_depthwise((5, 5))(rng))
+    weights, bias = layer.weights.copy(), layer.bias.copy()
+    weights[..., 2] = 127
+    bias[2] = (1 << 30) - 10_000
+    # A step of the results lies at 2^30, so the channel is not constant.
+    quant = replace(layer.quant, output_zero_point=0, activation_min=-128, activation_max=127)
+    quant.shifts[2] = -30
+    layer = replace(layer, weights=weights, bias=bias, quant=quant)
+    board = firmware.BOARDS["m0plus"]
+    kernel = fast_kernel(layer, "k", KernelContext(board.target, budget=ScratchBudget(3000, 3000)))
+    inputs = [np.full(layer.input_shape, 127, np.int8)]
+    expected = reference.evaluate(layer, *inputs)
+    assert (expected[..., 2] == 1).all()
+    (answer,) = firmware.run([firmware.Case(kernel, inputs, expected, False)], board, tmp_path)
+    assert not answer.wrong

@@ -139,7 +139,7 @@ def _unrolled_channels(vectors: int, mac: str, *, in_place: bool) -> list[str]:
     for channel in range(LANES):
         lines.append("ee.zero.accx")
         for n in range(vectors):
-            # Each product loads the next channel's weights, and the last channel's load the first's.
+            # Each product loads the next channel's weights. After the last come the first again.
             returns = (channel, n) == (LANES - 2, vectors - 1)
             step = VECTOR_BYTES * (1 - LANES * vectors if returns else 1)
             lines.append(f"{mac} q{6 + n}, a3, {step}, q{6 + n}, q{2 + n}")
