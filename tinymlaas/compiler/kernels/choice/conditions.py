@@ -94,7 +94,7 @@ def is_int16_link(layer: Linkable, context: KernelContext) -> bool:
     return as_chain(layer).dtype is DType.INT16 and context.switches.allows_chain_kernels
 
 
-def lacks_only_its_scales(layer: Layer, context: KernelContext) -> bool:
+def is_updatable_with_bulky_kernels(layer: Layer, context: KernelContext) -> bool:
     """Return whether a layer would have a chain's kernel if the module were not updatable."""
     return context.updatable and context.switches.bulky_kernels
 

@@ -48,7 +48,7 @@ from tinymlaas.compiler.kernels.choice.conditions import (
     is_plain,
     is_product_link,
     is_updatable_module,
-    lacks_only_its_scales,
+    is_updatable_with_bulky_kernels,
     repays_a_copy,
     wants_no_winograd,
     wants_winograd,
@@ -492,7 +492,9 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     layers.ReluS16Layer: _INT16_ACTIVATIONS,
     layers.SigmoidS16Layer: [
-        Kernel(FAST, masked(chains.helium_curve), when=[has_helium, lacks_only_its_scales]),
+        Kernel(
+            FAST, masked(chains.helium_curve), when=[has_helium, is_updatable_with_bulky_kernels]
+        ),
         *_INT16_ACTIVATIONS,
     ],
     layers.SoftmaxS16Layer: [Kernel(GENERIC, softmax_generic.softmax_s16)],

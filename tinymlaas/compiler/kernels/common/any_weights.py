@@ -125,7 +125,7 @@ def fold_layer(
     return StandIn(**fields, layer=layer, g=g or geometry_of(layer), family=family)  # type: ignore[arg-type]
 
 
-def store(
+def pack_int8_constants(
     function: str, packer: Int8Packer, folded: FoldedLayer, /, **parameters: object
 ) -> tuple[Constant, ...]:
     """Return a layer's weights and scales as C constants named ``<function>_<key>``.
@@ -155,7 +155,7 @@ def name_outputs(folded: FoldedLayer) -> str:
     return f"_zero_{signed_name(folded.output_zero)}{bounds_name_suffix(folded.low, folded.high)}"
 
 
-def finish(code: KernelCode, folded: FoldedLayer) -> KernelCode:
+def add_general_fallback(code: KernelCode, folded: FoldedLayer) -> KernelCode:
     """Complete an updatable module's kernel so that it is correct for any weights.
 
     This adds the fallback to the general routine and, if needed, a clamping pass. The kernels of

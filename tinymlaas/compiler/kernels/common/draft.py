@@ -13,7 +13,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from tinymlaas.compiler.kernels.common.any_weights import StandIn, finish, fold_layer, store
+from tinymlaas.compiler.kernels.common.any_weights import (
+    StandIn,
+    add_general_fallback,
+    fold_layer,
+    pack_int8_constants,
+)
 from tinymlaas.compiler.kernels.common.code import Body, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry
@@ -99,7 +104,7 @@ class KernelBuilder:
         """Return the layer's finished kernel; `layout` has the parameters of `pack_compact`."""
         name = self.function
         narrow = self.folded.narrow
-        constants = store(name, pack_compact, self.folded, **layout)
+        constants = pack_int8_constants(name, pack_compact, self.folded, **layout)
         if self.family is Family.MVE:
             helpers = requant.vector_snippets(narrow)
             fields["includes"] = requant.HELIUM
@@ -107,7 +112,7 @@ class KernelBuilder:
             dsp_helpers = dsp_snippets() if self.family is Family.DSP else ()
             helpers = (*dsp_helpers, *requant.snippets(narrow, self.isa))
         code = KernelCode(name, body, constants, snippets=(*helpers, *kernels), **fields)
-        return finish(code, self.folded)
+        return add_general_fallback(code, self.folded)
 
 
 def partial_vector_suffix(taps: int) -> str:

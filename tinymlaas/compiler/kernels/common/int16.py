@@ -66,7 +66,7 @@ def usual_scaling(layer: ConvolutionS16, context: KernelContext) -> ScalingS16:
     return replace(scaling, activation_min=low, activation_max=32767)
 
 
-def store_s16(
+def pack_int16_constants(
     prefix: str, layer: ConvolutionS16, layout: str, context: KernelContext, **options: object
 ) -> tuple[Constant, ...]:
     """Return a layer's constants in a `layout` of `packers.int16`. The first has the weights."""
@@ -79,8 +79,10 @@ def store_s16(
     return tuple(Constant(f"{prefix}_{key}", array) for key, array in arrays.items())
 
 
-def finish_s16(code: KernelCode, layer: ConvolutionS16, context: KernelContext) -> KernelCode:
-    """Complete a kernel whose constants come from `store_s16`.
+def add_int16_fallback(
+    code: KernelCode, layer: ConvolutionS16, context: KernelContext
+) -> KernelCode:
+    """Complete a kernel whose constants come from `pack_int16_constants`.
 
     In an updatable module, this adds a fallback to the kernel with 64-bit accumulators. It runs if
     the packer has set the flag ``general``. Other kernels are returned unchanged.
@@ -123,8 +125,8 @@ def acc32_call(
         f"{call}(&shape, {extra_arguments}{prefix}_w, {prefix}_p, "
         f"{INT16_IN_AND_OUT}, (int16_t *)scratch);",
     ]
-    constants = store_s16(prefix, layer, layout, context)
-    return finish_s16(
+    constants = pack_int16_constants(prefix, layer, layout, context)
+    return add_int16_fallback(
         KernelCode(prefix, body_of(body), constants, library=(f"{call}.c",)), layer, context
     )
 

@@ -13,7 +13,11 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.common.any_weights import name_outputs, output_arguments, store
+from tinymlaas.compiler.kernels.common.any_weights import (
+    name_outputs,
+    output_arguments,
+    pack_int8_constants,
+)
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Isa
@@ -92,9 +96,13 @@ def _write_for_any_weights(
         # With `signed=None`, the kernel learns at run time whether a ReLU follows.
         scale = any_scale(8, signed=None)
         snippets = _write_in_assembly(folded, scale, isa, corrected=True, brief=brief, step=step)
-        return store(function, pack_conv, folded, run=run, corrections=room), snippets, ()
+        return (
+            pack_int8_constants(function, pack_conv, folded, run=run, corrections=room),
+            snippets,
+            (),
+        )
     parts = pairs.split_into_parts(folded.weights, for_any_weights=True)
-    constants = store(function, pack_conv_in_parts, folded, run=run, corrections=room)
+    constants = pack_int8_constants(function, pack_conv_in_parts, folded, run=run, corrections=room)
     return constants, _write_in_parts(folded, parts, isa, step), output_arguments(folded)
 
 

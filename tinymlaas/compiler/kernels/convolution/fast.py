@@ -15,11 +15,11 @@ from itertools import product
 from math import ceil, inf
 
 from tinymlaas.compiler.kernels.common.any_weights import (
-    finish,
+    add_general_fallback,
     fold_layer,
     name_outputs,
     output_arguments,
-    store,
+    pack_int8_constants,
 )
 from tinymlaas.compiler.kernels.common.code import (
     Constant,
@@ -30,7 +30,12 @@ from tinymlaas.compiler.kernels.common.code import (
 )
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
-from tinymlaas.compiler.kernels.common.int16 import finish_s16, is_narrow, store_s16, usual_scaling
+from tinymlaas.compiler.kernels.common.int16 import (
+    add_int16_fallback,
+    is_narrow,
+    pack_int16_constants,
+    usual_scaling,
+)
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.pack import copy_unroll_factor, round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.rescale import requant
@@ -137,7 +142,7 @@ def conv(
     if packed:
         choices.sort(key=lambda choice: _estimate_rv32_cycles(choice, g, context))
     kernel = _quad_kernel(choices[0], g, folded.input_zero, function, context)
-    return kernel and finish(kernel, folded)
+    return kernel and add_general_fallback(kernel, folded)
 
 
 def _find_unsuited_shape(g: Geometry, isa: Isa) -> str:
@@ -181,7 +186,7 @@ def conv_s16(
         scaling=scaling,
         narrow=narrow,
     )
-    constants = store_s16(function, layer, "vectors", context, wide=not narrow)
+    constants = pack_int16_constants(function, layer, "vectors", context, wide=not narrow)
     # Four windows of int16 take two words for each tap. The first constant has the weights.
     matmul = _Matmul(
         "vectors", 2 * vectors[0].size, constants[:1], (types_snippet(), code), step=step
@@ -191,7 +196,7 @@ def conv_s16(
     as_bytes = replace(g, channels=2 * g.channels, out_channels=2 * g.out_channels)
     kernel = _quad_kernel(matmul, as_bytes, 0, function, context)
     library = () if narrow else ("nn_scaling_s16.h",)
-    return kernel and finish_s16(
+    return kernel and add_int16_fallback(
         replace(kernel, constants=constants, library=library), layer, context
     )
 
@@ -481,7 +486,7 @@ def _dsp_matmul_2x4(
 def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelContext) -> _Matmul:
     """Return the product of one channel by four pixels, for tiles of up to `quads` quads."""
     taps = folded.weights.shape[1]
-    constants = store(function, pack_1x4, folded)
+    constants = pack_int8_constants(function, pack_1x4, folded)
     unroll = unroll_factor(taps, 12)  # as far as a conditional branch reaches
     sums = render_shared(
         "convolution/fast_sums_1x4_s8.c.j2", f"tk_sums_1x4_{taps}", taps=taps, unroll=unroll
@@ -499,7 +504,7 @@ def _matmul_1x4(folded: FoldedLayer, function: str, quads: int, context: KernelC
 def _matmul_4x4(folded: FoldedLayer, function: str, context: KernelContext) -> _Matmul:
     """Return the product of four channels by four pixels, for cores with many registers."""
     taps = folded.weights.shape[1]
-    constants = store(function, pack_4x4, folded)
+    constants = pack_int8_constants(function, pack_4x4, folded)
     unroll = next(n for n in (4, 3, 2, 1) if taps % n == 0)
     sums = render_shared(
         "convolution/fast_sums_4x4_s8.c.j2", f"tk_sums_4x4_by_{unroll}", unroll=unroll
@@ -521,7 +526,7 @@ def _packed_pixels_matmul(
     # Trained rows of 16 taps need about one correction, and long ones one for every 40 taps.
     max_corrections = channels * (2 + taps // 16) if context.updatable else None
     if not (
-        constants := store(
+        constants := pack_int8_constants(
             function, packed_pixels.pack_weights, folded, corrections=max_corrections
         )
     ):
@@ -545,7 +550,7 @@ def _helium_matmul(
 ) -> _Matmul:
     """Return Helium's product, whose rows are padded to whole vectors of 16 taps."""
     taps = round_up(folded.weights.shape[1], 16)
-    constants = store(function, pack_vectors, folded)
+    constants = pack_int8_constants(function, pack_vectors, folded)
     code = _matmul_snippet("vectors", folded, context, vectors=taps // 16, step=step)
     snippets = (types_snippet(), code)
     return _Matmul("vectors", taps, constants, snippets, output_arguments(folded), step=step)

@@ -14,10 +14,10 @@ from functools import partial
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import (
-    finish,
+    add_general_fallback,
     fold_layer,
     output_arguments,
-    store,
+    pack_int8_constants,
 )
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
@@ -89,7 +89,9 @@ def conv(
     code = KernelCode(
         function,
         source,
-        store(function, pack_mac16, folded, **({"bits": scale.bits} if scale else {})),
+        pack_int8_constants(
+            function, pack_mac16, folded, **({"bits": scale.bits} if scale else {})
+        ),
         # The tile's columns and one row of weights, as int16, and the word that is read beyond.
         scratch_bytes=2 * taps * (tile + 1) + 4,
         snippets=(
@@ -100,7 +102,7 @@ def conv(
         ),
         in_place=direct,
     )
-    return finish(code, folded)
+    return add_general_fallback(code, folded)
 
 
 def _product_snippet(

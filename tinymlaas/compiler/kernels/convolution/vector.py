@@ -11,7 +11,11 @@ from typing import Literal
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
+from tinymlaas.compiler.kernels.common.any_weights import (
+    add_general_fallback,
+    fold_layer,
+    pack_int8_constants,
+)
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, float_literal
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
@@ -144,7 +148,9 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     if folded is None:
         constants = packed_constants(function, pack_floats, layer, context, **packer_options)
     else:
-        constants = store(function, pack_int8, folded, **packer_options, modest=modest)
+        constants = pack_int8_constants(
+            function, pack_int8, folded, **packer_options, modest=modest
+        )
     code = KernelCode(
         function,
         render_body(
@@ -176,7 +182,9 @@ def fold_for_simd(
 
 def finish_for_simd(code: KernelCode, folded: FoldedLayer, context: KernelContext) -> KernelCode:
     """Finish an int8 kernel. An updatable one has a general routine, which copies no plane."""
-    return finish(replace(code, in_place=code.in_place and not context.updatable), folded)
+    return add_general_fallback(
+        replace(code, in_place=code.in_place and not context.updatable), folded
+    )
 
 
 def write_bounds(low: float, high: float) -> tuple[str, ...]:

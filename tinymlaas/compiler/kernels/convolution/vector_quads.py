@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.common.any_weights import store
+from tinymlaas.compiler.kernels.common.any_weights import pack_int8_constants
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pack import round_up
@@ -92,7 +92,9 @@ def kernel(
     # A window is read in runs of `depth` adjacent inputs: its rows, or if dilated its pixels.
     parts = g.window_width if g.dilation_x > 1 else 1
     runs = g.window_height * parts
-    if not (stored := store(function, pack_quads, folded, runs=runs, offset=dots.offset)):
+    if not (
+        stored := pack_int8_constants(function, pack_quads, folded, runs=runs, offset=dots.offset)
+    ):
         return None
     depth = folded.weights.shape[1] // runs
     plane = padded_input_layout(g, -depth % 4, copied=True)  # the rest is read, but unused

@@ -9,7 +9,11 @@ The dual MAC is the instruction of Arm's DSP extension that adds two products of
 
 from __future__ import annotations
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
+from tinymlaas.compiler.kernels.common.any_weights import (
+    add_general_fallback,
+    fold_layer,
+    pack_int8_constants,
+)
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
@@ -45,7 +49,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
         return None
     if context.updatable:
         # The packer is recorded with the constants, so that an update can run it again.
-        constants = store(function, pack_winograd, folded)
+        constants = pack_int8_constants(function, pack_winograd, folded)
     else:
         # `scale.numbers` has each channel's multiplier, offset and shift.
         stream = lay_out_winograd(folded.weights, scale.bias, scale.numbers)
@@ -73,7 +77,7 @@ def conv(layer: ConvLayer, function: str, context: KernelContext) -> KernelCode 
     )
     snippets = (*dsp_snippets(), sums)
     code = KernelCode(function, source, constants, scratch, snippets=snippets, tier=Tier.WINOGRAD)
-    return finish(code, folded)
+    return add_general_fallback(code, folded)
 
 
 def _is_supported(g: Geometry) -> bool:

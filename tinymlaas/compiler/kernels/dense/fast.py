@@ -7,7 +7,11 @@ sums, its rows are summed in *parts*. `packers.weight_pairs` has details.
 
 from __future__ import annotations
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
+from tinymlaas.compiler.kernels.common.any_weights import (
+    add_general_fallback,
+    fold_layer,
+    pack_int8_constants,
+)
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.rescale import requant
@@ -47,7 +51,9 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
     uniform = scale and folded.uniform and (scale.numbers == scale.numbers[0]).all()
     if updatable:
         room = pairs.room_for_corrections(folded.weights)
-        constants = store(function, pack_dense, folded, in_parts=not scale, corrections=room)
+        constants = pack_int8_constants(
+            function, pack_dense, folded, in_parts=not scale, corrections=room
+        )
     else:
         # If all channels share one scale, it is written into the code, and its array is left out.
         constants = _lay_out(folded, scale, parts, function)[: 1 if uniform else 2]
@@ -76,7 +82,7 @@ def dense(layer: DenseLayer, function: str, context: KernelContext) -> KernelCod
             "dense/fast_sums_8x1_s8.c.j2", name, unroll=unroll, paired=context.isa.dual_issue
         ),
     )
-    return finish(KernelCode(function, body, constants, snippets=snippets), folded)
+    return add_general_fallback(KernelCode(function, body, constants, snippets=snippets), folded)
 
 
 def _lay_out(

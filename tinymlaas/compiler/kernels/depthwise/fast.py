@@ -5,7 +5,11 @@ Each channel is first copied into a *plane*: its padded image in scratch, as int
 
 from __future__ import annotations
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
+from tinymlaas.compiler.kernels.common.any_weights import (
+    add_general_fallback,
+    fold_layer,
+    pack_int8_constants,
+)
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
@@ -52,7 +56,7 @@ def dsp_3x3_kernel(
         return context.decline(UNSUITED_SCALE)
     if context.updatable:
         # The packer is recorded with the constants, so that an update can run it again.
-        constants = store(function, pack_depthwise, folded)
+        constants = pack_int8_constants(function, pack_depthwise, folded)
     else:
         # `scale.numbers` has each channel's multiplier, offset and shift.
         stream = lay_out_depthwise(folded.weights, scale.bias, scale.numbers, scale.bits)
@@ -91,4 +95,4 @@ def dsp_3x3_kernel(
         # A channel is copied before its results are written, so they may take its place.
         in_place=g.output_fits,
     )
-    return finish(code, folded)
+    return add_general_fallback(code, folded)

@@ -15,10 +15,14 @@ from functools import cached_property
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, store
+from tinymlaas.compiler.kernels.common.any_weights import add_general_fallback, pack_int8_constants
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.int16 import INT16_IN_AND_OUT, finish_s16, store_s16
+from tinymlaas.compiler.kernels.common.int16 import (
+    INT16_IN_AND_OUT,
+    add_int16_fallback,
+    pack_int16_constants,
+)
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.rescale import requant
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
@@ -192,11 +196,11 @@ def kernel(
     )
     if isinstance(numbers, FoldedLayer):
         layout = {"places": weight_offsets.tolist(), "turned": band.sweep.turned_rows}
-        constants = store(function, pack_depthwise_vectors, numbers, **layout)
+        constants = pack_int8_constants(function, pack_depthwise_vectors, numbers, **layout)
         in_and_out = "in, out"
     elif sweep.layer:
         layout = {"places": weight_offsets.tolist(), "turned": band.sweep.turned}
-        constants = store_s16(function, sweep.layer, "runs", context, **layout)
+        constants = pack_int16_constants(function, sweep.layer, "runs", context, **layout)
         in_and_out = INT16_IN_AND_OUT
     name = f"tk_depthwise_{band.sweep.name}_by_{band.rows}"
     routine = render_shared("depthwise/fast_helium.c.j2", name, band=band, span=span)
@@ -215,5 +219,5 @@ def kernel(
         snippets=(types_snippet(), routine),
         in_place=g.output_fits,
     )
-    code = finish_s16(code, sweep.layer, context) if sweep.layer else code
-    return finish(code, numbers) if isinstance(numbers, FoldedLayer) else code
+    code = add_int16_fallback(code, sweep.layer, context) if sweep.layer else code
+    return add_general_fallback(code, numbers) if isinstance(numbers, FoldedLayer) else code

@@ -12,7 +12,11 @@ from itertools import product
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, fold_layer, store
+from tinymlaas.compiler.kernels.common.any_weights import (
+    add_general_fallback,
+    fold_layer,
+    pack_int8_constants,
+)
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
@@ -42,26 +46,28 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
     folded = fold_layer(layer, context)
     sweep = DepthwiseView(g, np.moveaxis(layer.weights[0], 2, 0), folded)
     taps = product(range(g.window_height), range(g.window_width))
-    places = [_LANES * x + g.window_height - 1 - y for y, x in taps]
+    byte_offsets = [_LANES * x + g.window_height - 1 - y for y, x in taps]
     routine = render_shared(
         "depthwise/fast_helium_stacks.c.j2",
         f"tk_stacks_{sweep.name}",
         sweep=sweep,
         row_bytes=row_bytes,
-        span=max(places) + 1,
+        span=max(byte_offsets) + 1,
     )
     weights = f"(const int32_t *){function}_weights"
     arguments = ", ".join(("in", "out", "scratch", weights, *sweep.runtime_numbers))
     code = KernelCode(
         function,
         body_of([f"{routine.name}({arguments});"]),
-        store(function, pack_depthwise_vectors, folded, places=places, turned=0),
+        pack_int8_constants(
+            function, pack_depthwise_vectors, folded, places=byte_offsets, turned=0
+        ),
         scratch_bytes=scratch,
         includes=requant.HELIUM,
         snippets=(types_snippet(), routine),
         in_place=g.output_fits,
     )
-    return finish(code, folded)
+    return add_general_fallback(code, folded)
 
 
 def _is_suited(g: Geometry) -> bool:

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, store
+from tinymlaas.compiler.kernels.common.any_weights import add_general_fallback, pack_int8_constants
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet, body_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
@@ -133,7 +133,9 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
     snippets: tuple[Snippet, ...]
     if helium:
         # A channel's three weights lie side by side, so they need no transposing.
-        constants = store(function, pack_depthwise_vectors, folded, places=[0, 1, 2], turned=0)
+        constants = pack_int8_constants(
+            function, pack_depthwise_vectors, folded, places=[0, 1, 2], turned=0
+        )
         operands = [f"(const int32_t *){function}_weights"]
         routine = render_shared(
             "depthwise/fast_three_taps_helium.c.j2", name, sweep=sweep, walks=walks
@@ -141,7 +143,7 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
         snippets = (types_snippet(), routine)
     else:
         pairs = isa.family is Family.DSP
-        constants = store(function, pack_compact, folded)
+        constants = pack_int8_constants(function, pack_compact, folded)
         operands = [f"{function}_weights", f"{function}_params"]
         routine = render_shared(
             "depthwise/fast_three_taps.c.j2", name, sweep=sweep, walks=walks, pairs=pairs
@@ -160,4 +162,4 @@ def kernel(layer: DepthwiseLayer, function: str, context: KernelContext) -> Kern
         snippets=snippets,
         in_place=in_place,
     )
-    return finish(code, folded)
+    return add_general_fallback(code, folded)

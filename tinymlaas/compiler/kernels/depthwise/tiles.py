@@ -15,10 +15,14 @@ from functools import cached_property
 from itertools import islice
 from typing import Literal, NamedTuple
 
-from tinymlaas.compiler.kernels.common.any_weights import finish, store
+from tinymlaas.compiler.kernels.common.any_weights import add_general_fallback, pack_int8_constants
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.kernels.common.int16 import INT16_IN_AND_OUT, finish_s16, store_s16
+from tinymlaas.compiler.kernels.common.int16 import (
+    INT16_IN_AND_OUT,
+    add_int16_fallback,
+    pack_int16_constants,
+)
 from tinymlaas.compiler.kernels.common.isa import Family, Isa
 from tinymlaas.compiler.kernels.common.pack import copy_unroll_factor, round_up
 from tinymlaas.compiler.kernels.common.rescale import requant
@@ -227,10 +231,12 @@ def kernel(
     unsigned_input = sweep.itemsize == 1 and not context.isa.signed_loads
     if isinstance(numbers, FoldedLayer):
         layout = {"turned": tile.sweep.turned_rows, "unsigned_input": unsigned_input}
-        constants = store(function, pack_compact, numbers, **layout)
+        constants = pack_int8_constants(function, pack_compact, numbers, **layout)
         in_and_out = "in, out"
     elif sweep.layer:
-        constants = store_s16(function, sweep.layer, "tiles", context, turned=tile.sweep.turned)
+        constants = pack_int16_constants(
+            function, sweep.layer, "tiles", context, turned=tile.sweep.turned
+        )
         in_and_out = INT16_IN_AND_OUT
     routine = render_shared(
         "depthwise/fast_tiles.c.j2",
@@ -260,5 +266,5 @@ def kernel(
         in_place=g.output_fits,
         library=("nn_narrow_s16.h",) if sweep.itemsize == 2 else (),
     )
-    code = finish_s16(code, sweep.layer, context) if sweep.layer else code
-    return finish(code, numbers) if isinstance(numbers, FoldedLayer) else code
+    code = add_int16_fallback(code, sweep.layer, context) if sweep.layer else code
+    return add_general_fallback(code, numbers) if isinstance(numbers, FoldedLayer) else code

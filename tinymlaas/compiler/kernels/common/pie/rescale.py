@@ -37,7 +37,7 @@ RESCALE = "tk_pie_rescale"
 _Layer = TypeVar("_Layer", ConvLayer, DepthwiseLayer)
 
 
-def fit_to_lanes(layer: _Layer, context: KernelContext) -> _Layer:
+def shorten_long_shifts(layer: _Layer, context: KernelContext) -> _Layer:
     """Return `layer` with equivalent scales for the channels whose shift is too long for a lane.
 
     Otherwise the seven channels beside each of them would be rescaled in plain C too. That remains
