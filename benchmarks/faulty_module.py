@@ -202,16 +202,20 @@ class FaultyModule:
         self._find_switch()[:] = _NUMBERS[fault.kind], fault.step, *place
 
     def run(
-        self, samples: Sequence[Sequence[Array]], shown: Collection[int] = (), *, taps: bool = False
+        self,
+        samples: Sequence[Sequence[Array]],
+        shown: Collection[int] = (),
+        *,
+        with_inner_tensors: bool = False,
     ) -> Iterator[tuple[list[Array], bytes]]:
         """Yield the outputs for a sequence of `samples`, and the arena if it is to be `shown`.
 
-        With `taps`, the tensors that a tapped module keeps follow its outputs.
+        `with_inner_tensors` adds the tensors that a debug module keeps, after its outputs.
         """
         arena = self._arena
         compiled = self.compiled
         address = ctypes.c_void_p(arena.ctypes.data)
-        kept = [tap.tensor for tap in compiled.taps if taps]
+        kept = [inner.tensor for inner in compiled.taps if with_inner_tensors]
         inputs, outputs = (
             [np.ndarray(t.spec.shape, t.spec.dtype.value, arena, t.offset) for t in side]
             for side in (compiled.inputs, (*compiled.outputs, *kept))

@@ -129,9 +129,12 @@ class Check:
 
     def _record(self, tensors: Sequence[ArenaTensor], samples: Samples) -> Samples:
         compiled = self._module.compiled
-        every = [*compiled.outputs, *(tap.tensor for tap in compiled.taps)]
+        every = [*compiled.outputs, *(inner.tensor for inner in compiled.taps)]
         places = [*map(every.index, tensors)]
-        return [[each[n] for n in places] for each, _ in self._module.run(samples, taps=True)]
+        return [
+            [each[n] for n in places]
+            for each, _ in self._module.run(samples, with_inner_tensors=True)
+        ]
 
 
 def measure(subject: Subject, faults: int, seed: int, folder: Path) -> Tally:

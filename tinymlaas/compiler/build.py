@@ -36,8 +36,8 @@ from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.step_check import check_steps
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.loop_body import loop_kernel
-from tinymlaas.compiler.memory import taps
 from tinymlaas.compiler.memory.arena import Layout, live_bytes, plan_arena
+from tinymlaas.compiler.memory.debug_copies import reserve_copies
 from tinymlaas.compiler.memory.fetched_constants import with_ram_copy
 from tinymlaas.compiler.memory.kernel_choice import KernelChooser, with_overriding_kernels
 from tinymlaas.compiler.memory.layout_check import check_layout
@@ -98,11 +98,11 @@ def assemble(
     switches: Switches,
     codes: Sequence[KernelCode] | None = None,
     *,
-    tapped: bool = False,
+    with_debug_copies: bool = False,
 ) -> BuiltModule:
     """Build the C module of `program`, with our own kernels unless `codes` are given.
 
-    A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
+    `with_debug_copies` also keeps copies of the tensors between its layers, at the arena's end.
 
     Raises:
         UnsupportedModel: the module is larger than the target's C allows.
@@ -111,17 +111,26 @@ def assemble(
     if conflicts := list(find_conflicts(target, switches)):
         raise UnsupportedModel(*conflicts)
     if not switches.updatable and codes is None:
-        return _assemble_with_shorter_loops(program, entry, target, switches, tapped=tapped)
+        return _assemble_with_shorter_loops(
+            program, entry, target, switches, with_debug_copies=with_debug_copies
+        )
     if not switches.updatable:
-        return _assemble(program, entry, target, switches, codes, tapped=tapped)
+        return _assemble(
+            program, entry, target, switches, codes, with_debug_copies=with_debug_copies
+        )
     program = renumber(program)
-    built = _assemble(program, entry, target, switches, codes, tapped=tapped)
+    built = _assemble(program, entry, target, switches, codes, with_debug_copies=with_debug_copies)
     block = lay_out_block(program, entry, built.module.constants(), switches.lowering_options())
     return replace(built, module=replace(built.module, block=block))
 
 
 def _assemble_with_shorter_loops(
-    program: Program, entry: str, target: CapabilityClass, switches: Switches, *, tapped: bool
+    program: Program,
+    entry: str,
+    target: CapabilityClass,
+    switches: Switches,
+    *,
+    with_debug_copies: bool,
 ) -> BuiltModule:
     """Build a module with the products of a loop's input before that loop, if there is RAM.
 
@@ -135,11 +144,15 @@ def _assemble_with_shorter_loops(
         (_count_new_input_bytes(program, moved, step) for step in moved.steps), default=0
     )
     if 0 < product_bytes <= min(_MAX_PRODUCT_BYTES, switches.fast_ram // 4 or sys.maxsize):
-        built = _assemble_with_bands(moved, entry, target, switches, tapped=tapped)
+        built = _assemble_with_bands(
+            moved, entry, target, switches, with_debug_copies=with_debug_copies
+        )
         # The arena holds the products already; the other three quarters must stay free.
         if _has_ram_for(built.layout.size + 3 * product_bytes, target, switches):
             return built
-    return _assemble_with_bands(program, entry, target, switches, tapped=tapped)
+    return _assemble_with_bands(
+        program, entry, target, switches, with_debug_copies=with_debug_copies
+    )
 
 
 def _count_new_input_bytes(before: Program, after: Program, step: Step) -> int:
@@ -153,7 +166,7 @@ def _assemble_with_bands(
     target: CapabilityClass,
     switches: Switches,
     *,
-    tapped: bool = False,
+    with_debug_copies: bool = False,
 ) -> BuiltModule:
     """Build a module without the zeros of banded matrices, unless that needs RAM which is short.
 
@@ -162,13 +175,13 @@ def _assemble_with_bands(
     """
     context = KernelContext(choose_kernel_target(target, switches), switches)
     banded = with_banded_layers(program, context)
-    built = _assemble(banded, entry, target, switches, tapped=tapped)
+    built = _assemble(banded, entry, target, switches, with_debug_copies=with_debug_copies)
     if banded is program:
         return built
     if not switches.least_ram and _has_ram_for(built.layout.size, target, switches):
         return built
     with suppress(TooBigToAddress):
-        full = _assemble(program, entry, target, switches, tapped=tapped)
+        full = _assemble(program, entry, target, switches, with_debug_copies=with_debug_copies)
         if full.layout.size < built.layout.size:
             return full
     return built
@@ -186,7 +199,7 @@ def _assemble(
     switches: Switches,
     codes: Sequence[KernelCode] | None = None,
     *,
-    tapped: bool = False,
+    with_debug_copies: bool = False,
 ) -> BuiltModule:
     """Choose kernels unless `codes` are given, lay out the arena, and check the result."""
     check_steps(program)
@@ -217,16 +230,16 @@ def _assemble(
         spare = (_ram_budget(target, switches) or sys.maxsize) - _stack_bytes(target) - layout.size
         program, codes = copy_constants_to_arena(program, codes, spare)
         layout = plan_arena(program, codes, switches)
-    if switches.fast_ram and not tapped:
+    if switches.fast_ram and not with_debug_copies:
         from tinymlaas.compiler.memory.two_memories import plan_arena_and_fast_ram
 
         layout = plan_arena_and_fast_ram(program, codes, switches, layout)
     check_layout(program, codes, layout, overlap=switches.overlap)
     debug_copies, size = (
-        taps.reserve_copies(program, layout) if tapped else ((), layout.arena_bytes)
+        reserve_copies(program, layout) if with_debug_copies else ((), layout.arena_bytes)
     )
     multiplier = _multiplier_address(target, switches)
-    in_steps = switches.in_steps and not tapped
+    in_steps = switches.in_steps and not with_debug_copies
     module = ModuleSource(
         entry, program, codes, layout, debug_copies, multiplier, in_steps, switches.updatable
     )

@@ -31,8 +31,8 @@ from tinymlaas.compiler.layers.float32 import FloatLayer, QuantizeRowsLayer
 from tinymlaas.compiler.layers.loop import with_body_layers
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.strips import all_layers
-from tinymlaas.compiler.memory import taps
 from tinymlaas.compiler.memory.arena import Layout
+from tinymlaas.compiler.memory.debug_copies import describe_debug_copies
 from tinymlaas.compiler.memory.resident_constants import describe_movable
 from tinymlaas.compiler.memory.visible import find_visible_tensors
 from tinymlaas.compiler.switches import Switches
@@ -91,7 +91,7 @@ _UNVERIFIED_KERNELS = (
 class BuiltModule:
     """A compiled C module with its options and memory layout.
 
-    `arena_bytes` includes the copies of intermediate tensors that a tapped (debug) module keeps.
+    `arena_bytes` includes the copies of intermediate tensors that a debug module keeps.
     `chosen_for` is the target for which we chose the kernels; None if another compiler did.
     """
 
@@ -260,7 +260,7 @@ class BuiltModule:
             cflags=self.cflags,
             weight_bytes=self.weight_bytes,
             options=dict(task.options),
-            taps=tuple(taps.describe_debug_copies(self.module.kept, self.program)),
+            taps=tuple(describe_debug_copies(self.module.kept, self.program)),
             layers=layer_list(self.module, self.switches, self.chosen_for),
             stateful=self.state is not None,
             state=self.state,

@@ -195,9 +195,9 @@ def parse(options: Mapping[str, str]) -> Switches:
 
 
 def compile_task_options(task: CompileTask) -> dict[str, str]:
-    """Return a task's options, with its capacity, and ``stepwise`` for tapped, quantised ONNX.
+    """Return a task's options, with its capacity, and ``stepwise`` to debug quantised ONNX.
 
-    A tapped module keeps copies of the tensors between its layers, for verification.
+    A debug module keeps copies of the tensors between its layers, for verification.
     """
     options = dict(task.options)
     if (capacity := task.build_options().get("capacity")) is not None:

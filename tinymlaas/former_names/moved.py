@@ -111,6 +111,7 @@ _PRESENT_NAMES = {
     "models.samples.labels": "samples.readers.labels.class_labels",
     "models.samples.tables": "samples.readers.tables.parsing",
     "client.inputs.frameworks": "frameworks.dispatch",
+    "compiler.memory.taps": "compiler.memory.debug_copies",
     "client.errors": "contract.client_errors",
     "client.reports": "reports",
     "client.devices": "devices.management",

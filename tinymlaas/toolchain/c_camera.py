@@ -53,7 +53,7 @@ def camera_header_code(name: str, compiled: Compiled) -> str:
         CompilerCrashed: the frame is not the last part of the arena.
     """
     if not isinstance(compiled.front_end, ImageFrontEnd) or compiled.taps:
-        # In a tapped module the copies of tensors follow the frame. No firmware uses its header.
+        # In a debug module the copies of tensors follow the frame. No firmware uses its header.
         return ""
     image_features = compiled.front_end.features
     frame = compiled.inputs[0]

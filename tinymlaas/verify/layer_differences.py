@@ -1,7 +1,7 @@
 """Compares the tensors inside a module with the reference's, one by one.
 
-A *tap* is an intermediate tensor that a compiled module exposes. If it has `axes`, the module has
-transposed it so. If it has `channels`, the module holds only those, along the last axis.
+An *inner tensor* is one between layers that a compiled module exposes. If it has `axes`, the module
+has transposed it so. If it has `channels`, the module holds only those, along the last axis.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ _TOLERANCE_BY_FLOAT_BYTES = {4: FLOAT32_TOLERANCE, 2: FLOAT16_TOLERANCE}
 
 
 def compare_layers(
-    taps: Sequence[Tap],
+    inner_tensors: Sequence[Tap],
     reference: Sequence[Sequence[Array]],
     module_tensors: Sequence[Sequence[Array]],
     *,
     exact: bool,
 ) -> list[LayerNumerics]:
-    """Compare each intermediate tensor (tap) of a module with the reference, over all samples.
+    """Compare each inner tensor of a module with the reference, over all samples.
 
     The tolerance is what rounding alone can cause: 1e-4 of the tensor's range in float32, 2e-3 in
     float16, two steps in integers, and nothing if the compiler promises to be `exact`.
@@ -40,43 +40,45 @@ def compare_layers(
         Failure: a tensor has another shape or type than the reference's.
     """
     comparisons = []
-    for index, tap in enumerate(taps):
+    for index, inner_tensor in enumerate(inner_tensors):
         expected = [[sample[index]] for sample in reference]
         actual = [[sample[index]] for sample in module_tensors]
         bound = 0.0 if exact else relative_rounding_error([values for (values,) in expected])
-        comparisons.append(describe_tap(tap, compare(expected, actual, [bound])))
+        comparisons.append(describe_layer_errors(inner_tensor, compare(expected, actual, [bound])))
     return comparisons
 
 
-def describe_tap(tap: Tap, numerics: Numerics) -> LayerNumerics:
-    """Return the errors of a tap with the names of its layer and tensor."""
-    name = tap.tensor.spec.name
-    return LayerNumerics(layer=tap.layer, operator=tap.operator, tensor=name, numerics=numerics)
+def describe_layer_errors(inner_tensor: Tap, numerics: Numerics) -> LayerNumerics:
+    """Return the errors of an inner tensor, with its name and its layer's."""
+    name = inner_tensor.tensor.spec.name
+    return LayerNumerics(
+        layer=inner_tensor.layer, operator=inner_tensor.operator, tensor=name, numerics=numerics
+    )
 
 
-def from_tap_layout(tap: Tap, array: Array, reference_array: Array) -> Array:
+def to_reference_layout(inner_tensor: Tap, array: Array, reference_array: Array) -> Array:
     """Return a module's tensor like `reference_array`, which supplies dropped channels."""
     if array.dtype != reference_array.dtype:
         # The module has int8 where the reference has uint8. Flipping the top bit adds 128.
         array = np.asarray(array.view(np.uint8) ^ np.uint8(128))
     merged_array = np.array(reference_array, order="C")
-    view = merged_array.transpose(tap.axes) if tap.axes else merged_array
-    view[(..., list(tap.channels)) if tap.channels else ...] = array
+    view = merged_array.transpose(inner_tensor.axes) if inner_tensor.axes else merged_array
+    view[(..., list(inner_tensor.channels)) if inner_tensor.channels else ...] = array
     return merged_array
 
 
-def to_tap_layout(tap: Tap, array: Array, rounded: Array | None = None) -> Array:
+def to_module_layout(inner_tensor: Tap, array: Array, rounded: Array | None = None) -> Array:
     """Return a tensor of the reference with the type, axes and channels that a module gives it.
 
     With `rounded`, `array` holds the values of that integer tensor before they were rounded.
     """
-    if tap.tensor.spec.dtype == "int8":
+    if inner_tensor.tensor.spec.dtype == "int8":
         if array.dtype == np.uint8:
             array = np.asarray(array ^ np.uint8(128)).view(np.int8)
         elif rounded is not None and rounded.dtype == np.uint8:
             array = np.asarray(array - 128)
-    array = array.transpose(tap.axes) if tap.axes else array
-    return array[..., list(tap.channels)] if tap.channels else array
+    array = array.transpose(inner_tensor.axes) if inner_tensor.axes else array
+    return array[..., list(inner_tensor.channels)] if inner_tensor.channels else array
 
 
 def summarise(comparisons: Sequence[LayerNumerics], tensors: int) -> Layers:

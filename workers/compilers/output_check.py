@@ -92,8 +92,7 @@ def read_compiled(files: Files, description: CompilerDescription) -> CompilerOut
                 f"{subject} names {path}, which is not a regular file in its output"
             )
     _check_names(files, description.name)
-    # Taps and visible tensors are intermediate results that can be read from the arena.
-    inner_tensors = (tap.tensor for tap in (*compiled.taps, *compiled.visible))
+    inner_tensors = (inner.tensor for inner in (*compiled.taps, *compiled.visible))
     for tensor in (*compiled.inputs, *compiled.outputs, *inner_tensors):
         _check_tensor_placement(tensor, compiled, subject)
     return CompilerOutput(compiled, files)

@@ -25,7 +25,7 @@ from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.strips import StripsLayer, all_layers
-from tinymlaas.compiler.memory.taps import describe_debug_copies
+from tinymlaas.compiler.memory.debug_copies import describe_debug_copies
 from tinymlaas.compiler.passes.element_chains import fuse_element_chains
 from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches, parse
@@ -105,10 +105,10 @@ def test_a_result_that_is_also_an_output_ends_a_chain():
     assert count_links(build(model, "m4").program) == [2, 3]
 
 
-def test_a_chains_result_is_tapped_under_its_first_and_last_operator():
+def test_a_chains_result_is_copied_under_its_first_and_last_operator():
     switches = Switches()
     program = lower(write_block("int16"), switches)
-    built = assemble(program, "net_run", TARGETS["m4"], switches, tapped=True)
+    built = assemble(program, "net_run", TARGETS["m4"], switches, with_debug_copies=True)
     *_, tap = describe_debug_copies(built.module.kept, built.program)
     assert (tap.layer, tap.operator) == (4, "LOGISTIC 0 to ADD")
 

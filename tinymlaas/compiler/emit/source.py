@@ -33,7 +33,7 @@ from tinymlaas.compiler.layers.finite_checks import (
 from tinymlaas.compiler.layers.history import HistoryLayer, history_init_steps
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.memory.arena import Layout
-from tinymlaas.compiler.memory.taps import TensorDebugCopy
+from tinymlaas.compiler.memory.debug_copies import TensorDebugCopy
 from tinymlaas.compiler.packers.fields import pack_array, pack_fill_byte, pack_scalars
 from tinymlaas.compiler.updatable.layout import Block
 from tinymlaas.contract.compiler_names import FAST_SECTION, OWN_KERNELS_MARK, WITH_CODE_MARK
@@ -72,7 +72,7 @@ class ModuleSource:
         program: The steps and their tensors.
         codes: The kernel of each step.
         layout: Where tensors and scratch lie in the arena.
-        kept: The intermediate tensors that a tapped (debug) module copies out.
+        kept: The intermediate tensors that a debug module copies out.
         multiplier: The address of the MSP430's hardware multiplier, if kernels may use it.
         in_steps: Whether the module also has a function that runs one layer or strip.
         updatable: Whether it reads its constants from a block. A loop's body reads them from the

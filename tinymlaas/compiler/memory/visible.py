@@ -1,6 +1,6 @@
 """Finds the model's tensors, or parts of them, that are still in the arena after an inference.
 
-Verification compares them with the reference's. Unlike taps (debug copies of tensors), they need no
+Verification compares them with the reference's. Unlike debug copies of tensors, they need no
 second build, so it is the delivered code that is checked.
 """
 
@@ -15,7 +15,7 @@ from tinymlaas.compiler.layers import ExternalCallLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.strips import StripsLayer, all_layers
 from tinymlaas.compiler.memory.arena import Layout
-from tinymlaas.compiler.memory.taps import TensorDebugCopy, describe_debug_copies
+from tinymlaas.compiler.memory.debug_copies import TensorDebugCopy, describe_debug_copies
 from tinymlaas.contract.module.compiler import MAX_SHOWN_BYTES, MAX_VISIBLE_TENSORS, VisibleTensor
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
@@ -64,8 +64,8 @@ def find_visible_tensors(
         if start < end and span not in used_spans:  # a reshape has the same bytes as its input
             used_spans.add(span)
             location = TensorDebugCopy(index, number, offset, value.source)
-            (tap,) = describe_debug_copies((location,), program)
-            visible_tensors.append(VisibleTensor(**dict(tap), start=start, end=end))
+            (inner_tensor,) = describe_debug_copies((location,), program)
+            visible_tensors.append(VisibleTensor(**dict(inner_tensor), start=start, end=end))
     return tuple(visible_tensors[-MAX_VISIBLE_TENSORS:])
 
 

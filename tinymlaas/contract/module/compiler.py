@@ -145,7 +145,7 @@ class CompilerDescription(Model):
     unavailable: dict[str, str] = {}
     # Whether it supports `estimate`.
     estimates: bool = False
-    # Whether it supports a `tapped` task.
+    # Whether it can make a debug module, which a `tapped` task asks for.
     taps: bool = False
     # Further cores, which older schedulers would refuse in `cores`.
     added_cores: tuple[str, ...] | None = omittable(None)
@@ -334,6 +334,8 @@ class ArenaTensor(Model):
     offset: Annotated[int, Field(ge=0)]
 
 
+# This name, `taps` and `tapped` belong to the plugins' interface. Elsewhere a tap is a position of
+# a filter's window, and this is an *inner tensor*, of which a *debug module* keeps a copy.
 class Tap(Model):
     """A tensor between layers that a tapped module keeps until its inference has ended.
 
@@ -541,7 +543,7 @@ class Compiled(Model):
     extras: tuple[RelativePath, ...] = ()
     # Set if the sources cannot be compiled here.
     unlinked: Unlinked | None = None
-    # For a tapped task: the kept tensors, in the order in which they are computed.
+    # Of a debug module: the inner tensors, in the order in which they are computed.
     taps: tuple[Tap, ...] = ()
     # The layers that `compile --profile` lists.
     layers: tuple[CompiledLayer, ...] = omittable(())

@@ -17,7 +17,7 @@ from tinymlaas.contract.module.compiler import MAX_SHOWN_BYTES, VisibleTensor
 from tinymlaas.contract.module.coverage import VISIBLE_PATH
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.arrays import Array
-from tinymlaas.verify.layer_differences import to_tap_layout
+from tinymlaas.verify.layer_differences import to_module_layout
 from tinymlaas.verify.reference.inner_tensors import InnerTensors
 from tinymlaas.verify.run import can_show_arena
 
@@ -72,7 +72,7 @@ class ArenaView(Model):
             module_values = memory[:, offset : offset + spec.nbytes].copy().view(spec.dtype.value)
             # Only the elements from `start` to `end` are still intact when an inference ends.
             wrong_counts = (
-                module_values != _to_module_layout(tensor, arrays[: len(arenas)], module_values)
+                module_values != _to_visible_rows(tensor, arrays[: len(arenas)], module_values)
             )[:, tensor.start : tensor.end].sum(axis=1)
             if wrong_counts.any():
                 return (
@@ -83,10 +83,10 @@ class ArenaView(Model):
         return ""
 
 
-def _to_module_layout(tensor: VisibleTensor, arrays: Array, like: Array) -> Array:
+def _to_visible_rows(tensor: VisibleTensor, arrays: Array, like: Array) -> Array:
     """Return the reference's `arrays` in the module's order, with the shape and type of `like`."""
     try:
-        rows = np.stack([to_tap_layout(tensor, array).ravel() for array in arrays])
+        rows = np.stack([to_module_layout(tensor, array).ravel() for array in arrays])
     except (IndexError, ValueError):
         rows = np.zeros(0)
     if (rows.shape, rows.dtype) != (like.shape, like.dtype):

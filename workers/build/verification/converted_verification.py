@@ -2,7 +2,7 @@
 
 An NPU or an FPGA shows no layers. But if it computes exactly what the converted model does in the
 reference interpreter, that interpreter's layers can be compared with onnxruntime's instead, within
-one quantisation step. A tap is a tensor between layers that is recorded for this comparison.
+one quantisation step.
 """
 
 from __future__ import annotations
@@ -44,17 +44,17 @@ class ConvertedProbe(LayerProbe):
         output_count = len(summary.outputs)
         results = []
         done = 0
-        # Each call runs as many samples as fit its answer. A sample has the outputs, then the taps.
+        # Each call runs as many samples as fit its answer. Outputs come before inner tensors.
         while done < len(samples):
-            taps, batch_tensors = sandbox.call(
+            inner_tensors, batch_tensors = sandbox.call(
                 run_converted_layers,
                 self.data,
                 samples[done:],
                 step=WorkKind.REFERENCE,
                 what="the reference",
             )
-            if not taps or {len(sample_tensors) for sample_tensors in batch_tensors} != {
-                output_count + len(taps)
+            if not inner_tensors or {len(sample_tensors) for sample_tensors in batch_tensors} != {
+                output_count + len(inner_tensors)
             }:
                 raise CannotProbe(
                     "the converted model shows no layers: it has no intermediate tensors to compare"
@@ -65,7 +65,7 @@ class ConvertedProbe(LayerProbe):
             )
             tensors = [sample[output_count:] for sample in batch_tensors]
             results.append(
-                self.compare_stepwise(golden.select(batch), outputs[batch], taps, tensors)
+                self.compare_stepwise(golden.select(batch), outputs[batch], inner_tensors, tensors)
             )
             done = batch.stop
         return replace(join_results(results), on_host=True)
@@ -108,7 +108,7 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
 
     model = onnx.load_from_string(data)
     rewriter = OnnxModel(data).rewriter
-    taps = []
+    inner_tensors = []
     # Make the result of every quantising operator an output of the model, unless it is constant.
     for index, node in enumerate(model.graph.node):
         if node.op_type in STATIC_ROUNDING and rewriter.constant(name := node.output[0]) is None:
@@ -116,9 +116,9 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
             spec = TensorSpec(
                 name=name, shape=rewriter.shape(name), dtype=DType(rewriter.dtype(name).name)
             )
-            tap_tensor = ArenaTensor(spec=spec, offset=0)
-            taps.append(Tap(layer=index, operator=node.op_type, tensor=tap_tensor))
+            arena_tensor = ArenaTensor(spec=spec, offset=0)
+            inner_tensors.append(Tap(layer=index, operator=node.op_type, tensor=arena_tensor))
     tflite_model = convert_unchecked(model.SerializeToString(), ModelFormat.ONNX)
     interpreter = open_reference(tflite_model, ModelFormat.TFLITE, DType.INT8)
-    first_batch = plan_batches(len(samples), [tap.tensor for tap in taps])[0]
-    return taps, [interpreter.run(sample) for sample in samples[first_batch]]
+    first_batch = plan_batches(len(samples), [inner.tensor for inner in inner_tensors])[0]
+    return inner_tensors, [interpreter.run(sample) for sample in samples[first_batch]]

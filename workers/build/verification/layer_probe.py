@@ -1,9 +1,9 @@
 """Compares a module with the reference layer by layer.
 
 A probe is the same module, compiled once more so that it keeps the tensors between its layers. It
-runs where the module ran, if there is room for that and the simulation is short. A tap is one such
-tensor. A comparison is "stepwise", or in stretches, if each part of the model is compared by
-itself; see `layerwise_verification`.
+runs where the module ran, if there is room for that and the simulation is short. An inner tensor is
+one such tensor. A comparison is "stepwise", or in stretches, if each part of the model is compared
+by itself; see `layerwise_verification`.
 """
 
 from __future__ import annotations
@@ -37,10 +37,10 @@ from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.layer_differences import (
     compare_layers,
-    describe_tap,
+    describe_layer_errors,
     relative_rounding_error,
     summarise,
-    to_tap_layout,
+    to_module_layout,
 )
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.reference.front_ends import to_network_inputs
@@ -194,7 +194,7 @@ class LayerProbe:
         """
         task = self.job.task
         compiled, link = self._build(HOST if on_host else task.target)
-        recorded = (*compiled.outputs, *(tap.tensor for tap in compiled.taps))
+        recorded = (*compiled.outputs, *(inner_tensor.tensor for inner_tensor in compiled.taps))
         # Each linked program returns one group of the tensors, since all may be too large at once.
         runs = [*map(link, group_tensors(recorded))]
         batches = plan_batches(vectors.samples, recorded)
@@ -218,7 +218,7 @@ class LayerProbe:
         result = replace(join_results(results), on_host=on_host)
         # The batches began from resets, so their outputs are not those of the whole sequence.
         if batches_reset_state and (stepwise := result.stepwise):
-            # A loose output follows a rounding without a tap, and is checked later.
+            # A loose output follows a hidden rounding, and is checked later.
             choices = zip(stepwise.loose, vectors.outputs, stack(outputs), strict=False)
             expected = [
                 from_reference if loose else from_module
@@ -285,9 +285,13 @@ class LayerProbe:
         return ProbeResult(tuple(rows), summarise(rows, count))
 
     def compare_stepwise(
-        self, vectors: Vectors, outputs: Outputs, taps: Sequence[Tap] = (), tensors: Outputs = ()
+        self,
+        vectors: Vectors,
+        outputs: Outputs,
+        inner_tensors: Sequence[Tap] = (),
+        tensors: Outputs = (),
     ) -> ProbeResult:
-        """Compare a module's `outputs`, and the `tensors` of its `taps` if any, in stretches.
+        """Compare a module's `outputs`, and the values `tensors` of its inner ones, in stretches.
 
         Raises:
             UnsupportedModel: the reference cannot run the model in stretches.
@@ -300,22 +304,22 @@ class LayerProbe:
             self.data,
             summary,
             sorted(self.exact_operators),
-            taps,
+            inner_tensors,
             to_network_inputs(summary.front_end, samples),
-            [[*final_outputs, *tapped_tensors] for final_outputs, tapped_tensors in pairs],
+            [[*final_outputs, *inner_arrays] for final_outputs, inner_arrays in pairs],
             step=WorkKind.REFERENCE,
             what="the reference",
         )
         output_count = len(summary.outputs)
-        # Check the sandbox's answer. It must list the outputs and then only taps, with errors and a
-        # flag for each, and have outputs of the right shapes.
+        # Check the sandbox's answer. It must list the outputs and then only inner tensors, with
+        # errors and a flag for each, and have outputs of the right shapes.
         if (
             not len(comparison.compared)
             == len(comparison.numerics)
             == len(comparison.loose)
             >= output_count
             or not set(comparison.compared[output_count:])
-            <= set(range(output_count, output_count + len(taps)))
+            <= set(range(output_count, output_count + len(inner_tensors)))
             or [output.shape for output in comparison.outputs]
             != [output.shape for output in vectors.outputs]
         ):
@@ -324,7 +328,7 @@ class LayerProbe:
             comparison.compared[output_count:], comparison.numerics[output_count:], strict=True
         )
         rows = [
-            describe_tap(taps[position - output_count], numerics)
+            describe_layer_errors(inner_tensors[position - output_count], numerics)
             for position, numerics in inner_errors
         ]
         return ProbeResult(tuple(rows), summarise(rows, comparison.tensors), comparison)
@@ -340,33 +344,36 @@ class LayerProbe:
             raise DebugBuildMismatch("the module gives different results when it keeps its tensors")
 
     def _run_reference_layers(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
-        """Return the reference's tapped tensors for each sample, and the model's tensor count."""
-        places = [(tap.layer, tap.output) for tap in compiled.taps]
+        """Return the reference's inner tensors for each sample, and the model's tensor count."""
+        tensor_ids = [(inner_tensor.layer, inner_tensor.output) for inner_tensor in compiled.taps]
         reply = sandbox.call(
             read_reference_tensors,
             self.data,
             self.job,
             samples,
-            places,
+            tensor_ids,
             step=WorkKind.REFERENCE,
             what="the reference",
         )
         tensors, count = reply
-        if count < len(places) or [len(sample_tensors) for sample_tensors in tensors] != [
-            len(places)
+        if count < len(tensor_ids) or [len(sample_tensors) for sample_tensors in tensors] != [
+            len(tensor_ids)
         ] * len(samples):
             raise CompilerCrashed("the reference returned the wrong tensors")
         return tensors, count
 
 
-def _to_recorded_layouts(taps: Sequence[Tap], tensors: Sequence[Array]) -> list[Array]:
+def _to_recorded_layouts(inner_tensors: Sequence[Tap], tensors: Sequence[Array]) -> list[Array]:
     """Convert the reference's tensors to the layout and channels that the module records.
 
     Raises:
-        CompilerCrashed: a tap names channels that its tensor does not have.
+        CompilerCrashed: an inner tensor names channels that do not exist.
     """
     try:
-        return [to_tap_layout(tap, array) for tap, array in zip(taps, tensors, strict=True)]
+        return [
+            to_module_layout(inner_tensor, array)
+            for inner_tensor, array in zip(inner_tensors, tensors, strict=True)
+        ]
     except (IndexError, ValueError) as error:
         raise CompilerCrashed(
             f"the compiler's layer taps name axes or channels that do not exist: {error}"
@@ -374,13 +381,13 @@ def _to_recorded_layouts(taps: Sequence[Tap], tensors: Sequence[Array]) -> list[
 
 
 def read_reference_tensors(
-    data: bytes, job: CandidateJob, samples: Outputs, places: Sequence[tuple[int, int]]
+    data: bytes, job: CandidateJob, samples: Outputs, tensor_ids: Sequence[tuple[int, int]]
 ) -> tuple[list[list[Array]], int]:
-    """Return the reference's tensors at `places` for each sample, and their number in the model."""
+    """Return the reference's tensors with these ids for each sample, and the model's count."""
     from tinymlaas.models.reference import count_computed_tensors, open_reference
 
     task = job.task
-    reference = open_reference(data, task.format, choose_reference_type(task.summary), places)
+    reference = open_reference(data, task.format, choose_reference_type(task.summary), tensor_ids)
     outputs = len(task.summary.outputs)
     tensors = [reference.run(sample)[outputs:] for sample in samples]
     return tensors, count_computed_tensors(data, task.format)

@@ -43,12 +43,12 @@ def build(
     tree: CmsisNnTree | UsersCmsisNn,
     *,
     fmt: ModelFormat = ModelFormat.TFLITE,
-    tapped: bool = False,
+    with_debug_copies: bool = False,
     summary: ModelSummary | None = None,
 ) -> CmsisNnModule:
     """Compile a model to calls of the CMSIS-NN in a `tree`, or of the user's own copy.
 
-    A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
+    `with_debug_copies` also keeps copies of the tensors between its layers, at the arena's end.
     With a `summary` of the model, the module also has what that describes around the network:
     feature extraction, a sliding window over streamed input, and state between inferences.
     `entry` names the module's run function, and `switches` are the compiler's options.
@@ -66,7 +66,9 @@ def build(
     kernels = arm_kernels.generate(
         [step.layer for step in program.steps], entry, context, tree, header
     )
-    built = assemble(program, entry, target, switches, kernels.codes, tapped=tapped)
+    built = assemble(
+        program, entry, target, switches, kernels.codes, with_debug_copies=with_debug_copies
+    )
     # The steps that the module really runs. A kernel's `external` names the Arm functions it calls.
     live_steps = built.module.live_steps()
     fallback_reasons = kernels.ours

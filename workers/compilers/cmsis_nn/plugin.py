@@ -143,7 +143,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         switches,
         library,
         fmt=task.format,
-        tapped=task.tapped,
+        with_debug_copies=task.tapped,
         summary=task.summary,
     )
     built = module.built

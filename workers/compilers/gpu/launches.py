@@ -21,9 +21,9 @@ from tinymlaas.compiler.layers import float32 as float_layers
 from tinymlaas.compiler.layers.step_check import check_steps
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.memory.arena import Layout
+from tinymlaas.compiler.memory.debug_copies import TensorDebugCopy
 from tinymlaas.compiler.memory.layout_check import check_layout
 from tinymlaas.compiler.memory.planner import Buffer, plan
-from tinymlaas.compiler.memory.taps import TensorDebugCopy
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu import float_kernels, integer_kernels
@@ -68,8 +68,8 @@ _MAX_BYTES = 128 << 20
 class LaunchPlan:
     """The GPU `kernels` of a model; `ends` are the word offsets of its inputs and outputs."""
 
-    def __init__(self, program: Program, *, tapped: bool = False) -> None:
-        """Generate all GPU kernels. If `tapped`, also keep copies of intermediate tensors.
+    def __init__(self, program: Program, *, with_debug_copies: bool = False) -> None:
+        """Generate all GPU kernels; `with_debug_copies` also keeps the inner tensors.
 
         Raises:
             UnsupportedModel: a layer has no kernel, or the model is too large.
@@ -78,7 +78,7 @@ class LaunchPlan:
         _check_program_supported(program)
         check_steps(program)
         self.kernels: list[GpuKernel] = []
-        # The copies of intermediate tensors, with which a tapped module is compared layer by layer.
+        # The copies of intermediate tensors, with which a debug module is compared layer by layer.
         self.kept: list[TensorDebugCopy] = []
         self.constants = ConstantBuffer()
         self._values = program.values
@@ -93,7 +93,7 @@ class LaunchPlan:
         for index, step in enumerate(program.steps):
             self._add_step_kernels(step)
             _check_buffer_size("constants", len(self.constants.data))
-            for number in step.outputs if tapped else ():
+            for number in step.outputs if with_debug_copies else ():
                 self._record_intermediate(index, number)
         for number, start in zip(program.outputs, self.ends[len(program.inputs) :], strict=False):
             self._add_output_pack_kernel(number, start)

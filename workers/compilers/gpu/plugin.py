@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tinymlaas.compiler.lower.onnx_operators import FLOAT_OPERATORS, INTEGER_OPERATORS
 from tinymlaas.compiler.lower.table import BEYOND_INTEGERS, BEYOND_TFLM, LOOPS, OPERATORS
-from tinymlaas.compiler.memory.taps import describe_debug_copies
+from tinymlaas.compiler.memory.debug_copies import describe_debug_copies
 from tinymlaas.compiler.switches import compile_task_options, parse
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.device import Core
@@ -103,7 +103,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     values = [program.values[n] for n in (*program.inputs, *program.outputs)]
     if [(v.dtype, v.nbytes) for v in values] != [(s.dtype, s.nbytes) for s in specs]:
         raise UnsupportedModel("its inputs and outputs are not computed as the model declares them")
-    launches = LaunchPlan(program, tapped=task.tapped)
+    launches = LaunchPlan(program, with_debug_copies=task.tapped)
     # Features, window and state are computed on the CPU, around the network's own functions.
     wrapper_file = wrapper_file_name(task.name) if needs_wrapper(task) else None
     prefix = f"{task.name}_net" if wrapper_file else task.name
@@ -124,7 +124,6 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         sources=(f"{task.name}_cpu.c",),
         cflags=("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off"),
         weight_bytes=len(launches.constants.data),
-        # Taps are copies of intermediate tensors, for a comparison layer by layer.
         taps=tuple(describe_debug_copies(tuple(launches.kept), program)),
         extras=tuple(path for path in files if "/" in path),
     )

@@ -47,12 +47,12 @@ def build(
     switches: Switches,
     *,
     fmt: ModelFormat = ModelFormat.TFLITE,
-    tapped: bool = False,
+    with_debug_copies: bool = False,
     summary: ModelSummary | None = None,
 ) -> BuiltModule:
     """Compile the model file `data` to a C module that uses only our own kernels.
 
-    A `tapped` module also keeps copies of the tensors between its layers, at the arena's end.
+    `with_debug_copies` also keeps copies of the tensors between its layers, at the arena's end.
     With a `summary` of the model, the module also has what that describes around the network, such
     as feature extraction. `entry` names its run function, and `switches` are the options.
 
@@ -70,7 +70,7 @@ def build(
             cached.append((key, _make_program(data, fmt, switches, summary)))
         # The program of the cache's only (key, program) pair.
         program = cached[0][1]
-    return assemble(program, entry, target, switches, tapped=tapped)
+    return assemble(program, entry, target, switches, with_debug_copies=with_debug_copies)
 
 
 def encode_model(

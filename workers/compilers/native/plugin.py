@@ -225,7 +225,7 @@ def _build_with_own_kernels(task: CompileTask, model: bytes) -> BuiltModule:
         task.target,
         parse(compile_task_options(task)),
         fmt=task.format,
-        tapped=task.tapped,
+        with_debug_copies=task.tapped,
         summary=task.summary,
     )
 
@@ -276,7 +276,7 @@ def compile(
             task.target,
             task.name,
             options,
-            tapped=task.tapped,
+            with_debug_copies=task.tapped,
             summary=task.summary,
         )
         version = release.installed_version()

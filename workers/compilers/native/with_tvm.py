@@ -55,13 +55,13 @@ def generate(
     name: str = "model",
     options: Mapping[str, str] | None = None,
     *,
-    tapped: bool = False,
+    with_debug_copies: bool = False,
     summary: ModelSummary | None = None,
 ) -> BuiltModule:
     """Compile a model with our kernels, and TVM's for the rest; symbols begin with `name`.
 
     With the option ``integer-onnx`` off, ONNX's quantised operators are computed in float32.
-    A `tapped` module keeps copies of the tensors between its layers. With a `summary` of the model,
+    `with_debug_copies` keeps copies of the tensors between its layers. With a `summary` of the model,
     the module also has what that describes around the network, such as feature extraction.
 
     Raises:
@@ -86,7 +86,11 @@ def generate(
             native_reasons = _list_own_reasons(parts, fmt, str(error))
             raise UnsupportedModel(*native_reasons, *error.reasons) from error
     return assemble(
-        add_stream_and_features(program, summary), f"{name}_run", target, switches, tapped=tapped
+        add_stream_and_features(program, summary),
+        f"{name}_run",
+        target,
+        switches,
+        with_debug_copies=with_debug_copies,
     )
 
 

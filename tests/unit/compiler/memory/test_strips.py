@@ -56,7 +56,11 @@ def test_strips_work_with_vector_kernels(tmp_path: Path) -> None:
 
 def test_the_result_of_a_chain_is_named_by_its_first_and_last_operator() -> None:
     least = build(
-        Network(101).model.to_bytes(), "m_run", M4, parse({"objective": "ram"}), tapped=True
+        Network(101).model.to_bytes(),
+        "m_run",
+        M4,
+        parse({"objective": "ram"}),
+        with_debug_copies=True,
     )
     first, *_, last = max((chain.steps for chain in chains(least)), key=len)
     names = [tap.operator for tap in taps.describe_debug_copies(least.module.kept, least.program)]

@@ -1,9 +1,9 @@
-"""Compares a module's outputs and intermediate tensors (taps) with the reference's.
+"""Compares a module's outputs and inner tensors with the reference's.
 
 The reference runs in *stretches*: each continues from a quantised tensor of the module, so that
 rounding errors do not accumulate. A tensor's *position* is its index among the module's outputs
-followed by its taps. A rounding is *hidden* if the module has no tap for its result. A value is at
-a *tie* if it lies halfway between two quantisation steps.
+followed by its inner tensors. A rounding is *hidden* if the module does not expose its result. A
+value is at a *tie* if it lies halfway between two quantisation steps.
 
 Each tensor has a `Precision`. From the strictest to the loosest: EXACT; CLOSE, after float
 rounding; UNLESS_TIED, after a hidden quantiser; LOOSE, after a hidden integer layer that may round
@@ -48,9 +48,10 @@ class StepwiseResult:
     """The comparison of a module's tensors with the reference's.
 
     Attributes:
-        compared: The compared tensors' indices in the list of the module's outputs and taps.
+        compared: The compared tensors' indices in the list of the module's outputs and inner
+            tensors.
         numerics: Each compared tensor's errors. They exceed the tolerance only if it is wrong.
-        loose: For each compared tensor, whether it depends on a rounding that has no tap.
+        loose: For each compared tensor, whether it depends on a hidden rounding.
         outputs: The expected outputs, each as (samples, …). A loose output has the reference's
             values, for a later check with the tolerance for quantised outputs. The others have the
             module's own values.
@@ -70,11 +71,11 @@ def compare_stepwise(
     data: bytes,
     summary: ModelSummary,
     promises: Promises,
-    taps: Sequence[Tap],
+    inner_tensors: Sequence[Tap],
     inputs: Samples,
     module_tensors: Samples,
 ) -> StepwiseResult:
-    """Compare a module's outputs and intermediate tensors (`taps`) with the reference's.
+    """Compare a module's outputs and `inner_tensors` with the reference's.
 
     `module_tensors` has the module's values for each of the consecutive `inputs`. `data` is the
     model's file, and `promises` lists the operators for which the compiler promises TFLM's bits.
@@ -82,7 +83,7 @@ def compare_stepwise(
     Raises:
         UnsupportedModel: the reference cannot run the model in stretches.
     """
-    model = _cut_model(data, summary, promises, taps, inputs)
+    model = _cut_model(data, summary, promises, inner_tensors, inputs)
     compared = sorted(model.rules)
     with np.errstate(all="ignore"):
         comparison = _Comparison(model, summary, inputs, module_tensors)
@@ -116,11 +117,15 @@ def measure_output_noise(data: bytes, summary: ModelSummary, inputs: Samples) ->
 
 
 def _cut_model(
-    data: bytes, summary: ModelSummary, promises: Promises, taps: Sequence[Tap], inputs: Samples
+    data: bytes,
+    summary: ModelSummary,
+    promises: Promises,
+    inner_tensors: Sequence[Tap],
+    inputs: Samples,
 ) -> Stretches:
     if summary.format is ModelFormat.ONNX:
-        return OnnxStretches(data, summary, taps, inputs[0])
-    return TfliteStretches(data, summary, taps, promises)
+        return OnnxStretches(data, summary, inner_tensors, inputs[0])
+    return TfliteStretches(data, summary, inner_tensors, promises)
 
 
 @dataclass(frozen=True)
@@ -149,7 +154,7 @@ class _Comparison:
         self._specs = summary.outputs
         self._stateful = summary.stateful
         self._inputs = inputs
-        self._shown = module_tensors  # for each sample, the module's outputs and then its taps
+        self._shown = module_tensors  # for each sample, the outputs and then the inner tensors
         self._expected = model.run(inputs, module_tensors)
         self.outputs: list[Array] = []
         self.inconclusive = np.zeros(len(inputs), bool)
@@ -192,7 +197,7 @@ class _Comparison:
                 undecided = wrong & self._leeway.tied
             self.inconclusive |= over_tolerance & (undecided | ~wrong)
         # Step 4: excuse the undecided samples. An output's are left to a later check, and an
-        # integer tap's are excused only if they are not far off.
+        # integer inner tensor's are excused only if they are not far off.
         if position < len(self._specs):
             wrong = wrong & ~undecided
             if rule.precision is Precision.LOOSE or not is_discrete(self._specs[position]):

@@ -2,9 +2,9 @@
 
 ONNX defines its quantised layers in floats, so there are no exact bits for an integer kernel.
 
-A *tap* is an intermediate tensor that the module exposes. A quantised tap is *fed* into the
-reference in place of its own result. The part of the model between such taps is a *stretch*. A
-tensor is *loose* if it depends on a rounding whose result the module does not expose.
+A quantised inner tensor of the module is *fed* into the reference in place of its own result. The
+part of the model between such tensors is a *stretch*. A tensor is *loose* if it depends on a
+rounding whose result the module does not expose.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import names_read_by, runtime_inputs
 from tinymlaas.models.onnx.quantised import ROUNDING, STATIC_ROUNDING
 from tinymlaas.models.reference import OnnxReference, Reference, TensorId
-from tinymlaas.verify.layer_differences import from_tap_layout, to_tap_layout
+from tinymlaas.verify.layer_differences import to_module_layout, to_reference_layout
 from tinymlaas.verify.reference.noisy_models import add_onnx_noise
 from tinymlaas.verify.reference.stepwise.rules import (
     NEGLIGIBLE_STEPS,
@@ -52,9 +52,13 @@ class OnnxStretches:
     ties_persist = False
 
     def __init__(
-        self, data: bytes, summary: ModelSummary, taps: Sequence[Tap], sample: Sequence[Array]
+        self,
+        data: bytes,
+        summary: ModelSummary,
+        inner_tensors: Sequence[Tap],
+        sample: Sequence[Array],
     ) -> None:
-        """Load a static model, to check a module's outputs and intermediate tensors (`taps`).
+        """Load a static model, to check a module's outputs and `inner_tensors`.
 
         A valid `sample` is run to find the types and shapes of the model's tensors.
         """
@@ -66,21 +70,23 @@ class OnnxStretches:
         self._output_count = len(graph.output)
         self._writers = {name: node for node in graph.node for name in node.output}
         self._constants = {initializer.name: initializer for initializer in graph.initializer}
-        self._taps = dict(enumerate(taps, len(summary.outputs)))
-        # A position is an index into the module's outputs followed by its taps. These are the
-        # positions of the taps that the reference continues from, by the index of their node.
-        # A tap with `channels` holds only some channels of its tensor, and is not fed.
+        self._inner_tensors = dict(enumerate(inner_tensors, len(summary.outputs)))
+        # A position is an index into the module's outputs followed by its inner tensors. These are
+        # the positions of the inner tensors that the reference continues from, by the index of
+        # their node. An inner tensor with `channels` holds only some of the channels, and is not
+        # fed.
         self._fed = {
-            tap.layer: position
-            for position, tap in self._taps.items()
+            inner_tensor.layer: position
+            for position, inner_tensor in self._inner_tensors.items()
             # These operators quantise with a given scale, which they do not compute from the data.
-            if graph.node[tap.layer].op_type in STATIC_ROUNDING and not tap.channels
+            if graph.node[inner_tensor.layer].op_type in STATIC_ROUNDING
+            and not inner_tensor.channels
         }
         uncut = _CutModel(data, self._output_count, [(layer, 0) for layer in self._fed])
         self._with_state(uncut).run(sample)
         self._example_tensors = dict(zip(self._fed.values(), uncut.tensors, strict=True))
-        self._names: dict[int, str] = {}  # of the compared taps' tensors in the cut model
-        # By a fed tap's position: the name of the float tensor that is quantised, and how.
+        self._names: dict[int, str] = {}  # of the compared inner tensors in the cut model
+        # By a fed tensor's position: the name of the float tensor that is quantised, and how.
         self._quantisers: dict[int, tuple[str, Quantiser]] = {}
         self.rules: dict[int, ToleranceRule] = {}
         self._cut_graph(graph)
@@ -111,7 +117,7 @@ class OnnxStretches:
             self._names[position] = node.output[0]
 
     def _derive_rules(self, graph: Any) -> None:
-        """Fill `rules` with a tolerance for each output, fed tap, and float tap before a quantiser.
+        """Fill `rules` with a tolerance for each output, fed tensor and quantiser's float input.
 
         A tolerance is a real number for a float tensor, and a count of steps for a quantised one.
         """
@@ -134,10 +140,10 @@ class OnnxStretches:
         for position, number in enumerate(exposed):
             self.rules[position] = make_rule(outputs[number], approximation_error)
         float_positions = {
-            # The position of each float tap, by its tensor's name.
-            graph.node[tap.layer].output[tap.output]: position
-            for position, tap in self._taps.items()
-            if tap.tensor.spec.dtype is DType.FLOAT32
+            # The position of each inner tensor of floats, by its name.
+            graph.node[inner_tensor.layer].output[inner_tensor.output]: position
+            for position, inner_tensor in self._inner_tensors.items()
+            if inner_tensor.tensor.spec.dtype is DType.FLOAT32
         }
         for layer, position in self._fed.items():
             node = graph.node[layer]
@@ -218,20 +224,22 @@ class OnnxStretches:
         data = self._data if noise is None else add_onnx_noise(self._data, noise)
         model = _CutModel(data, self._output_count)
         reference = self._with_state(model)
-        taps = self._taps
+        inner_tensors = self._inner_tensors
         expectations = []
         for sample, tensors in zip(inputs, module_tensors, strict=True):
             model.fed = [
-                from_tap_layout(taps[n], tensors[n], x) for n, x in self._example_tensors.items()
+                to_reference_layout(inner_tensors[n], tensors[n], x)
+                for n, x in self._example_tensors.items()
             ]
             values = dict(enumerate(reference.run(sample)))
             tensor_of = dict(zip(self._kept, model.tensors, strict=True))
             values |= {
-                n: to_tap_layout(taps[n], tensor_of[name]) for n, name in self._names.items()
+                n: to_module_layout(inner_tensors[n], tensor_of[name])
+                for n, name in self._names.items()
             }
             unrounded = {
-                n: to_tap_layout(
-                    taps[n], quantiser.to_steps(tensor_of[name]), self._example_tensors[n]
+                n: to_module_layout(
+                    inner_tensors[n], quantiser.to_steps(tensor_of[name]), self._example_tensors[n]
                 )
                 for n, (name, quantiser) in self._quantisers.items()
             }

@@ -1,7 +1,7 @@
 """Defines each tensor's tolerance (its rule) and expected values, for both ONNX and TFLite.
 
-A *tap* is an intermediate tensor that a module exposes for comparison. A layer is *unseen* if its
-result has no tap. A *tie* is a value halfway between two quantisation steps.
+A layer is *unseen* if the module does not expose its result as an inner tensor. A *tie* is a value
+halfway between two quantisation steps.
 """
 
 from __future__ import annotations
@@ -85,7 +85,8 @@ class Stretches(Protocol):
     """A reference model that runs in segments, each starting from the module's quantised tensors.
 
     Attributes:
-        rules: One for each tensor to compare, by its position among the module's outputs and taps.
+        rules: One for each tensor to compare, by its position among the module's outputs and inner
+            tensors.
         ties_persist: Whether the state carries the effect of a tie into later calls.
     """
 

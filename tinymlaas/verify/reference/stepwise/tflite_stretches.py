@@ -1,9 +1,8 @@
 """Splits a TFLite model at the tensors that its module exposes, and derives their tolerances.
 
-A *tap* is an intermediate tensor that the module exposes. A quantised tap is *fed* into the
-reference in place of its own result. The part of the model between such taps is a *stretch*. A
-result without a tap is *hidden*, and later layers inherit its imprecision. A larger `Precision` is
-a looser one.
+A quantised inner tensor of the module is *fed* into the reference in place of its own result. The
+part of the model between such tensors is a *stretch*. A result that the module does not expose is
+*hidden*, and later layers inherit its imprecision. A larger `Precision` is a looser one.
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Reference
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteOperator, TfliteTensor, read_tflite
 from tinymlaas.models.tolerance import QUANTIZED_STEPS
-from tinymlaas.verify.layer_differences import from_tap_layout, to_tap_layout
+from tinymlaas.verify.layer_differences import to_module_layout, to_reference_layout
 from tinymlaas.verify.reference.mixed_models import MixedReference, only_moves_data
 from tinymlaas.verify.reference.noisy_models import draw_factors
 from tinymlaas.verify.reference.stepwise.rules import (
@@ -52,9 +51,9 @@ class TfliteStretches:
     """
 
     def __init__(
-        self, data: bytes, summary: ModelSummary, taps: Sequence[Tap], promises: Promises
+        self, data: bytes, summary: ModelSummary, inner_tensors: Sequence[Tap], promises: Promises
     ) -> None:
-        """Load a static model, to check a module's outputs and intermediate tensors (`taps`)."""
+        """Load a static model, to check a module's outputs and `inner_tensors`."""
         self._graphs = read_tflite(data).graphs
         self._graph = self._graphs[0]
         self._summary = summary
@@ -62,7 +61,7 @@ class TfliteStretches:
         self._interpreter = MixedReference(data, self._intercept)
         self._noise: int | None = None  # the number of the current run's pattern of noise
         self._draw_factors = cache(draw_factors)
-        self._shown: Sequence[Array] = ()  # the module's outputs and taps for the current sample
+        self._shown: Sequence[Array] = ()  # the module's outputs and inner tensors for this sample
         self._computed: dict[int, Array] = {}  # the reference's own results, by tensor index
 
         graph = self._graph
@@ -78,14 +77,15 @@ class TfliteStretches:
         # The float tensors that are quantised, each with its quantiser. A stretch ends there.
         float_ends = dict(self._quantisers.values())
         exposed = summary.stream.shown if summary.stream else range(len(graph.outputs))
-        # The tensor index of each output and tap that is compared, by its position.
+        # The tensor index of each output and inner tensor that is compared, by its position.
         self._indices = dict(enumerate(graph.outputs[number] for number in exposed))
-        self._taps = dict(enumerate(taps, len(self._indices)))
-        # A position is an index into the module's outputs followed by its taps. These are the
-        # positions of the taps that the reference continues from, by the index of their tensor.
+        self._inner_tensors = dict(enumerate(inner_tensors, len(self._indices)))
+        # A position is an index into the module's outputs followed by its inner tensors. These are
+        # the positions of the inner tensors that the reference continues from, by their tensor
+        # index.
         self._fed: dict[int, int] = {}
-        for position, tap in self._taps.items():
-            index = graph.operators[tap.layer].outputs[tap.output]
+        for position, inner_tensor in self._inner_tensors.items():
+            index = graph.operators[inner_tensor.layer].outputs[inner_tensor.output]
             if _is_quantised(graph.tensors[index]):
                 self._fed[index] = position
             if index in self._fed or index in float_ends:
@@ -215,7 +215,7 @@ class TfliteStretches:
         """Record a tensor that the reference has computed; return what later layers are to read."""
         self._computed[index] = values
         if (position := self._fed.get(index)) is not None:
-            return from_tap_layout(self._taps[position], self._shown[position], values)
+            return to_reference_layout(self._inner_tensors[position], self._shown[position], values)
         return self._add_noise(index, values)
 
     def _add_noise(self, seed: int, values: Array) -> Array:
@@ -229,11 +229,15 @@ class TfliteStretches:
         for position, index in self._indices.items():
             if (values := self._computed.get(index)) is None:  # an input or a constant
                 (values,) = self._interpreter.read_tensors([index])
-            tap = self._taps.get(position)
-            expected.values[position] = np.array(to_tap_layout(tap, values) if tap else values)
+            inner_tensor = self._inner_tensors.get(position)
+            expected.values[position] = np.array(
+                to_module_layout(inner_tensor, values) if inner_tensor else values
+            )
             if index in self._quantisers and self.rules[position].allowed:
                 steps = self._read_unrounded(index)
-                expected.unrounded[position] = to_tap_layout(tap, steps, values) if tap else steps
+                expected.unrounded[position] = (
+                    to_module_layout(inner_tensor, steps, values) if inner_tensor else steps
+                )
         return expected
 
     def _read_unrounded(self, index: int) -> Array:

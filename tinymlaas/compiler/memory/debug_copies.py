@@ -1,6 +1,6 @@
 """Finds the model's tensors that are left after all passes, and places their copies in the arena.
 
-A tapped module keeps these copies, so that layers can be compared with the reference one by one.
+A debug module keeps these copies, so that layers can be compared with the reference one by one.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def describe_debug_copies(
 
 
 def _producer_label(program: Program, debug_copy: TensorDebugCopy) -> str:
-    """Return a label that names the (possibly fused) operators which compute a tapped tensor."""
+    """Return a label that names the (possibly fused) operators which compute a copied tensor."""
     step = program.steps[debug_copy.step]
     # A step's `origin` is an operator's name and index, such as "CONV_2D 3". The label leaves the
     # indices out. For a chain of layers it names the first and the last.
