@@ -181,8 +181,8 @@ class DirectoryStore:
             yield
         except OSError as error:
             reason = error.strerror or str(error)
-            place = "" if target == "." else f"{target} in "
-            raise StoreError(f"cannot {verb} {place}the store {self._root}: {reason}") from error
+            prefix = "" if target == "." else f"{target} in "
+            raise StoreError(f"cannot {verb} {prefix}the store {self._root}: {reason}") from error
 
 
 def _file_size_or_none(path: Path) -> int | None:

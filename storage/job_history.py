@@ -48,14 +48,14 @@ _MAX_SEGMENTS = 400
 
 
 class Position(NamedTuple):
-    """A job's place in the history: end time and id. Pages list the newest first."""
+    """A job's position in the history: end time and id. Pages list the newest first."""
 
     microseconds: int
     job_id: str
 
     @staticmethod
     def from_summary(line: EndLine) -> Position:
-        """Return the place in the job history of a finished job's summary `line`."""
+        """Return the position in the job history of a finished job's summary `line`."""
         return Position(_epoch_microseconds(line.time), line.job_id)
 
     @staticmethod
@@ -74,7 +74,7 @@ class Position(NamedTuple):
 
     @property
     def cursor(self) -> str:
-        """The pagination cursor for this place in the job history, which `from_cursor` parses."""
+        """The pagination cursor for this position in the job history, which `from_cursor` parses."""
         return f"{self.microseconds}.{self.job_id}"
 
     @property

@@ -78,9 +78,9 @@ def for_board_pool(pool: str) -> Rights:
 
 def for_prepare_pool() -> Rights:
     """Return the rights of the pool that inspects and quantises: to read and write models."""
-    places = ("blobs/*", "models/*", "quantisations/*", _PROBE)
+    patterns = ("blobs/*", "models/*", "quantisations/*", _PROBE)
     pool_paths = ("models/*", "quantisations/*", _PROBE)
-    return Rights(read=places, write=places, delete=pool_paths, own=pool_paths)
+    return Rights(read=patterns, write=patterns, delete=pool_paths, own=pool_paths)
 
 
 def tenant_rights(name: str) -> Rights:

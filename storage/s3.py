@@ -560,12 +560,12 @@ class S3Store:
             self._abort(object_address, upload_id)
             raise
 
-    def _abort(self, place: dict[str, str], upload: str) -> None:
+    def _abort(self, bucket_and_key: dict[str, str], upload: str) -> None:
         """Abort the upload to free its parts. Ignore errors, which would hide the first one."""
         from botocore.exceptions import BotoCoreError, ClientError
 
         with contextlib.suppress(BotoCoreError, ClientError):
-            self.client.abort_multipart_upload(**place, UploadId=upload)
+            self.client.abort_multipart_upload(**bucket_and_key, UploadId=upload)
 
 
 def _new_write_id() -> str:

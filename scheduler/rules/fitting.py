@@ -26,7 +26,7 @@ from tinymlaas.scheduler.rules.time_margin import narrow_margin_notes, time_limi
 
 # The verdicts with which the model is expected to fit.
 _ABLE = (Verdict.FITS, Verdict.TIGHT)
-_ORDER = {verdict: place for place, verdict in enumerate(Verdict)}  # the best first
+_ORDER = {verdict: rank for rank, verdict in enumerate(Verdict)}  # the best first
 
 
 @dataclass(frozen=True)

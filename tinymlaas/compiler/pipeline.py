@@ -81,10 +81,10 @@ def to_decomposed_graph(data: bytes, switches: Switches) -> Graph:
         origins = find_refused_operators(graph, fold=switches.is_on("constant-folding"))
         # A node is identified by its position in the file and by the operator that was refused.
         refused = {
-            (origin.place, origin.part) for origin in origins if origin.part in DECOMPOSITIONS
+            (origin.index, origin.part) for origin in origins if origin.part in DECOMPOSITIONS
         }
         if switches.earlier_layers:
-            refused |= {(x.origin.place, "Loop") for x in graph.operators if x.name == LOOP}
+            refused |= {(x.origin.index, "Loop") for x in graph.operators if x.name == LOOP}
         if refused <= decomposed:
             return graph
         decomposed |= refused

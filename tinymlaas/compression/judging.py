@@ -36,7 +36,7 @@ class HeldOutSet:
 
     Attributes:
         of_data: Whether the samples are from the file of ``--data``, or else from the calibration.
-        indices: Their places in that file. For a stream, these count the module's calls.
+        indices: Their positions in that file. For a stream, these count the module's calls.
         expected: The original's results for them, an array for each output.
         context: Their labels, the names of outputs and classes, and how much they overlap.
         meanings: What each output means. Empty if an older worker has stored the samples.

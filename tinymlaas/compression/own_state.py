@@ -21,7 +21,7 @@ def play_with_own_state(
     """
     file = request.data if request.data is not None else request.calibration
     played = task.written.replay(file, "samples", module, request.sensor, run)
-    places = np.searchsorted(played.calls, task.checking.indices)
+    positions = np.searchsorted(played.calls, task.checking.indices)
     visible_outputs = module.stream.shown if module.stream else range(len(module.outputs))
-    results = map(run, list_samples(played.loaded.inputs, places.tolist()))
+    results = map(run, list_samples(played.loaded.inputs, positions.tolist()))
     return [[outputs[position] for position in visible_outputs] for outputs in results]

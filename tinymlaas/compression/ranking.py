@@ -46,36 +46,37 @@ class _PruningErrorTracker:
     columns cannot predict. A channel costs the sum over its columns.
     """
 
-    def __init__(self, key: int, places: Array, statistics: curvature.Curvature) -> None:
+    def __init__(self, key: int, channels: Array, statistics: curvature.Curvature) -> None:
         """Start from the layer's input statistics.
 
-        `places` maps each input column of the layer to its channel's index in the group, or to -1.
+        `channels` maps each input column of the layer to its channel's index in the group, or to
+        -1.
         """
         self.key = key
-        self._places = places
+        self._column_channels = channels
         self._mean = statistics.mean[key].astype(FLOAT)
         covariance = statistics.covariance[key]
         ridge = _RIDGE * curvature.diagonal(covariance).mean() + _TINY
         # For a layer with very many inputs, the statistics hold only the diagonals of the matrices.
         self._full = covariance.ndim == 2
-        self._covariance = covariance + ridge * (np.eye(len(places)) if self._full else 1)
+        self._covariance = covariance + ridge * (np.eye(len(channels)) if self._full else 1)
         self._precision = np.linalg.inv(self._covariance) if self._full else 1 / self._covariance
         # `_weight` is the Fisher information F, and `_left` marks the group's unpruned columns.
         self._weight = statistics.source[key].copy()
-        self._left = places >= 0
+        self._left = channels >= 0
 
     def pruning_costs(self, count: int) -> Array:
         """Return the error that pruning each of the group's `count` channels next would add."""
         weight, precision = (
             curvature.diagonal(matrix)[self._left] for matrix in (self._weight, self._precision)
         )
-        return np.bincount(self._places[self._left], np.abs(weight / precision), count)
+        return np.bincount(self._column_channels[self._left], np.abs(weight / precision), count)
 
-    def remove_channels(self, places: Array) -> None:
-        """Prune the channels `places`, passing their importance on to the channels that predict
+    def remove_channels(self, channels: Array) -> None:
+        """Prune the channels `channels`, passing their importance on to the channels that predict
         them.
         """
-        columns = np.flatnonzero(np.isin(self._places, places))
+        columns = np.flatnonzero(np.isin(self._column_channels, channels))
         self._left[columns] = False
         if self._full:
             # With T = `transfer` and c the pruned columns, the precision becomes its Schur
@@ -89,11 +90,11 @@ class _PruningErrorTracker:
             )
             self._precision -= self._precision[:, columns] @ transfer
 
-    def make_predictor(self, places: Array) -> _ChannelPredictor:
+    def make_predictor(self, channels: Array) -> _ChannelPredictor:
         """Return a function that replaces the pruned channels of the layer's input
         by predictions.
         """
-        is_pruned = np.isin(self._places, places)
+        is_pruned = np.isin(self._column_channels, channels)
         mixing = np.diag(~is_pruned) if self._full else ~is_pruned
         if self._full:
             mixing = mixing.astype(FLOAT)

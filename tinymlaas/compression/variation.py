@@ -100,7 +100,7 @@ class Augmentation:
 
 
 def max_shift(x: Array, axis: int) -> int:
-    """Return by how many places a sample is shifted along `axis` at most."""
+    """Return by how many positions a sample is shifted along `axis` at most."""
     return max(round(_SHIFT * int(x.shape[axis])), 1)
 
 
@@ -152,8 +152,10 @@ def make_harm_test(
         parts, want, [np.roll(x, 1, axis=0) for x in want]
     )
 
-    def indifferent(place: int, changed: Array) -> bool:
-        changed_inputs = [changed if position == place else x for position, x in enumerate(inputs)]
+    def indifferent(input_index: int, changed: Array) -> bool:
+        changed_inputs = [
+            changed if position == input_index else x for position, x in enumerate(inputs)
+        ]
         return (
             divergence.total(parts, want, divergence.run_outputs(network, parts, changed_inputs))
             < limit

@@ -14,7 +14,7 @@ from pydantic_core import InitErrorDetails, PydanticCustomError
 KEY = "must_understand"
 _ERROR_TYPE = "needs_upgrade"
 
-_Place = tuple[str | int, ...]
+_FieldPath = tuple[str | int, ...]
 
 
 def check_understood(parsed: BaseModel, value: object) -> None:
@@ -26,10 +26,10 @@ def check_understood(parsed: BaseModel, value: object) -> None:
     Raises:
         ValidationError: it lacks one; `needs_upgrade` recognises this error.
     """
-    for place in _find_unknown(parsed, value, ()):
+    for field_path in _find_unknown(parsed, value, ()):
         reason = "a newer version has marked this field as required: upgrade tinymlaas"
         fault = InitErrorDetails(
-            type=PydanticCustomError(_ERROR_TYPE, reason), loc=place, input=None
+            type=PydanticCustomError(_ERROR_TYPE, reason), loc=field_path, input=None
         )
         raise ValidationError.from_exception_data(type(parsed).__name__, [fault])
 
@@ -39,7 +39,7 @@ def needs_upgrade(error: ValidationError) -> bool:
     return error.errors(include_url=False, include_input=False)[0]["type"] == _ERROR_TYPE
 
 
-def _find_unknown(parsed: object, value: object, place: _Place) -> Iterator[_Place]:
+def _find_unknown(parsed: object, value: object, field_path: _FieldPath) -> Iterator[_FieldPath]:
     """Yield the path of each `must_understand` field of `value` that `parsed` does not know.
 
     Objects inside unknown fields are not searched.
@@ -52,11 +52,11 @@ def _find_unknown(parsed: object, value: object, place: _Place) -> Iterator[_Pla
         required = value.get(KEY) or []
         for name in map(str, required if isinstance(required, list) else [required]):
             if name not in parsed_fields:
-                yield (*place, name)
+                yield (*field_path, name)
         parsed = parsed_fields
     if isinstance(parsed, dict) and isinstance(value, dict):
         for name, inner in value.items():
-            yield from _find_unknown(parsed.get(name), inner, (*place, name))
+            yield from _find_unknown(parsed.get(name), inner, (*field_path, name))
     elif isinstance(parsed, tuple | list) and isinstance(value, list):
         for index, (item, inner) in enumerate(zip(parsed, value, strict=False)):
-            yield from _find_unknown(item, inner, (*place, index))
+            yield from _find_unknown(item, inner, (*field_path, index))

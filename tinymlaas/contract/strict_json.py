@@ -47,8 +47,10 @@ def validate(value: object, kind: type[M], document_name: str) -> M:
         check_understood(parsed, value)
     except ValidationError as error:
         first = error.errors(include_url=False, include_input=False)[0]
-        place = ".".join(str(part) for part in first["loc"])
-        field_path = ascii(place[:100])[1:-1] or "the whole"  # a field's name may hold anything
+        dotted_path = ".".join(str(part) for part in first["loc"])
+        field_path = (
+            ascii(dotted_path[:100])[1:-1] or "the whole"
+        )  # a field's name may hold anything
         verdict = "cannot be read" if needs_upgrade(error) else "is malformed"
         raise VerificationError(
             f"{document_name} {verdict}: {field_path}: {first['msg']}"

@@ -214,9 +214,9 @@ def format_error_list(faults: list[tuple[tuple[int | str, ...], str]]) -> str:
     return "; ".join(messages) + omission_note
 
 
-def _format_field_error(place: tuple[int | str, ...], message: str) -> str:
+def _format_field_error(location: tuple[int | str, ...], message: str) -> str:
     message = message.removeprefix("Value error, ")
-    field_path = ".".join(_truncate(str(part)) for part in place[:8])
+    field_path = ".".join(_truncate(str(part)) for part in location[:8])
     return f"{field_path}: {_truncate(message, 200)}" if field_path else _truncate(message, 200)
 
 

@@ -242,8 +242,8 @@ class Gatekeeper:
         restarted_names = self._members.start_updates(
             filter(free, reconnected), len(reconnected), now
         )
-        free_places = sizes[group] - placed if ready and not hold else 0
-        return restarted_names + self._members.start_updates(filter(free, ready), free_places, now)
+        vacancies = sizes[group] - placed if ready and not hold else 0
+        return restarted_names + self._members.start_updates(filter(free, ready), vacancies, now)
 
     def _hold_for_unconfirmed(self) -> Held:
         """Return a hold if the unconfirmed updates, counted as failures, would stop the rollout."""

@@ -63,8 +63,8 @@ class LayoutClues:
 
     def list_runs(self, channels: OutputChannels) -> list[ColumnRun]:
         """Return what the graph says of these `channels`; what it does not describe is `OTHER`."""
-        place = ChannelPlace.LAST if channels.channel_step == 1 else ChannelPlace.FIRST
-        all_runs = self.graph.list_runs(channels.output, place)
+        axis = ChannelPlace.LAST if channels.channel_step == 1 else ChannelPlace.FIRST
+        all_runs = self.graph.list_runs(channels.output, axis)
         runs = slice_runs(all_runs, channels.first, channels.count)
         unknown_count = channels.count - sum(run.count for run in runs)
         return runs + [ColumnRun(kind=ColumnKind.OTHER, count=unknown_count)] * (unknown_count > 0)

@@ -135,10 +135,10 @@ class CoordinateReader:
         if self._layout.candidates < MIN_CANDIDATES:
             return False
         centres = self._centres(order)
-        places = centres.mean(axis=0)
+        mean_centres = centres.mean(axis=0)
         # `spread` is how far the candidates lie apart, and `moves` the step from one to the next.
-        spread = places.std(axis=0)
-        moves = np.median(np.abs(np.diff(places, axis=0)), axis=0)
+        spread = mean_centres.std(axis=0)
+        moves = np.median(np.abs(np.diff(mean_centres, axis=0)), axis=0)
         is_steady = spread.min() > max(centres.std(axis=0).mean(), 0.1 * self._extent())
         return bool(is_steady and (moves < 0.3 * spread).any())
 

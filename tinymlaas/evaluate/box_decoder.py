@@ -92,9 +92,9 @@ class BoxDecoder:
         # `scale` and `offset` are (x, y) tuples, so twice each covers both corners.
         corners = corners * np.array(layout.scale * 2, np.float32)
         corners += np.array(layout.offset * 2, np.float32)
-        assert winners.places is not None  # noqa: S101 - for the type checker
+        assert winners.candidate_indices is not None  # noqa: S101 - for the type checker
         # A grid has a candidate for each class in each cell.
-        rows = winners.places[0] % layout.candidates
+        rows = winners.candidate_indices[0] % layout.candidates
         columns = (corners, winners.scores[0], winners.classes[0], rows)
         return tuple(
             DetectedBox(
@@ -123,8 +123,11 @@ def _to_steps(values: Array, spec: TensorSpec) -> Array:
 def _select(candidates: Objects, min_score: np.float32, max_iou: float, room: int) -> Objects:
     """Return the best of one sample's `candidates` that reach `min_score`, without duplicates."""
     scores = np.where(candidates.scores >= min_score, candidates.scores, 0)
-    places = np.flatnonzero(scores[0]) if scores.any() else np.zeros(1, np.int64)
+    candidate_indices = np.flatnonzero(scores[0]) if scores.any() else np.zeros(1, np.int64)
     passing = Objects(
-        candidates.boxes[:, places], scores[:, places], candidates.classes[:, places], places[None]
+        candidates.boxes[:, candidate_indices],
+        scores[:, candidate_indices],
+        candidates.classes[:, candidate_indices],
+        candidate_indices[None],
     )
     return objects.suppress(passing, max_iou, room)

@@ -59,21 +59,21 @@ def guess_box_layout(outputs: Sequence[Array], position: int, clues: LayoutClues
     shape = samples[position].shape[1:]
     name_count = len(clues.class_names)
     guesses = {
-        place: _guess_rows(samples, channels, prod(shape) // channels.count, clues)
-        for place, channels in list_channel_axes(position, shape, clues.stated.channels).items()
+        axis: _guess_rows(samples, channels, prod(shape) // channels.count, clues)
+        for axis, channels in list_channel_axes(position, shape, clues.stated.channels).items()
         if channels.count >= COORDINATES
     }
-    readable = {place: guess for place, guess in guesses.items() if guess.layout is not None}
+    readable = {axis: guess for axis, guess in guesses.items() if guess.layout is not None}
     if not readable:
         return LayoutGuess(
             None, (Doubt("no output has four coordinates and a score for each box"),)
         )
 
-    def evidence(place: ChannelPlace) -> tuple[bool, ...]:
-        """Return the signs that the axis at `place` has the channels, the strongest first."""
-        channel_count = shape[0 if place is ChannelPlace.FIRST else -1]
+    def evidence(axis: ChannelPlace) -> tuple[bool, ...]:
+        """Return the signs that `axis` has the channels, the strongest first."""
+        channel_count = shape[0 if axis is ChannelPlace.FIRST else -1]
         row_lengths = (name_count + COORDINATES, name_count + COORDINATES + 1)
-        runs = clues.graph.list_runs(position, place)
+        runs = clues.graph.list_runs(position, axis)
         return (
             # The graph computes scores in some of its columns, and something else in others.
             len({run.kind.is_score for run in runs}) > 1,
@@ -82,12 +82,12 @@ def guess_box_layout(outputs: Sequence[Array], position: int, clues: LayoutClues
             clues.count_anchors(prod(shape) // channel_count) > 0,
             # It is much shorter than the axis at the other end.
             2 * channel_count <= max(shape[0], shape[-1]),
-            readable[place].is_possible,
-            readable[place].follows_cells,
+            readable[axis].is_possible,
+            readable[axis].follows_cells,
         )
 
     # The index is -1 for the last axis and 0 for the first. The shorter axis wins a tie.
-    shortest_first = sorted(readable, key=lambda place: shape[-(place is ChannelPlace.LAST)])
+    shortest_first = sorted(readable, key=lambda axis: shape[-(axis is ChannelPlace.LAST)])
     best, *runners_up = sorted(shortest_first, key=evidence, reverse=True)
     guess = readable[best]
     if runners_up and evidence(runners_up[0]) == evidence(best):
@@ -104,28 +104,30 @@ def guess_grid_layout(outputs: Sequence[Array], position: int, clues: LayoutClue
     if len(shape) not in (2, 3):
         return LayoutGuess(None, (Doubt("it is no map of rows and columns"),))
     name_count = len(clues.class_names)
-    places = list_channel_axes(position, shape, clues.stated.channels)
+    channels_by_axis = list_channel_axes(position, shape, clues.stated.channels)
     grids = {ChannelPlace.FIRST: shape[1:], ChannelPlace.LAST: shape[:-1]}
     if len(shape) == 2:
-        places = {ChannelPlace.LAST: OutputChannels(output=position)}
+        channels_by_axis = {ChannelPlace.LAST: OutputChannels(output=position)}
         grids = {ChannelPlace.LAST: shape}
 
-    def is_softmax(place: ChannelPlace) -> bool:
+    def is_softmax(axis: ChannelPlace) -> bool:
         # The channels are axis 2 of what `read_channels` returns.
-        return class_axis(read_channels(values, places[place], prod(grids[place]))) == 2
+        return class_axis(read_channels(values, channels_by_axis[axis], prod(grids[axis]))) == 2
 
-    def evidence(place: ChannelPlace) -> tuple[bool, ...]:
-        """Return the signs that the axis at `place` has the classes, the strongest first."""
-        rows, columns = grids[place]
+    def evidence(axis: ChannelPlace) -> tuple[bool, ...]:
+        """Return the signs that `axis` has the classes, the strongest first."""
+        rows, columns = grids[axis]
         width, height = clues.graph.image or (1, 1)
         return (
-            places[place].count > 1 and is_softmax(place),
+            channels_by_axis[axis].count > 1 and is_softmax(axis),
             abs(rows * width - columns * height) < max(width, height),  # the input's proportions
-            name_count > 0 and places[place].count - name_count in (0, 1),
+            name_count > 0 and channels_by_axis[axis].count - name_count in (0, 1),
         )
 
-    best, *runners_up = sorted(places, key=evidence, reverse=True)
-    layout, doubts = ScoreFinder(samples, prod(grids[best]), clues).read_grid(places[best])
+    best, *runners_up = sorted(channels_by_axis, key=evidence, reverse=True)
+    layout, doubts = ScoreFinder(samples, prod(grids[best]), clues).read_grid(
+        channels_by_axis[best]
+    )
     if runners_up and evidence(runners_up[0]) == evidence(best):
         doubts = (Doubt("which axis counts the classes", tuple(ChannelPlace)), *doubts)
     return LayoutGuess(layout.model_copy(update={"grid": grids[best]}), doubts)

@@ -44,23 +44,23 @@ def make_scene(
         return np.asarray(read_channels(outputs[channels.output], channels, layout.candidates)[0])
 
     # A candidate is one of the boxes that a detector proposes. Each box of the scene belongs to an
-    # object (`owners`) and is written into a random candidate (`places`).
+    # object (`owners`) and is written into a random candidate (`slots`).
     count = min(objects * copies, layout.candidates)
     owners = np.arange(count) // copies
-    places = random.permutation(layout.candidates)[:count]
+    slots = random.permutation(layout.candidates)[:count]
     if layout.grid is not None:  # the copies are neighbours
-        places = (places[owners * copies] + np.arange(count) % copies) % layout.candidates
+        slots = (slots[owners * copies] + np.arange(count) % copies) % layout.candidates
     class_count = _NUMBERED_CLASSES if layout.class_numbers else layout.scores.count
     classes = random.randint(class_count, size=objects)[owners]
     scores = random.choice(_SCORES, count)
     if layout.class_numbers is None:
-        view(layout.scores)[places, classes] = scores
+        view(layout.scores)[slots, classes] = scores
     else:
-        view(layout.scores)[places, 0] = scores
-        view(layout.class_numbers)[places, 0] = classes
+        view(layout.scores)[slots, 0] = scores
+        view(layout.class_numbers)[slots, 0] = classes
     # An objectness is the score for there being any object; here it is at least 0.5.
     if layout.objectness is not None:
-        view(layout.objectness)[places, 0] = random.choice(_SCORES[2:], count)
+        view(layout.objectness)[slots, 0] = random.choice(_SCORES[2:], count)
     if layout.count_output is not None:
         # This output counts the valid candidates. With an odd seed, the last one is not valid.
         outputs[layout.count_output][:] = layout.candidates - seed % 2
@@ -72,7 +72,7 @@ def make_scene(
         boxes = np.hstack([centres, sizes])
         if layout.order is not BoxOrder.CENTRE_AND_SIZE:
             boxes = np.hstack([centres - sizes / 2, centres + sizes / 2])
-        view(layout.coordinates)[places] = boxes * (1 if layout.in_shares else _PICTURE_PIXELS)
+        view(layout.coordinates)[slots] = boxes * (1 if layout.in_shares else _PICTURE_PIXELS)
     for values, spec in zip(outputs, specs, strict=True):
         if with_nan and spec.dtype is DType.FLOAT32:
             is_damaged = (values != 0) & (random.random_sample(values.shape) < _DAMAGED_SHARE)

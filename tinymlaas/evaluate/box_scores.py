@@ -47,7 +47,7 @@ Scores = tuple[BoxLayout, tuple[Doubt, ...]]
 
 
 def list_channel_axes(
-    position: int, shape: Sequence[int], stated_place: ChannelPlace | None = None
+    position: int, shape: Sequence[int], stated_axis: ChannelPlace | None = None
 ) -> dict[ChannelPlace, OutputChannels]:
     """Return all channels of an output, for each of its outer axes that may count them."""
     if len(shape) < 2:
@@ -60,7 +60,7 @@ def list_channel_axes(
             output=position, count=shape[0], channel_step=prod(shape[1:])
         ),
     }
-    return {place: axes[place] for place in axes if stated_place in (None, place)}
+    return {axis: axes[axis] for axis in axes if stated_axis in (None, axis)}
 
 
 class ScoreFinder:

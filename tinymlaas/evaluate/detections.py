@@ -124,9 +124,11 @@ def average_precisions(
     masks = replicate_masks(folds)
     precision_table = np.full((len(masks), true_counts.shape[1]), np.nan)
     for class_number in np.flatnonzero(true_counts.any(axis=0)).tolist():
-        samples, places = np.nonzero((detections.scores > 0) & (detections.classes == class_number))
-        order = np.argsort(-detections.scores[samples, places], kind="stable")
-        samples, hits = samples[order], matched[samples[order], places[order]]
+        samples, columns = np.nonzero(
+            (detections.scores > 0) & (detections.classes == class_number)
+        )
+        order = np.argsort(-detections.scores[samples, columns], kind="stable")
+        samples, hits = samples[order], matched[samples[order], columns[order]]
         for replicate, mask in enumerate(masks):
             if total := int(true_counts[mask, class_number].sum()):
                 precision_table[replicate, class_number] = _mean_precision(
@@ -144,8 +146,8 @@ def _mean_precision(hits: Array, total: int) -> float:
     true_positives = hits.cumsum(axis=1)
     precision = np.pad(true_positives / np.arange(1, hits.shape[1] + 1), ((0, 0), (0, 1)))
     best = np.maximum.accumulate(precision[:, ::-1], axis=1)[:, ::-1]
-    places = np.array([np.searchsorted(row, _RECALLS) for row in true_positives / total])
-    return float(np.take_along_axis(best, places, axis=1).mean())
+    ranks = np.array([np.searchsorted(row, _RECALLS) for row in true_positives / total])
+    return float(np.take_along_axis(best, ranks, axis=1).mean())
 
 
 def _match(detections: Objects, expected: Objects, ious: Array) -> Array:

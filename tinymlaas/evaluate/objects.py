@@ -40,14 +40,14 @@ MAX_SHARE = 2.0
 class Objects(NamedTuple):
     """The objects of each sample, best first; an entry with a score of 0 is only padding.
 
-    `boxes` has the shape (samples, objects, 4), with left, top, right and bottom. `places` are
-    their positions among the detector's candidates.
+    `boxes` has the shape (samples, objects, 4), with left, top, right and bottom.
+    `candidate_indices` are their positions among the detector's candidates.
     """
 
     boxes: Array
     scores: Array
     classes: Array
-    places: Array | None = None
+    candidate_indices: Array | None = None
 
     def best(self, least: float, max_count: int = _MAX_OBJECTS) -> Objects:
         """Return up to `max_count` objects of each sample that have a score of `least` or more."""
@@ -58,8 +58,10 @@ class Objects(NamedTuple):
             np.argsort(-scores, 1, kind="stable")[:, :count],
         )
         boxes = self.boxes[selection].astype(np.float64)
-        places = selection[1] if self.places is None else self.places[selection]
-        return Objects(boxes, scores[selection], self.classes[selection], places)
+        candidate_indices = (
+            selection[1] if self.candidate_indices is None else self.candidate_indices[selection]
+        )
+        return Objects(boxes, scores[selection], self.classes[selection], candidate_indices)
 
 
 def box_iou(single_boxes: Array, other_boxes: Array) -> Array:
@@ -151,8 +153,10 @@ def find_duplicates(outputs: Sequence[Array], layout: BoxLayout) -> Array:
     """Return which candidates `decode_boxes` drops for a better box of the same object."""
     dropped = read_candidates(outputs, layout).scores >= _MIN_SCORE
     survivors = decode_boxes(outputs, layout)
-    assert survivors.places is not None  # noqa: S101 - for the type checker
-    dropped[np.nonzero(survivors.scores)[0], survivors.places[survivors.scores > 0]] = False
+    assert survivors.candidate_indices is not None  # noqa: S101 - for the type checker
+    dropped[np.nonzero(survivors.scores)[0], survivors.candidate_indices[survivors.scores > 0]] = (
+        False
+    )
     return dropped
 
 
@@ -234,7 +238,7 @@ def suppress(candidates: Objects, max_iou: float, max_count: int = _MAX_OBJECTS)
     The best candidate is taken, of equal ones the first. It drops those of its class that it
     overlaps by more than `max_iou`, and so on. All samples are handled at once.
     """
-    boxes, scores, classes, places = candidates
+    boxes, scores, classes, candidate_indices = candidates
     remaining = scores.copy()
     samples = np.arange(len(scores))
     winners: list[Array] = []
@@ -261,5 +265,5 @@ def suppress(candidates: Objects, max_iou: float, max_count: int = _MAX_OBJECTS)
         boxes[selection],
         np.stack(winner_scores, axis=1),
         classes[selection],
-        selection[1] if places is None else places[selection],
+        selection[1] if candidate_indices is None else candidate_indices[selection],
     )

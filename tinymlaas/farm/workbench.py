@@ -58,23 +58,26 @@ class NoSigner:
         raise Failure("this pool has no signer, so it cannot build modules")
 
 
-def open_workbench(place: WorkbenchConfig) -> BuildTools:
+def open_workbench(config: WorkbenchConfig) -> BuildTools:
     """Open the compiler, store and signer for a task. The worker has already checked the store.
 
     Raises:
         UsageError: the compiler was removed since.
     """
-    name = place.compiler
-    compilers = {} if name is None else registry.get_pool_compiler(name, place.own.compilers)
-    signer = None if place.signer is None else RemoteSigner(place.signer)
+    name = config.compiler
+    compilers = {} if name is None else registry.get_pool_compiler(name, config.own.compilers)
+    signer = None if config.signer is None else RemoteSigner(config.signer)
     store = reopen_s3(
-        place.bucket, endpoint=place.endpoint, lent=place.credentials, latency=place.store_latency
+        config.bucket,
+        endpoint=config.endpoint,
+        lent=config.credentials,
+        latency=config.store_latency,
     )
     return BuildTools(
         registry.CompilerRegistry(compilers, {}),
-        WorkerResultSigner(name or PREPARE_POOL, signer, place.own).authenticate(store),
+        WorkerResultSigner(name or PREPARE_POOL, signer, config.own).authenticate(store),
         signer or NoSigner(),
-        place.own.toolchain_cache,
+        config.own.toolchain_cache,
         # Progress is not displayed.
         Silent(),
         builder=LOCAL_BUILDER if name is None else pool_builder(name),

@@ -49,7 +49,7 @@ class InputRange:
     centre: Array
     spread: Array
 
-    def place(self, standard: Array) -> Array:
+    def denormalise(self, standard: Array) -> Array:
         """Undo the model's normalisation: return centre + spread × `standard`."""
         return np.asarray(self.centre + self.spread * standard, standard.dtype)
 

@@ -95,7 +95,7 @@ def _draw_in_learnt_ranges(
     generator = np.random.Generator(np.random.Philox(0))
     return [
         [
-            input_range.place(generator.standard_normal(x.shape).astype(x.dtype))
+            input_range.denormalise(generator.standard_normal(x.shape).astype(x.dtype))
             if input_range
             else x
             for x, input_range in zip(inputs, ranges, strict=True)

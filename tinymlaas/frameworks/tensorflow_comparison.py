@@ -185,7 +185,7 @@ def generate_inputs(model: TensorFlowModel, frozen: Any = None) -> Calls:
             values = 4 * values - 2
         elif number % 4 == 3 and values.ndim > 1:
             values[:, values.shape[1] // 2 :] = 0
-        return np.asarray(learnt.place(values) if learnt else values, spec.dtype.value)
+        return np.asarray(learnt.denormalise(values) if learnt else values, spec.dtype.value)
 
     return [
         [draw(spec, learnt, number) for spec, learnt in zip(specs, ranges, strict=False)]
@@ -205,8 +205,8 @@ def _find_ranges(specs: Sequence[TensorSpec], frozen: Any) -> Sequence[InputRang
     return network_probes.find_learnt_ranges(differentiate(tf, front), zeros)
 
 
-def _is_cast_to_float(frozen: Any, place: int) -> bool:
-    """Return whether the integer input at `place` is used as numbers, and not as indices."""
-    readers = frozen.inputs[place].consumers() if frozen else ()
+def _is_cast_to_float(frozen: Any, index: int) -> bool:
+    """Return whether the integer input at `index` is used as numbers, and not as indices."""
+    readers = frozen.inputs[index].consumers() if frozen else ()
     is_gathered = frozen and any("Gather" in op.type for op in frozen.graph.get_operations())
     return not is_gathered and any(reader.outputs[0].dtype.is_floating for reader in readers)

@@ -122,12 +122,12 @@ class LoopIteration(NamedTuple):
     Attributes:
         loop: The index of the loop among the loops of the graph.
         number: The iteration, counted from 0.
-        place: The position of the operator within the iteration.
+        position: The position of the operator within the iteration.
     """
 
     loop: int
     number: int
-    place: int
+    position: int
 
 
 @dataclass(frozen=True)
@@ -137,7 +137,7 @@ class Origin:
     Messages print it as, for example, ``operator 3, Conv 'conv1'``.
 
     Attributes:
-        place: The index of the operator in the file.
+        index: The index of the operator in the file.
         label: Its type, as the file names it. It is empty if the origin is unknown.
         name: Its name, if the file gives it one.
         turn: The loop iteration, if the operator was made by unrolling a loop.
@@ -146,7 +146,7 @@ class Origin:
         result: The name of its first output in a TFLite file, whose operators have no names.
     """
 
-    place: int = 0
+    index: int = 0
     label: str = ""
     name: str = ""
     turn: LoopIteration | None = field(default=None, compare=False)
@@ -157,7 +157,7 @@ class Origin:
         if not self.label:
             return ""
         quoted_name = f" {self.name[:80]!r}" if self.name else ""
-        return f"operator {self.place}, {self.label}{quoted_name}"
+        return f"operator {self.index}, {self.label}{quoted_name}"
 
 
 @dataclass(eq=False)
@@ -403,9 +403,11 @@ class Graph:
             return self.add_move("TRANSPOSE", x, indices(order), shape=shape)
         # Merge each run of axes that are adjacent both before and after the transpose.
         runs = [
-            tuple(non_unit[place] for place in places)
+            tuple(non_unit[position] for position in positions)
             # Within such a run, rank and position both rise by 1, so their difference is constant.
-            for _, places in groupby(range(len(non_unit)), lambda place: ranks[place] - place)
+            for _, positions in groupby(
+                range(len(non_unit)), lambda position: ranks[position] - position
+            )
         ]
         sizes = {run: prod(x.shape[axis] for axis in run) for run in sorted(runs)}
         merged = self.reshape(x, list(sizes.values()))

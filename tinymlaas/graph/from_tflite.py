@@ -68,7 +68,7 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
         return [by_number[number] for number in numbers]
 
     graph = Graph(tensors(stored.inputs))
-    for place, stored_operator in enumerate(stored.operators):
+    for operator_index, stored_operator in enumerate(stored.operators):
         inputs = tensors(stored_operator.inputs, optional=True)
         outputs = tensors(stored_operator.outputs)
         # A layer whose bias is omitted simply has one input fewer in the graph.
@@ -77,9 +77,11 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
         ]:
             inputs.pop()
         for position, x in enumerate(outputs):
-            x.source = TensorSource(place, position, stored_operator.name)
-        options = _read_options(stored_operator, table.Operators(place))
-        origin = Origin(place, stored_operator.name, result=outputs[0].name if outputs else "")
+            x.source = TensorSource(operator_index, position, stored_operator.name)
+        options = _read_options(stored_operator, table.Operators(operator_index))
+        origin = Origin(
+            operator_index, stored_operator.name, result=outputs[0].name if outputs else ""
+        )
         graph.append(Operator(stored_operator.name, inputs, outputs, options, origin))
     graph.outputs = tensors(stored.outputs)
     return graph

@@ -166,7 +166,7 @@ class _LoopReroller:
             if turn.number == _STACK:
                 self._stacks.append(operator)
             else:
-                columns[turn.place][turn.number] = operator
+                columns[turn.position][turn.number] = operator
                 self._turns |= dict.fromkeys(operator.outputs, turn)
         # The number of iterations.
         self._count = 1 + max((turn.number for turn in self._turns.values()), default=0)

@@ -41,6 +41,6 @@ def copy_aliased_outputs(graph: Graph) -> None:
 
     Every output can then have its own name in the written file. `graph` is changed in place.
     """
-    for place, x in enumerate(graph.outputs):
-        if x.data is not None or x in (*graph.inputs, *graph.outputs[:place]):
-            graph.outputs[place] = graph.add("RESHAPE", x, indices(x.shape), shape=x.shape)
+    for position, x in enumerate(graph.outputs):
+        if x.data is not None or x in (*graph.inputs, *graph.outputs[:position]):
+            graph.outputs[position] = graph.add("RESHAPE", x, indices(x.shape), shape=x.shape)

@@ -4,8 +4,7 @@ They are embedded in the model's file as a *mark*: plain text that a regular exp
 the file's bytes. Quantisation copies the mark, and the names reach the compiled module's record.
 Labels may then be given by name.
 
-A class's *place* is its index in the list of names. A model's *own* names are those that it had
-before the user gave others.
+A model's *own* names are those that it had before the user gave others.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.text import fold_name
 
-PLACE = "_class_place"
+INDEX_SUFFIX = "_class_place"
 """The name suffix of a model output that holds an index into the list of class names."""
 JSON_STRING = rb'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*+"'
 """The pattern of a string as `json.dumps` writes it."""
@@ -40,11 +39,11 @@ _DECIDED = re.compile(_DECISION.encode() + rb"(?: class ([01]) from (-?\d\.\d{8}
 class Decision:
     """How a model chooses a label that need not be the class with the highest score.
 
-    It chooses the class with the index `place` if its probability is at least `threshold`. Without
+    It chooses the class `class_index` if its probability is at least `threshold`. Without
     a `threshold` the rule is unknown, and only the model's label output shows the choice.
     """
 
-    place: int = 1
+    class_index: int = 1
     threshold: float | None = None
 
     def encode(self) -> str:
@@ -53,7 +52,7 @@ class Decision:
             return _DECISION
         # Round to float32, as in the model. Nine significant digits preserve such a number.
         (single,) = array("f", [self.threshold])
-        return f"{_DECISION} class {self.place:d} from {single:.8e};"
+        return f"{_DECISION} class {self.class_index:d} from {single:.8e};"
 
 
 def read_decision(data: bytes) -> Decision | None:
@@ -110,11 +109,11 @@ def choose_names(user_names: Sequence[str] | None, model_names: Sequence[str]) -
 
 
 def are_output_numbers(names: Sequence[str], outputs: Sequence[TensorSpec]) -> bool:
-    """Return whether `names` are numbers that an output holds itself, instead of their places."""
+    """Return whether `names` are numbers that an output holds itself, instead of their indices."""
     tells_class = any(
         output.size == 1 and "int" in output.dtype and not output.quantization
         for output in outputs
-        if not output.name.endswith(PLACE)
+        if not output.name.endswith(INDEX_SUFFIX)
     )
     return tells_class and all(map(_NUMBER.fullmatch, names))
 
@@ -136,7 +135,7 @@ def index_by_output(names: Sequence[str], output: TensorSpec) -> Sequence[str]:
 
     It is empty if the output is a single value and the names are numbers themselves.
     """
-    if output.size > 1 or output.name.endswith(PLACE):
+    if output.size > 1 or output.name.endswith(INDEX_SUFFIX):
         return names
     if all(map(_NUMBER.fullmatch, names)):
         return ()

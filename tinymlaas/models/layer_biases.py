@@ -106,13 +106,13 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
             continue
         rows = np.moveaxis(weights, axis, -1).reshape(-1, weights.shape[axis])
         is_recurrent = node.op_type in _RECURRENT
-        # The bias is input number `place` of node `owner`: the layer, or an Add after it.
+        # The bias is input number `input_index` of node `owner`: the layer, or an Add after it.
         owner = index
         # ONNX's recurrent operators have the inputs X, W, R, B. Gemm and Conv have the bias third.
-        place = 3 if is_recurrent else 2
-        if not input_at(node, place) and not is_recurrent:
-            owner, place = next(wiring.list_added_operands(index), (owner, place))
-        tensor = stored.get(input_at(nodes[owner], place))
+        input_index = 3 if is_recurrent else 2
+        if not input_at(node, input_index) and not is_recurrent:
+            owner, input_index = next(wiring.list_added_operands(index), (owner, input_index))
+        tensor = stored.get(input_at(nodes[owner], input_index))
         all_biases = numpy_helper.to_array(tensor).copy() if tensor else np.zeros((0, 0))
         # A recurrent layer has the input's biases first, then the state's. `bias` is a view, so
         # changing it changes `all_biases`.
@@ -124,8 +124,10 @@ def _shift_onnx(data: bytes, shift: Shift) -> bytes:
         change = shift(BiasedLayer(rows, bias.flatten(), wiring.is_activated(owner)))
         if change is not None:
             bias += change.reshape(bias.shape)
-            name = f"{nodes[owner].input[place]}_shifted_{index}"  # others may read the old one
-            nodes[owner].input[place] = name
+            name = (
+                f"{nodes[owner].input[input_index]}_shifted_{index}"  # others may read the old one
+            )
+            nodes[owner].input[input_index] = name
             model.graph.initializer.append(numpy_helper.from_array(all_biases, name))
             is_changed = True
     return bytes(model.SerializeToString(deterministic=True)) if is_changed else data
@@ -149,10 +151,10 @@ def _shift_tflite(data: bytes, shift: Shift) -> bytes:
         operator = graph.operators[index]
         distance = _LSTM_BIAS_DISTANCE if operator.name in _RECURRENT else 1
         # Where the biases are, as (operator, input position). Without its own, an ADD may follow.
-        places = [(index, position + distance) for position in parts]
+        bias_inputs = [(index, position + distance) for position in parts]
         if max(operator.inputs[2:], default=-1) < 0:
-            places = list(wiring.list_added_operands(index))
-        numbers = [graph.operators[owner].inputs[place] for owner, place in places]
+            bias_inputs = list(wiring.list_added_operands(index))
+        numbers = [graph.operators[owner].inputs[input_index] for owner, input_index in bias_inputs]
         biases = [tflite_matrices.read_floats(graph, tree, number) for number in numbers]
         rows = np.concatenate([*parts.values()])
         bias = np.concatenate(
@@ -161,14 +163,16 @@ def _shift_tflite(data: bytes, shift: Shift) -> bytes:
         if bias.size != len(rows):
             shift(BiasedLayer(rows, np.zeros(len(rows)), is_activated=False))
             continue
-        owner = places[0][0]
+        owner = bias_inputs[0][0]
         fused = getattr(edited.operators[owner].builtinOptions, "fusedActivationFunction", 0)
         change = shift(BiasedLayer(rows, bias, bool(fused) or wiring.is_activated(owner)))
         if change is not None:
             inputs = [*map(int, edited.operators[owner].inputs)]
-            for (_, place), part in zip(places, np.split(bias + change, len(places)), strict=True):
-                shape = graph.tensors[inputs[place]].shape
-                inputs[place] = Appender(tree, edited).add_constant(part.reshape(shape))
+            for (_, input_index), part in zip(
+                bias_inputs, np.split(bias + change, len(bias_inputs)), strict=True
+            ):
+                shape = graph.tensors[inputs[input_index]].shape
+                inputs[input_index] = Appender(tree, edited).add_constant(part.reshape(shape))
             edited.operators[owner].inputs = inputs
             is_changed = True
     return pack(tree) if is_changed else data

@@ -43,10 +43,10 @@ def encode_box_test(decoder: BoxDecoder) -> dict[str, bytes]:
         quantization = decoder.specs[number].quantization
         zero = quantization.zero_point if quantization else 0
         elements = scene[number].ravel()
-        places = np.union1d(np.flatnonzero(elements != zero), [0])  # C has no empty arrays
-        values = elements[places].tolist()
+        indices = np.union1d(np.flatnonzero(elements != zero), [0])  # C has no empty arrays
+        values = elements[indices].tolist()
         outputs.append(
-            SparseOutput(number=number, zero=zero, places=places.tolist(), values=values)
+            SparseOutput(number=number, zero=zero, places=indices.tolist(), values=values)
         )
     box_test = BoxSelfTest(
         outputs=tuple(outputs),

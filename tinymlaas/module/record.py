@@ -8,7 +8,7 @@ from pathlib import Path
 from tinymlaas.contract import strict_json
 from tinymlaas.contract.module.module_record import RECORD_PATH, JobFacts, ModuleRecord
 from tinymlaas.models.class_names import UserClassNames
-from tinymlaas.module import former_places
+from tinymlaas.module import former_files
 from tinymlaas.module.archive import Archive, write_archive
 from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 
@@ -23,11 +23,11 @@ def read_record(archive: Archive, path: Path | None = None) -> ModuleRecord:
         Rejection: a file beside the module is damaged.
     """
     if not has_record(archive):
-        return former_places.read_facts(archive, path)
+        return former_files.read_facts(archive, path)
     record = strict_json.parse(archive.members[RECORD_PATH], ModuleRecord, RECORD_PATH)
     if path is None or record.job_facts != JobFacts():
         return record
-    return record.model_copy(update=former_places.read_side_files(archive, path))
+    return record.model_copy(update=former_files.read_side_files(archive, path))
 
 
 def has_job_facts(archive: Archive) -> bool:
@@ -50,7 +50,7 @@ def class_names_of(record: ModuleRecord) -> UserClassNames:
 def encode_record(record: ModuleRecord) -> dict[str, bytes]:
     """Return the archive's members for `record`, with the copies that earlier versions read."""
     text = json.dumps(record.model_dump(mode="json"), sort_keys=True, indent=1, ensure_ascii=False)
-    return {RECORD_PATH: f"{text}\n".encode(), **former_places.encode_members(record)}
+    return {RECORD_PATH: f"{text}\n".encode(), **former_files.encode_members(record)}
 
 
 def add_job_facts(archive: Archive, facts: JobFacts, trained: bytes | None = None) -> bytes:

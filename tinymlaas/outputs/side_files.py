@@ -8,7 +8,7 @@ from pathlib import Path
 from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.former_places import encode_side_files
+from tinymlaas.module.former_files import encode_side_files
 from tinymlaas.module.record import has_job_facts
 from tinymlaas.outputs.delivery import write_file
 

@@ -38,12 +38,12 @@ class CalibrationSet:
     """The calibration samples for quantisation, each with one array per input, and warnings on
     them.
 
-    `places` are the samples' indices in their file.
+    `file_indices` are the samples' indices in their file.
     """
 
     samples: Samples
     warnings: tuple[str, ...]
-    places: tuple[int, ...]
+    file_indices: tuple[int, ...]
 
     @property
     def labels(self) -> Array | None:
@@ -64,7 +64,7 @@ class CalibrationSet:
         good_rows = [row for row in range(len(outputs)) if row not in outliers]
         labels = None if self.labels is None else self.labels[good_rows]
         samples = [self.samples.samples[row] for row in good_rows]
-        numbers = ", ".join(str(self.places[row]) for row in outliers)
+        numbers = ", ".join(str(self.file_indices[row]) for row in outliers)
         which = f"sample {numbers} has" if len(outliers) == 1 else f"samples {numbers} have"
         warning = (
             f"calibration {which} values far beyond those of all others. These were taken for "
@@ -80,7 +80,7 @@ class CalibrationSet:
                 groups=take_groups(self.samples.groups, good_rows),
             ),
             (*self.warnings, warning),
-            tuple(self.places[row] for row in good_rows),
+            tuple(self.file_indices[row] for row in good_rows),
         )
         return calibration, [outputs[row] for row in good_rows]
 
@@ -149,8 +149,12 @@ def from_recording(playback: Playback, name: str, run: Run) -> CalibrationSet:
 
 def _to_calibration(loaded: LoadResult, inputs: Sequence[TensorSpec]) -> CalibrationSet:
     samples = loaded.to_samples()
-    places = range(len(samples.samples)) if loaded.places is None else loaded.places.tolist()
-    return CalibrationSet(samples, (*samples.remarks, *_warnings(samples, inputs)), tuple(places))
+    file_indices = (
+        range(len(samples.samples)) if loaded.file_indices is None else loaded.file_indices.tolist()
+    )
+    return CalibrationSet(
+        samples, (*samples.remarks, *_warnings(samples, inputs)), tuple(file_indices)
+    )
 
 
 def _warnings(samples: Samples, inputs: Sequence[TensorSpec]) -> list[str]:

@@ -110,7 +110,7 @@ def _sort_in_file_order(operators: Iterable[Operator], outputs: Sequence[Tensor]
     operators = list(operators)
     writers = {x: operator for operator in operators for x in operator.outputs}
     originals = sorted(
-        (operator for operator in operators if operator.origin.label), key=lambda x: x.origin.place
+        (operator for operator in operators if operator.origin.label), key=lambda x: x.origin.index
     )
     pending = [*originals, *(writers[x] for x in outputs)][::-1]
     # A depth-first search: `pending` is its stack, and `done` serves as an ordered set.

@@ -336,12 +336,12 @@ def rerun(checked: CheckedModule) -> Verification:
     )
 
 
-def replay_on_board(checked: CheckedModule, place: str, patience: float) -> Verification:
+def replay_on_board(checked: CheckedModule, address: str, patience: float) -> Verification:
     """Run a module's stored test inputs on a board, and check the outputs.
 
-    `place` is its serial port or TCP address. `patience` is the timeout in seconds.
+    `address` is its serial port or TCP address. `patience` is the timeout in seconds.
     """
-    return archive_run.replay_on_board(checked.archive, place, patience)
+    return archive_run.replay_on_board(checked.archive, address, patience)
 
 
 def replay_on_gpu(checked: CheckedModule, api: str) -> Verification:
@@ -351,11 +351,11 @@ def replay_on_gpu(checked: CheckedModule, api: str) -> Verification:
     return gpu_run.replay_on_gpu(checked.archive, api.lower())
 
 
-def replay_over_ssh(checked: CheckedModule, place: str, patience: float) -> Verification:
+def replay_over_ssh(checked: CheckedModule, destination: str, patience: float) -> Verification:
     """Run and time a module's stored test inputs on a Linux board, over SSH."""
     configure_sandbox()
     cache = from_environment().toolchain_cache
-    return archive_run.replay_over_ssh(checked.archive, place, patience, cache)
+    return archive_run.replay_over_ssh(checked.archive, destination, patience, cache)
 
 
 def verify_board_output_file(checked: CheckedModule, path: Path) -> Verification:

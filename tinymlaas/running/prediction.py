@@ -183,7 +183,7 @@ def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName
     names = tensors.classes
     is_only_output = len(tensors.outputs) == 1
     # The output is the position of the class among the names.
-    if first.name.endswith(class_names.PLACE) and names:
+    if first.name.endswith(class_names.INDEX_SUFFIX) and names:
         return np.array(names)[values[0]]
     # The output is the label itself, an integer.
     if _holds_class(first) and (is_only_output or first.name.endswith(_LABEL)):

@@ -78,8 +78,8 @@ def explain_unmounted(module: str) -> str | None:
     spec = importlib.util.find_spec(top) if top.isidentifier() else None
     if spec is None:
         return None
-    places = spec.submodule_search_locations or [spec.origin or ""]
-    folder = str(Path(next(iter(places))).parent)
+    locations = spec.submodule_search_locations or [spec.origin or ""]
+    folder = str(Path(next(iter(locations))).parent)
     python_path = os.environ.get("PYTHONPATH", "").split(os.pathsep)
     by = (
         " by PYTHONPATH"

@@ -99,10 +99,10 @@ def _walk_files(folder: Path, max_files: int) -> Iterator[tuple[str, str]]:
                     yield path, entry.path
 
 
-def _read_regular_file(place: str, path: str, max_bytes: int) -> bytes:
+def _read_regular_file(real_path: str, path: str, max_bytes: int) -> bytes:
     # O_NONBLOCK: a pipe that was just put there would block us.
     try:
-        descriptor = os.open(place, os.O_RDONLY | PLAIN | getattr(os, "O_NONBLOCK", 0))
+        descriptor = os.open(real_path, os.O_RDONLY | PLAIN | getattr(os, "O_NONBLOCK", 0))
     except OSError as error:
         raise CompilerCrashed(f"{path} cannot be read: {error.strerror}") from None
     with os.fdopen(descriptor, "rb") as file:

@@ -253,7 +253,9 @@ def _job_environment() -> dict[str, str]:
 def _start_server(
     modules: Sequence[str], environment: Mapping[str, str], log: Path
 ) -> subprocess.Popen[bytes]:
-    places = dict.fromkeys(("HOME", "TMPDIR", "USERPROFILE", "TEMP", "TMP"), str(log.parent))
+    folder_variables = dict.fromkeys(
+        ("HOME", "TMPDIR", "USERPROFILE", "TEMP", "TMP"), str(log.parent)
+    )
     with log.open("ab") as sink:
         return subprocess.Popen(
             [
@@ -264,7 +266,7 @@ def _start_server(
                 *modules,
             ],
             cwd=log.parent,
-            env={**environment, **places},
+            env={**environment, **folder_variables},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=sink,

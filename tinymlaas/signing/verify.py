@@ -177,10 +177,12 @@ def _check_built_in_sandbox(statement: Statement, *, required: bool) -> list[str
     sandbox = statement.predicate.build_definition.internal_parameters.sandbox
     if sandbox == SANDBOXED:
         return []
-    place = "outside the sandbox" if sandbox else "where its provenance names no sandbox"
+    circumstance = "outside the sandbox" if sandbox else "where its provenance names no sandbox"
     if required:
-        raise VerificationError(f"the module was built {place}, and --require-sandbox was given")
-    return [f"the module was built {place}"]
+        raise VerificationError(
+            f"the module was built {circumstance}, and --require-sandbox was given"
+        )
+    return [f"the module was built {circumstance}"]
 
 
 def _check_matches_manifest(archive: Archive, statement: Statement) -> None:

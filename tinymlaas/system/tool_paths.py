@@ -119,7 +119,7 @@ def _validate(text: str) -> Path:
             "all of it: name the toolchain's own folder"
         )
     for name in _PRIVATE:
-        if (place := os.environ.get(name)) and Path(place).resolve().is_relative_to(root):
+        if (setting := os.environ.get(name)) and Path(setting).resolve().is_relative_to(root):
             raise UsageError(
                 f"{VARIABLE} names {root}, which holds {name}, and sandboxed jobs could read all "
                 "of it: keep the toolchain in a separate folder"

@@ -277,9 +277,9 @@ class CortexM7(Pipeline):
         if now.kind is Kind.FLOAT_ACCUMULATE:
             self._unblocked = start + 1 + self._BLOCKED_CYCLES
         self._slot_free = start > before and length == 1 and now.kind not in _MULTIPLE_TRANSFERS
-        for place, register in enumerate(now.writes):
+        for position, register in enumerate(now.writes):
             self._results[register] = (
-                start + place // 2 if now.kind in _MULTIPLE_TRANSFERS else self._cycle,
+                start + position // 2 if now.kind in _MULTIPLE_TRANSFERS else self._cycle,
                 now,
             )
         return self._cycle - before

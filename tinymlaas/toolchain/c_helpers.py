@@ -33,7 +33,7 @@ static inline const char *{name}_class_name(int32_t i) {{
 """
 
 _CATEGORIES = """
-/* The categories of element {place} of input 0. Store one as a float, or NAN if it is missing. */
+/* The categories of element {position} of input 0. Store one as a float, or NAN if it is missing. */
 enum {tag} {{
 {members}
 }};
@@ -118,8 +118,8 @@ _SCORES_OUTPUT = """
 _BEST_BY_THRESHOLD = """
 /* The class by the model's own threshold, as in its label. It need not have the highest score. */
 static inline int32_t {name}_best_class(const void *output) {{
-  const float score = {real}(((const {macro}_TYPE *)output)[{decision.place}]);
-  return score >= {threshold} ? {decision.place} : 1 - {decision.place};
+  const float score = {real}(((const {macro}_TYPE *)output)[{decision.class_index}]);
+  return score >= {threshold} ? {decision.class_index} : 1 - {decision.class_index};
 }}
 """
 
@@ -128,7 +128,7 @@ _BEST_BY_LABEL = """
  * `output` must point to them in the arena, and not to a copy. */
 static inline int32_t {name}_best_class(const void *output) {{
   const void *label = (const uint8_t *)output - {macro}_OFFSET + {upper}_OUTPUT0_OFFSET;
-  return {to_place}(*(const {upper}_OUTPUT0_TYPE *)label);
+  return {to_index}(*(const {upper}_OUTPUT0_TYPE *)label);
 }}
 """
 
@@ -230,7 +230,7 @@ def class_code(
     return text + code.format(
         decision=decision,
         threshold=in_use.choose_threshold(Threshold.DECISION, f"{threshold:.8e}f"),
-        to_place=f"{name}_class_of_label" if labels else "(int32_t)",
+        to_index=f"{name}_class_of_label" if labels else "(int32_t)",
         name=name,
         upper=upper,
         number=scored,
@@ -257,7 +257,7 @@ def category_code(name: str, columns: Sequence[InputColumn]) -> str:
         # As a factor, the flag adds the member once or not at all.
         members += [(UNKNOWN_CATEGORY, "unknown")] * column.takes_unknown
         code += _CATEGORIES.format(
-            place=column.place,
+            position=column.place,
             tag=word.lower(),
             members=",\n".join(
                 f"  {_claim_name(used_names, word, text, number)} = {number}"

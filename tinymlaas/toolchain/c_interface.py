@@ -224,7 +224,7 @@ def generate_header(
 
     With `classes` or an anomaly `threshold`, it also has inline helper functions. `user_names` are
     the user's names for inputs and outputs, by those of the tensors. `labels` are the numbers by
-    which an output tells the `classes`, if these are not their places. `columns` are those of a
+    which an output tells the `classes`, if these are not their indices. `columns` are those of a
     table that do not hold plain numbers. A `decision` tells the best class. An updatable module has
     a `code_id`. For `readings` and `graph_scale`, see `readings_code`. An object detector with a
     `box_layout` gets a decoder.
@@ -392,10 +392,10 @@ def _all_tensor_macros(
     )
 
 
-def _tensor_macros(macro: str, tensor: ArenaTensor, place: int, in_use: WeightsInUse) -> str:
+def _tensor_macros(macro: str, tensor: ArenaTensor, position: int, in_use: WeightsInUse) -> str:
     """Return the macros with the prefix `macro` that describe one input or output.
 
-    `place` is its index among all inputs and outputs, by which new weights give it a new scale.
+    `position` is its index among all inputs and outputs, by which new weights give it a new scale.
     """
     spec = tensor.spec
     # The name comes from the model: it must not end the comment that contains it.
@@ -411,7 +411,7 @@ def _tensor_macros(macro: str, tensor: ArenaTensor, place: int, in_use: WeightsI
         *(f"#define {macro}_DIM{axis} {size}u" for axis, size in enumerate(spec.shape)),
     ]
     if spec.quantization is not None:
-        scale = in_use.choose("scale", place, c_float_literal(spec.quantization.scale))
-        zero_point = in_use.choose("zero_point", place, str(spec.quantization.zero_point))
+        scale = in_use.choose("scale", position, c_float_literal(spec.quantization.scale))
+        zero_point = in_use.choose("zero_point", position, str(spec.quantization.zero_point))
         lines += [f"#define {macro}_SCALE {scale}", f"#define {macro}_ZERO_POINT ({zero_point})"]
     return "\n".join(lines) + "\n"

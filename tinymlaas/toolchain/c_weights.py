@@ -124,9 +124,9 @@ class WeightsInUse:
             return linked
         return f"{self.name.upper()}_IN_USE({kind}, {key}, {linked})"
 
-    def choose_threshold(self, place: Threshold, linked: str) -> str:
-        """Return a C float expression for the threshold at `place`, whose default is `linked`."""
-        return self.choose("threshold", place.value, linked)
+    def choose_threshold(self, threshold: Threshold, linked: str) -> str:
+        """Return a C float expression for `threshold`, whose default is `linked`."""
+        return self.choose("threshold", threshold.value, linked)
 
     def declare(self) -> str:
         """Return the C declarations for an updatable module's header, such as its code id."""

@@ -109,9 +109,9 @@ class KernelLibrary:
         shared = _shared.get()
 
         def get_object(number: int) -> bytes:
-            place = f"{number + 1} of {len(sources)}"
+            progress = f"{number + 1} of {len(sources)}"
             compilation = self.plan_compile(sources[number], target)
-            return load_or_compile(compilation, cache, place, shared)
+            return load_or_compile(compilation, cache, progress, shared)
 
         # `bind_choice` tells the pool's threads whether this thread uses the sandbox.
         with ThreadPoolExecutor(max_workers=_JOBS) as pool:
@@ -119,9 +119,12 @@ class KernelLibrary:
 
 
 def load_or_compile(
-    compilation: Compilation, cache: Path | None, place: str = "", shared: ResultCache | None = None
+    compilation: Compilation,
+    cache: Path | None,
+    progress: str = "",
+    shared: ResultCache | None = None,
 ) -> bytes:
-    """Return the object of a source that no model changes; `place` says which of how many it is.
+    """Return the object of a source that no model changes; `progress` says which of how many it is.
 
     `shared` is asked only if this machine lacks the object, and gets only what is compiled now.
 
@@ -137,8 +140,10 @@ def load_or_compile(
     if shared is not None and (cached_object := shared.get(key)):
         object_cache.store_object(cache, key, cached_object)
         return cached_object
-    if place:
-        _log.debug("compiling kernel source %s: %s", place, posixpath.basename(compilation.source))
+    if progress:
+        _log.debug(
+            "compiling kernel source %s: %s", progress, posixpath.basename(compilation.source)
+        )
     new_object = sandbox.call(
         make_object,
         compilation.core,

@@ -205,10 +205,10 @@ def _write_settings(detector: Detector, mask: int, in_use: WeightsInUse) -> dict
     If the module's weights can be replaced (`can_change`), new weights may bring new settings.
     """
 
-    def count(place: Threshold, linked: int) -> str:
+    def count(setting: Threshold, linked: int) -> str:
         if not in_use.can_change:
             return f"{linked}u"
-        return f"((uint32_t){in_use.choose_threshold(place, f'{linked}.0f')})"
+        return f"((uint32_t){in_use.choose_threshold(setting, f'{linked}.0f')})"
 
     # C compilers warn of a literal that is too small for a float.
     threshold = repr(detector.threshold if abs(detector.threshold) > 1e-44 else 0.0)

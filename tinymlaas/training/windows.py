@@ -275,8 +275,8 @@ def draw_balanced(labels: Array, count: int, seed: int) -> Array:
     """Pick up to `count` random samples, evenly across the classes; return their sorted indices."""
     order = np.random.default_rng(seed).permutation(len(labels))
     order = order[np.argsort(labels[order], kind="stable")]
-    place_in_class = np.arange(len(order)) - np.searchsorted(labels[order], labels[order])
-    return np.sort(order[np.argsort(place_in_class, kind="stable")[:count]])
+    rank_in_class = np.arange(len(order)) - np.searchsorted(labels[order], labels[order])
+    return np.sort(order[np.argsort(rank_in_class, kind="stable")[:count]])
 
 
 def balance_weights(labels: Array) -> Array:

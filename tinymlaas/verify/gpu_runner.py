@@ -69,19 +69,19 @@ class Module:
 
     def __call__(self, *inputs: ArrayLike) -> list[NDArray[Any]]:
         """Run one inference. A quantised input takes its integers, not real numbers."""
-        places = self._tensor_views("inputs")
-        if len(inputs) != len(places):
-            raise ValueError(f"the module has {len(places)} input(s), not {len(inputs)}")
-        for place, array in zip(places, map(np.asarray, inputs), strict=True):
-            fits = place.dtype.kind == "f" or np.array_equal(array.astype(place.dtype), array)
-            if not fits or array.squeeze().shape not in (place.squeeze().shape, (place.size,)):
+        views = self._tensor_views("inputs")
+        if len(inputs) != len(views):
+            raise ValueError(f"the module has {len(views)} input(s), not {len(inputs)}")
+        for view, array in zip(views, map(np.asarray, inputs), strict=True):
+            fits = view.dtype.kind == "f" or np.array_equal(array.astype(view.dtype), array)
+            if not fits or array.squeeze().shape not in (view.squeeze().shape, (view.size,)):
                 raise ValueError(
-                    f"the input is {place.dtype}{list(place.shape)}, "
+                    f"the input is {view.dtype}{list(view.shape)}, "
                     f"not {array.dtype}{list(array.shape)}"
                 )
-            place[...] = array.reshape(place.shape)
+            view[...] = array.reshape(view.shape)
         (self._core or self._runner).run()
-        return [place.copy() for place in self._tensor_views("outputs")]
+        return [view.copy() for view in self._tensor_views("outputs")]
 
     def reset(self) -> None:
         """Forget all earlier inferences of a stream, for example after a gap in the data."""

@@ -97,9 +97,9 @@ def _match_rows(
     for row, (score, margin) in enumerate(zip(scores, measure_tie_margins(scores), strict=True)):
         is_tied = np.abs(scores[order[row:]] - score) <= margin
         is_tied[0] = True
-        tied_places = row + np.flatnonzero(is_tied)
-        distances = np.abs(reference[order[tied_places]] - module[row]).max(axis=1)
-        best = tied_places[distances.argmin()]
+        tied_rows = row + np.flatnonzero(is_tied)
+        distances = np.abs(reference[order[tied_rows]] - module[row]).max(axis=1)
+        best = tied_rows[distances.argmin()]
         order[[row, best]] = order[[best, row]]
         if not distances.min() <= _MAX_DISTANCE:
             return order, row

@@ -52,7 +52,7 @@ def assert_spread(known):
 @pytest.mark.parametrize("save", [np.savez, np.savez_compressed, as_table])
 def test_a_sorted_file_gives_samples_from_everywhere_and_all_of_a_rare_class(save):
     known = load_calibration(saved(save, x=numbered(2), labels=LABELS), "c", [spec(1, 2)], SCORES)
-    assert assert_spread(known).tolist() == list(known.places)
+    assert assert_spread(known).tolist() == list(known.file_indices)
     assert known.warnings == (
         "1,000 of the 10,000 samples were used, taken from all over the file",
     )
@@ -97,7 +97,7 @@ def test_of_a_huge_file_only_the_picked_samples_are_read(tmp_path, knows_model):
 def test_a_huge_compressed_file_says_which_part_was_used(monkeypatch):
     monkeypatch.setattr(file_formats, "_MAX_SCANNED", 5000 * 8)
     known = load_calibration(saved(np.savez_compressed, x=numbered(2)), "c", [spec(1, 2)], SCORES)
-    assert 4990 < known.places[-1] < 5000
+    assert 4990 < known.file_indices[-1] < 5000
     assert "from the first 5,000 only" in known.warnings[0]
 
 
@@ -158,5 +158,5 @@ def test_glitches_are_left_out_by_the_models_classes_and_named():
     outputs = [[np.float32([[0, 0, 1] if at == 3 else [1, 0, 0]])] for at in range(400)]
     known, kept = known.without_glitches(outputs, ["scores"])
     assert len(kept) == len(known.samples.samples) == 399
-    assert 8 not in known.places
+    assert 8 not in known.file_indices
     assert known.warnings[0].startswith("calibration sample 8 has values far beyond")

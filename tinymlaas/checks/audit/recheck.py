@@ -23,7 +23,7 @@ from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import parse_stored
-from tinymlaas.models.class_names import PLACE
+from tinymlaas.models.class_names import INDEX_SUFFIX
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.makers import list_build_components
@@ -145,8 +145,12 @@ def _recheck_archive(
     summary = job.task.summary
     io_specs = [tensor.spec for tensor in (*manifest.inputs, *manifest.outputs)]
     # Earlier versions gave an SVM with probabilities no output for its class. The name of that
-    # output, an index into the class names, ends in `PLACE`.
-    added = [spec for spec in summary.outputs[len(manifest.outputs) :] if spec.name.endswith(PLACE)]
+    # output, an index into the class names, ends in `INDEX_SUFFIX`.
+    added = [
+        spec
+        for spec in summary.outputs[len(manifest.outputs) :]
+        if spec.name.endswith(INDEX_SUFFIX)
+    ]
     if [(s.shape, s.dtype) for s in (*io_specs, *added)] != [
         (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
     ]:

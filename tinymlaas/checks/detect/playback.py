@@ -341,8 +341,10 @@ def _open_recording(source: RecordingSource) -> UserFile:
 
 
 def _to_row(source: RecordingSource, mark: MarkedEvent) -> IndexRow:
-    place = f"{source.marked_in}, line {mark.line:,}"
-    return IndexRow(source.name, start=mark.start, end=mark.end, clock=mark.clock, place=place)
+    location = f"{source.marked_in}, line {mark.line:,}"
+    return IndexRow(
+        source.name, start=mark.start, end=mark.end, clock=mark.clock, location=location
+    )
 
 
 def _label_events(

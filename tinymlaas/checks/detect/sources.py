@@ -164,9 +164,9 @@ def _find_recordings(
     files = {file.name: file for file in data_set.files}
     is_chosen = choice.index is not None or choice.pattern is not None
     if not is_chosen:
-        # A row that the user has marked as unused has a place in a list.
+        # A row that the user has marked as unused has a location in a list.
         unlisted = (
-            DataFile(data_set.root / x.file, x.file) for x in data_set.unused if not x.place
+            DataFile(data_set.root / x.file, x.file) for x in data_set.unused if not x.location
         )
         files |= {file.name: file for file in unlisted if _is_playable(file.path)}
     remarks += (x for x in data_set.notes if is_chosen or not isinstance(x, UnusedFiles))
@@ -215,7 +215,9 @@ def _cut_sound(source: RecordingSource, notes: FileNotes) -> Iterator[RecordingS
     )
 
     def find_part(piece: Piece) -> str:
-        return "all" if has_gaps and (piece.row.is_used or not piece.row.place) else piece.row.take
+        return (
+            "all" if has_gaps and (piece.row.is_used or not piece.row.location) else piece.row.take
+        )
 
     for name, group in groupby(pieces, find_part):
         if not name:

@@ -33,12 +33,12 @@ class BuildProgressReporter(NullJobObserver):
         self.progress = progress
         self._names: dict[str, str] = {}  # the candidate's name, by a task's action digest
         self._open: set[str] = set()  # the candidates whose end has not been reported yet
-        self._places: dict[str, int] = {}  # by action; see `request_position`
+        self._positions: dict[str, int] = {}  # by action; see `request_position`
         self._count = itertools.count()
 
     def request_position(self, action: str) -> int:
         """Return the position in which the scheduler requested a task; the lowest runs first."""
-        return self._places.get(action, 0)
+        return self._positions.get(action, 0)
 
     def task_progress(self, action: str, on_stage: Callable[[str], None]) -> _TaskStageReporter:
         """Return the `Progress` for a task's worker; `on_stage` also gets each stage."""
@@ -74,7 +74,7 @@ class BuildProgressReporter(NullJobObserver):
 
     def on_task_requested(self, job: FarmJob, item: WorkItem) -> None:
         """Record a new task's order and display name; see `JobObserver.on_task_requested`."""
-        self._places[item.digest] = next(self._count)
+        self._positions[item.digest] = next(self._count)
         if item.runs_compiler:
             # A candidate that was held back at first was not announced with the plan.
             self._register_candidate(job, item)

@@ -30,7 +30,7 @@ class Workers:
     """A `scheduler.ports.PoolSender` that runs the tasks of all pools locally, two at a time.
 
     `start_queued_tasks` starts the tasks that were sent: of those sent together, the one with the
-    lowest `place` goes first. Threads start with the first task.
+    lowest `position_of` goes first. Threads start with the first task.
     """
 
     def __init__(
@@ -38,19 +38,19 @@ class Workers:
         do: Callable[[PoolTask], TaskEnd],
         find_result: Callable[[PoolTask], TaskEnd | None],
         tell: Callable[[bytes], None],
-        place: Callable[[str], int],
+        position_of: Callable[[str], int],
         on_crash: Callable[[BaseException], None],
     ) -> None:
         """Run tasks with `do`, unless `find_result` has their result.
 
         `tell` gets each encoded result.
-        `place` returns the priority of a task's action digest; the lowest runs first.
+        `position_of` returns the priority of a task's action digest; the lowest runs first.
         `on_crash` gets the error that has ended a thread, whose task is then never answered.
         """
         self._do = do
         self._known = find_result
         self._tell = tell
-        self._place = place
+        self._position_of = position_of
         self._on_crash = on_crash
         self._condition = threading.Condition()
         # Both queues hold (priority, serial number, task). A task stays in `_sent` until
@@ -73,7 +73,7 @@ class Workers:
         end = self._known(task)
         if end is None:
             with self._condition:
-                self._sent.append((self._place(task.action), next(self._count), task))
+                self._sent.append((self._position_of(task.action), next(self._count), task))
         else:
             self._answered_from_store = True
             self._report_task_end(end)

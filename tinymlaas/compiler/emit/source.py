@@ -246,8 +246,10 @@ def emit(module: ModuleSource) -> str:
     ]
     if module.init_name:
         setup = (*_init_state(module), *_emit_history_priming(module))
-        place = 0 if state_check else 1  # the entry's state check calls setup, so define it first
-        functions.insert(place, _c_function(module, module.init_name, setup))
+        position = (
+            0 if state_check else 1
+        )  # the entry's state check calls setup, so define it first
+        functions.insert(position, _c_function(module, module.init_name, setup))
     return "".join(parts + functions)
 
 

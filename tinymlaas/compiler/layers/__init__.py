@@ -320,7 +320,7 @@ class ResizeNearestLayer(Layer):
 class BilinearLayer(Layer):
     """RESIZE_BILINEAR of int8 with 10 fraction bits.
 
-    `rows` and `columns` are, for each output place, (lower, upper, weight of upper in 1/1024).
+    `rows` and `columns` are, for each output position, (lower, upper, weight of upper in 1/1024).
     """
 
     input_shape: tuple[int, int, int, int]

@@ -61,11 +61,10 @@ class Context:
         outputs: Iterable[Tensor] | None = None,
     ) -> None:
         """Append a step, by default from the operator's first input to all its outputs."""
-        # `place` is the operator's index in the model's file.
-        origin = f"{self.operator_label} {self.operator.origin.place}"
+        origin = f"{self.operator_label} {self.operator.origin.index}"
         read = self.tensor_ids(self.operator.inputs[:1] if inputs is None else inputs)
         written = self.tensor_ids(self.operator.outputs if outputs is None else outputs)
-        self.steps.append(Step(layer, read, written, origin, self.operator.origin.place))
+        self.steps.append(Step(layer, read, written, origin, self.operator.origin.index))
 
     def tensor_ids(self, tensors: Iterable[Tensor]) -> tuple[int, ...]:
         """Return the numbers that `tensors` have as values of the program."""

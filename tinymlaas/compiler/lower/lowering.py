@@ -35,7 +35,7 @@ def lower(
 
     With `fold`, operators on constants are computed now. So weights may come from such an operator.
     With `foreign`, an operator that cannot be lowered becomes a `DelegatedLayer`, and so do those
-    whose place in the file it gives a reason for. `extra_lowerings` has lowerings for the caller's
+    whose index in the file it gives a reason for. `extra_lowerings` has lowerings for the caller's
     kernels.
 
     Raises:
@@ -79,12 +79,12 @@ def _build_program(
     for operator in graph.operators:
         context = Context(graph, operator, numbering, variables)
         # The operator's index in the model's file.
-        place = operator.origin.place
-        reason = (foreign or {}).get(place) or _lower_operator(context, extra_lowerings)
+        index = operator.origin.index
+        reason = (foreign or {}).get(index) or _lower_operator(context, extra_lowerings)
         if reason is None:
             steps += _fold_constant_steps(context) if fold else context.steps
         elif foreign is None or not operator.outputs:
-            reasons.append(f"operator {place} ({context.operator_label}): {reason}")
+            reasons.append(f"operator {index} ({context.operator_label}): {reason}")
             on_refusal(operator.origin)
         else:
             steps.append(_delegated_operator_step(context, reason))
@@ -152,11 +152,11 @@ def _delegated_operator_step(context: Context, reason: str) -> Step:
     operator = context.operator
     # FOREIGN is an operator that the model's reader has already marked so.
     if operator.name == "FOREIGN":
-        context.add(DelegatedLayer(operator.origin.place, **operator.options), operator.inputs)
+        context.add(DelegatedLayer(operator.origin.index, **operator.options), operator.inputs)
     else:
         read = [x for x in operator.inputs if x is not ABSENT and x.data is None]
         layer = DelegatedLayer(
-            index=operator.origin.place,
+            index=operator.origin.index,
             reason=reason,
             reads=context.tensor_ids(read),
             writes=context.tensor_ids(operator.outputs),

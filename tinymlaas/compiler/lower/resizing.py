@@ -21,16 +21,18 @@ from tinymlaas.contract.tensors import DType
 _FRACTION = 1 << 10  # stands for 1: bilinear positions and weights have 10 fraction bits
 
 
-def _shapes(context: Context, places: type[np.integer[Any]], dtype: DType) -> tuple[Shape4, Shape4]:
+def _shapes(
+    context: Context, index_type: type[np.integer[Any]], dtype: DType
+) -> tuple[Shape4, Shape4]:
     """Check a resize of `dtype` elements, and return its input and output shapes.
 
-    `places` is the integer type in which the layer's tables store row and column indices.
+    `index_type` is the integer type in which the layer's tables store row and column indices.
     """
     context.check_arity(2)
     source = as_nhwc(context.input())
     target = as_nhwc(context.output())
     context.check_shapes((source[0], *context.const_ints(1, "size"), source[3]) == target)
-    max_side = int(np.iinfo(places).max)  # of the tables
+    max_side = int(np.iinfo(index_type).max)  # of the tables
     if max(*source[1:3], *target[1:3]) > max_side:
         raise CannotLower(f"{source} and {target} have more than {max_side:,} rows or columns")
     require = require_type if dtype is DType.FLOAT32 else require_affine

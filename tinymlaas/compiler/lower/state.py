@@ -64,7 +64,7 @@ def call_once(context: Context) -> None:
         data = operator.inputs[1].data if operator.name == ASSIGN else None
         if data is None:
             raise CannotLower(
-                f"its {operator.name} {operator.origin.place} does not assign a constant"
+                f"its {operator.name} {operator.origin.index} does not assign a constant"
             )
         context.variables.set_initial_value(context.variables.used_by(graph, operator), data)
 

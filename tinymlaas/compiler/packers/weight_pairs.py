@@ -97,17 +97,17 @@ def room_for_corrections(weights: Int8) -> int:
 
 
 def append_corrections(
-    blocks: Words, size: int, wrapped: Array, place: Callable[[Array], Array] = np.asarray
+    blocks: Words, size: int, wrapped: Array, position: Callable[[Array], Array] = np.asarray
 ) -> Words:
     """Append to each block of `size` channels a list of the weights that the kernel must correct.
 
     `wrapped` marks those weights: they are −128, but count as +128 once packed. A list has its
-    length, and then a word for each weight: 8 times the `place` of its index in the row, plus its
-    channel in the block.
+    length, and then a word for each weight: 8 times the `position` of its index in the row, plus
+    its channel in the block.
     """
     channels = interleave(size, np.arange(len(wrapped), dtype=np.uint32)[:, None, None])
     stream: list[Words] = []
     for block, block_channels in zip(blocks, channels, strict=True):
         channel, tap = np.nonzero(wrapped[block_channels])
-        stream += block, as_words(np.append(len(tap), 8 * place(tap) + channel))
+        stream += block, as_words(np.append(len(tap), 8 * position(tap) + channel))
     return np.concatenate(stream)

@@ -101,7 +101,7 @@ def _find_groups(program: Program) -> Iterator[list[Step]]:
         for member in (step, *(other_step for other in smaller_groups for other_step in other)):
             group.append(member)
             groups[member.outputs[0]] = group
-    step_indices = {step: place for place, step in enumerate(program.steps)}
+    step_indices = {step: position for position, step in enumerate(program.steps)}
     for group in {id(members): members for members in groups.values()}.values():
         yield sorted(group, key=step_indices.__getitem__)
 

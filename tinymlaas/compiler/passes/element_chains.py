@@ -112,9 +112,9 @@ def _build_step(program: Program, members: Sequence[Step]) -> Step | None:
     if len(shapes) > 1 or not inputs:
         return None
     shape = shapes.pop() if shapes else (prod(output.shape),)
-    places = [*inputs, *((number, None) for number in results)]
+    sources = [*inputs, *((number, None) for number in results)]
     links = tuple(
-        Link(layer, tuple(x if isinstance(x, Scalar) else places.index(x) for x in operands))
+        Link(layer, tuple(x if isinstance(x, Scalar) else sources.index(x) for x in operands))
         for layer, operands in operand_lists
     )
     input_strides = tuple(strides or contiguous(shape) for _, strides in inputs)

@@ -48,21 +48,21 @@ def renumber(program: Program) -> Program:
 
 
 def list_steps(program: Program, prefix: str = "") -> Iterator[tuple[str, Program, Step]]:
-    """Yield each layer's place (such as ``l3``), program and step, including those inside loops."""
+    """Yield each layer's path (such as ``l3``), program and step, including those inside loops."""
     for index, step in enumerate(program.steps):
         yield f"{prefix}l{index}", program, step
         if isinstance(step.layer, LoopLayer):
             yield from list_steps(renumber(step.layer.body), f"{prefix}l{index}_")
 
 
-def find_places(program: Program) -> dict[str, object]:
+def index_by_path(program: Program) -> dict[str, object]:
     """Map names such as ``l3`` and ``t5`` to the layers and tensors of a renumbered program."""
-    places: dict[str, object] = {f"t{n}": value for n, value in program.values.items()}
-    for place, owner, step in list_steps(program):
+    by_path: dict[str, object] = {f"t{n}": value for n, value in program.values.items()}
+    for path, owner, step in list_steps(program):
         # A tensor in a loop's body gets the loop's prefix, as in `l3_t5`.
-        places[place], prefix = step.layer, place[: place.rindex("l")]
-        places |= {f"{prefix}t{n}": owner.values[n] for n in (*step.inputs, *step.outputs)}
-    return places
+        by_path[path], prefix = step.layer, path[: path.rindex("l")]
+        by_path |= {f"{prefix}t{n}": owner.values[n] for n in (*step.inputs, *step.outputs)}
+    return by_path
 
 
 def describe_interface(program: Program) -> dict[str, str]:
@@ -74,7 +74,7 @@ def describe_interface(program: Program) -> dict[str, str]:
 
 
 def describe_layer(
-    place: str, program: Program, step: Step, *, trained: tuple[str, ...] | None = None
+    path: str, program: Program, step: Step, *, trained: tuple[str, ...] | None = None
 ) -> LayerSignature:
     """Describe a step's architecture, so that a retrained model can be compared with it.
 
@@ -86,7 +86,7 @@ def describe_layer(
     fields = _describe_tensors(program, step.inputs, step.outputs)
     fields |= dict(_describe(layer, "", trained))
     kind = type(layer).__name__.removesuffix("Layer")
-    return LayerSignature(place=place, kind=kind, trained=trained, fields=fields)
+    return LayerSignature(place=path, kind=kind, trained=trained, fields=fields)
 
 
 def _describe_tensors(

@@ -1,7 +1,8 @@
 """Makes the constants of an updatable module from a model, by the module's stored layout.
 
 An updatable module keeps all trained values in one replaceable block. For each array in it, the
-layout names a *packer*, the function that made it, and a *place*: a layer or tensor, as in ``l3``.
+layout names a *packer*, the function that made it, and the *path* of a layer or tensor, as in
+``l3``.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from tinymlaas.compiler.packers.registry import CannotPack, all_packers
 from tinymlaas.compiler.updatable.architecture import (
     describe_interface,
     describe_layer,
-    find_places,
+    index_by_path,
     list_steps,
     renumber,
 )
@@ -42,10 +43,10 @@ def encode_constants(layout: WeightsLayout, program: Program) -> bytes:
     """
     program = renumber(program)
     _check_architecture(layout, program)
-    places = find_places(program)
+    by_path = index_by_path(program)
     packers = all_packers()
     block = bytearray(layout.size)
-    names = {place: _name_layer(place, step) for place, _, step in list_steps(program)}
+    names = {path: _name_layer(path, step) for path, _, step in list_steps(program)}
     for packed in layout.packed:
         if packed.packer not in packers:
             raise UnsupportedModel(
@@ -54,7 +55,7 @@ def encode_constants(layout: WeightsLayout, program: Program) -> bytes:
             )
         name = names.get(packed.place, "a constant")
         try:
-            arrays = packers[packed.packer](places[packed.place], **packed.parameters)
+            arrays = packers[packed.packer](by_path[packed.place], **packed.parameters)
         except CannotPack as error:
             raise OtherArchitecture(f"{name}: {error}", error.remedy) from error
         for key, stored in packed.arrays.items():
@@ -74,11 +75,11 @@ def _check_architecture(layout: WeightsLayout, program: Program) -> None:
     for expected, located in zip_longest(layout.layers, list_steps(program)):
         if located is None:
             raise OtherArchitecture(f"it ends before the module's {expected.kind} layer")
-        place, owner, step = located
-        name = _name_layer(place, step)
+        path, owner, step = located
+        name = _name_layer(path, step)
         if expected is None:
             raise OtherArchitecture(f"the module ends before {name}")
-        actual = describe_layer(place, owner, step, trained=expected.trained)
+        actual = describe_layer(path, owner, step, trained=expected.trained)
         if (actual.place, actual.kind) != (expected.place, expected.kind):
             raise OtherArchitecture(f"{name} is {actual.kind}, and the module's {expected.kind}")
         _compare(name, actual.fields, expected.fields)
@@ -95,6 +96,6 @@ def _compare(name: str, actual: dict[str, str], expected: dict[str, str]) -> Non
             )
 
 
-def _name_layer(place: str, step: Step) -> str:
-    """Name a layer for messages; the place ``l3_l1``, inside a loop, becomes "layer 3.1"."""
-    return f"layer {place.replace('l', '').replace('_', '.')} ({step.origin})"
+def _name_layer(path: str, step: Step) -> str:
+    """Name a layer for messages; the path ``l3_l1``, inside a loop, becomes "layer 3.1"."""
+    return f"layer {path.replace('l', '').replace('_', '.')} ({step.origin})"

@@ -1,8 +1,9 @@
 """Places the constants of an updatable module in one block, and records how they were made.
 
 An *updatable* module can take retrained weights without new code. A *packer* is the function that
-makes a kernel's arrays from a layer or tensor, which its *place* names, such as ``l3`` or ``t5``.
-*Fixed* constants do not depend on the training, and stay out of the block.
+makes a kernel's arrays from a layer or tensor, which its *path* names, such as ``l3`` or ``t5``.
+The stored key of a path is ``place``. *Fixed* constants do not depend on the training, and stay out
+of the block.
 
 The bytes between arrays are zero. Tensors are numbered in the order of first use.
 """
@@ -28,7 +29,7 @@ from tinymlaas.contract.module.weights_layout import (
 )
 
 # A layer's constants begin with its function's name. Those of a tensor end with its number.
-_PLACE = re.compile(r"((?:_l\d+)*)(?:_tensor(\d+))?")
+_PATH = re.compile(r"((?:_l\d+)*)(?:_tensor(\d+))?")
 
 
 @dataclass(frozen=True)
@@ -56,18 +57,18 @@ def lay_out_block(
     """
     offsets = dict[str, int]()
     content = bytearray()
-    # The arrays of each packer's call, by (place, packer, parameters as JSON).
+    # The arrays of each packer's call, by (path, packer, parameters as JSON).
     packed: dict[tuple[str, str, str], dict[str, StoredArray]] = {}
     for constant in constants:
         if constant.fixed:
             continue
         data = constant.data
         packing = constant.packing
-        match = _PLACE.match(constant.name, len(entry))
+        match = _PATH.match(constant.name, len(entry))
         if packing is None or match is None:
             raise Failure(f"the constant {constant.name} of an updatable module has no packer")
-        place = (match[1] + (f"_t{match[2]}" if match[2] else "")).lstrip("_")
-        arrays = packed.setdefault((place, packing.packer, packing.parameters), {})
+        path = (match[1] + (f"_t{match[2]}" if match[2] else "")).lstrip("_")
+        arrays = packed.setdefault((path, packing.packer, packing.parameters), {})
         if packing.key not in arrays:
             # A `paired` constant is read two words at a time. A `lined` one begins a cache line.
             alignments = (
@@ -86,11 +87,11 @@ def lay_out_block(
         options=dict(options),
         interface=describe_interface(program),
         layers=tuple(
-            describe_layer(place, owner, step) for place, owner, step in list_steps(program)
+            describe_layer(path, owner, step) for path, owner, step in list_steps(program)
         ),
         packed=tuple(
-            PackedArrays(place=place, packer=packer, parameters=json.loads(text), arrays=arrays)
-            for (place, packer, text), arrays in packed.items()
+            PackedArrays(place=path, packer=packer, parameters=json.loads(text), arrays=arrays)
+            for (path, packer, text), arrays in packed.items()
         ),
         size=len(content),
     )

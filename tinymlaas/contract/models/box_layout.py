@@ -111,7 +111,7 @@ class BoxLayout(Model):
         def name(number: int) -> str:
             return f"output {output_names[number][:_MAX_NAME_CHARS]!r}"
 
-        def place(part: OutputChannels) -> str:
+        def describe_source(part: OutputChannels) -> str:
             return "" if part.output == self.main_output else f" in {name(part.output)}"
 
         class_count = self.scores.count
@@ -124,9 +124,9 @@ class BoxLayout(Model):
         parts = [f"{_ORDER_TEXTS[self.order]} in {'shares of 1' if self.in_shares else 'pixels'}"]
         if self.objectness is not None:
             parts.append("an objectness")
-        parts.append(scores + place(self.scores))
+        parts.append(scores + describe_source(self.scores))
         if self.class_numbers is not None:
-            parts.append(f"a class number{place(self.class_numbers)}")
+            parts.append(f"a class number{describe_source(self.class_numbers)}")
         contents = f"{', '.join(parts[:-1])}, and {parts[-1]}"
         return f"{name(self.main_output)} has {self.candidates:,} boxes, each with {contents}"
 

@@ -67,9 +67,9 @@ class GraphFacts(Model):
     # Whether the metadata is that of YOLOv8 or a successor, which have no objectness.
     lacks_objectness: bool = omittable(False)
 
-    def list_runs(self, output: int, place: ChannelPlace) -> tuple[ColumnRun, ...]:
+    def list_runs(self, output: int, axis: ChannelPlace) -> tuple[ColumnRun, ...]:
         """Return the columns of the output with this number, or nothing if they are unknown."""
-        return self.outputs[output].get(place, ()) if output < len(self.outputs) else ()
+        return self.outputs[output].get(axis, ()) if output < len(self.outputs) else ()
 
 
 def slice_runs(runs: Sequence[ColumnRun], first: int, count: int) -> list[ColumnRun]:

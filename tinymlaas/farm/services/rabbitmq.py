@@ -222,7 +222,7 @@ def _environment(folder: Path, amqp: int, distribution: int, mapper: int) -> dic
 
 # Each quorum queue records in a file the folder that it was made in: as an Erlang string or, if the
 # path is not ASCII, as a list of code points.
-_PLACE = re.compile(rb'(data_dir\s*=>\s*)("(?:[^"\\]|\\.)*"|\[[0-9,\s]*\])')
+_DATA_DIR_SETTING = re.compile(rb'(data_dir\s*=>\s*)("(?:[^"\\]|\\.)*"|\[[0-9,\s]*\])')
 
 
 def _update_queue_paths(data: Path) -> None:
@@ -236,8 +236,8 @@ def _update_queue_paths(data: Path) -> None:
         quoted = queues_folder.replace("\\", "\\\\").replace('"', '\\"')
         term = f'"{quoted}"' if plain else str([*map(ord, queues_folder)])
         old_config = file.read_bytes()
-        new_config = _PLACE.sub(
-            lambda place_match, term=term: place_match[1] + term.encode(),  # type: ignore[misc]
+        new_config = _DATA_DIR_SETTING.sub(
+            lambda setting, term=term: setting[1] + term.encode(),  # type: ignore[misc]
             old_config,
         )
         if new_config != old_config:

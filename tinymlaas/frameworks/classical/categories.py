@@ -128,7 +128,7 @@ def number_categories(model: Any, count: int) -> NumberedModel:
     )
     uses = trace_columns(numbered.model, count)
     numbered.dropped = sorted(set(range(count)).difference(*(sources for _, sources in uses)))
-    for step, sources in uses:  # first, since trees know a category by its place in their own list
+    for step, sources in uses:  # first, since trees know a category by its index in their own list
         _add_tree_categories(numbered, step, sources)
     for step, sources in uses:
         if is_kind(step, *ENCODERS):

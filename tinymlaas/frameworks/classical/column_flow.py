@@ -72,5 +72,5 @@ def _trace_step(step: Any, sources: Sources, uses: list[tuple[Any, Sources]]) ->
     return ()
 
 
-def _pick(sources: Sources, places: Sequence[int]) -> Sources:
-    return [sources[place] if place < len(sources) else None for place in places]
+def _pick(sources: Sources, columns: Sequence[int]) -> Sources:
+    return [sources[column] if column < len(sources) else None for column in columns]

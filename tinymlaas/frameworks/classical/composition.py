@@ -4,8 +4,8 @@ Each innermost estimator is exported with all steps before it, as if it were the
 that repeat, such as those of a scaler before an ensemble, are kept once.
 
 An exported classifier has two outputs: its label (0), and its probabilities or scores (1). A
-regressor or a transformer has only its values (0). A class's *index*, also called its *place*, is
-its position in the estimator's ``classes_``.
+regressor or a transformer has only its values (0). A class's *index* is its position in the
+estimator's ``classes_``.
 
 `unwrap` flattens a model into an `Unwrapped`: its `steps`, of which `last` is the final estimator,
 any decision `threshold`, and the transformers of a regressor's `targets`.
@@ -186,11 +186,11 @@ class Composer:
             score = score if threshold.positive else nodes.add("Neg", score)
         # The comparison must be true for class 1, which wins if class 0 stays below its threshold.
         operator = "GreaterOrEqual" if threshold.positive else "Less"
-        return self._to_place(
+        return self._to_class_index(
             nodes.add(operator, score, nodes.constant(nudge_threshold(threshold)))
         )
 
-    def _to_place(self, is_second: str) -> str:
+    def _to_class_index(self, is_second: str) -> str:
         """Convert the boolean `is_second` to the class index 0 or 1."""
         class_index = self.nodes.add("Cast", is_second, to=_INT64)
         return self.nodes.add("Reshape", class_index, self.nodes.constant([1], np.int64))
@@ -222,7 +222,7 @@ class Composer:
         )
         if len(model.estimators_) == 1:
             border = nodes.constant(0.0 if method == "decision_function" else 0.5 + _ROUNDING)
-            return self._to_place(nodes.add("Greater", scores, border))
+            return self._to_class_index(nodes.add("Greater", scores, border))
         # In a tie, scikit-learn 1.6 takes the last class. Later versions iterate in reverse.
         takes_last = "reversed" not in type(model).predict.__code__.co_names
         return nodes.add("ArgMax", scores, axis=1, keepdims=0, select_last_index=int(takes_last))

@@ -340,7 +340,7 @@ def _add_label(export: _Export, predictor: Predictor, value: str, classes: Any) 
     # A module cannot output text or a fraction as its label, so it gives the class's index. A
     # suffix of the output's name says so.
     is_index = classes is not None and class_numbers(classes) is None
-    name = _LABEL + class_names.PLACE if is_index else _LABEL
+    name = _LABEL + class_names.INDEX_SUFFIX if is_index else _LABEL
     compute = partial(predictor.predict_labels, classes)
     export.outputs.append((value, Prediction(name, "predict", compute, exact=True)))
     export.classes = classes

@@ -221,9 +221,9 @@ def _scale_selected(scale: Scaling, selected: list[int], count: int, values: Arr
     return np.asarray(scale(full_rows)[:, selected])
 
 
-def _scale_slice(scale: Scaling, places: slice, values: Array) -> Array:
+def _scale_slice(scale: Scaling, columns: slice, values: Array) -> Array:
     values = values.copy()
-    values[:, places] = scale(values[:, places])
+    values[:, columns] = scale(values[:, columns])
     return values
 
 

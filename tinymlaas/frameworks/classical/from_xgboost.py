@@ -120,7 +120,7 @@ def _read_node(
     if left < 0:  # a leaf, which keeps its value in the place of a threshold
         values = [tree["split_conditions"][node]]
         if (size := int(tree["tree_param"]["size_leaf_vector"])) > 1:
-            # Since 3.2 such leaves have a list of their own, and `right` is the place in it.
+            # Since 3.2 such leaves have a list of their own, and `right` is the index in it.
             name, row = (
                 ("leaf_weights", right) if "leaf_weights" in tree else ("base_weights", node)
             )

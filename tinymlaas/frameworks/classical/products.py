@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tinymlaas.frameworks.classical.readings import Scaling, place_thresholds
+from tinymlaas.frameworks.classical.readings import Scaling, convert_thresholds
 from tinymlaas.models.arrays import Array
 
 _CODES = np.arange(-2.0, 8.0)  # the values that the other factors may have before scaling
@@ -100,7 +100,7 @@ class Products:
 
     def _unscale(self, values: Array) -> Array:
         """Invert `scale`: return the largest float32 inputs that scale to at most `values`."""
-        return place_thresholds(values, self.scale, double=False, data_side=0).astype(float)
+        return convert_thresholds(values, self.scale, double=False, data_side=0).astype(float)
 
     def _apply(self, function: Scaling, columns: Array, values: Array) -> Array:
         """Apply a column-wise `function` to `values`, where `values[i]` is from `columns[i]`."""

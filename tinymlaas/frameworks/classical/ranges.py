@@ -17,7 +17,7 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical import tree_estimators
 from tinymlaas.frameworks.classical.folding import is_scaler
-from tinymlaas.frameworks.classical.readings import place_thresholds, round_down
+from tinymlaas.frameworks.classical.readings import convert_thresholds, round_down
 from tinymlaas.frameworks.classical.tree_model import TreeModel
 from tinymlaas.frameworks.classical.wrappers import unwrap
 from tinymlaas.models.arrays import Array
@@ -87,9 +87,9 @@ def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
     for number, values in trees.thresholds().items():
         feature = features[number]
         column = np.unique(values)[:, None]
-        placed = place_thresholds(column, None, double=trees.double, data_side=trees.data_side)
-        is_unmoved = placed == round_down(column)
-        feature.edges += placed[is_unmoved].tolist()
+        converted = convert_thresholds(column, None, double=trees.double, data_side=trees.data_side)
+        is_unmoved = converted == round_down(column)
+        feature.edges += converted[is_unmoved].tolist()
         feature.rounded |= not is_unmoved.all()
         feature.thresholds += values
         feature.cover(feature.thresholds)

@@ -51,7 +51,7 @@ def list_origins(rows: Array) -> Iterator[Array]:
         yield np.where(rounded, written, _lean(rows, side))
 
 
-def place_thresholds(
+def convert_thresholds(
     thresholds: Array, scale: Scaling | None, *, double: bool, data_side: int
 ) -> Array:
     """Convert trees' `thresholds` into float32 ones that apply to a module's unscaled inputs.

@@ -131,11 +131,11 @@ def _simplify(model: Any, *, is_last: bool = True) -> Any:
     return replace(unwrapped, steps=tuple(steps)).model
 
 
-def _name_inputs(branch: Any, parent: Any, places: list[int]) -> None:
+def _name_inputs(branch: Any, parent: Any, columns: list[int]) -> None:
     """Tell a user's transformer that begins a `branch` its columns; few of them record these."""
     for _, first in unwrap(branch, is_last=False).steps[:1]:
         if is_users_transformer(first) and hasattr(parent, "feature_names_in_"):
-            first.feature_names_in_ = parent.feature_names_in_[places]
+            first.feature_names_in_ = parent.feature_names_in_[columns]
 
 
 def _simplify_step(step: Any, *, is_last: bool) -> Any:

@@ -117,9 +117,9 @@ def add_inverse(nodes: Builder, transformer: Any, x: str) -> str:
     return x
 
 
-def add_columns(nodes: Builder, x: str, places: Any) -> str:
-    """Add an ONNX Gather of the columns at `places` of the row `x`; return its result's name."""
-    return nodes.add("Gather", x, nodes.constant(places, np.int64), axis=1)
+def add_columns(nodes: Builder, x: str, indices: Any) -> str:
+    """Add an ONNX Gather of the columns at `indices` of the row `x`; return its result's name."""
+    return nodes.add("Gather", x, nodes.constant(indices, np.int64), axis=1)
 
 
 def _columns(step: Any) -> range:

@@ -16,7 +16,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical.products import Products
-from tinymlaas.frameworks.classical.readings import LARGEST, Scaling, place_thresholds, round_down
+from tinymlaas.frameworks.classical.readings import LARGEST, Scaling, convert_thresholds, round_down
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.nodes import Builder
 
@@ -242,26 +242,28 @@ class TreeModel:
         random_leaves = np.random.default_rng(0).permutation(np.unique(positions))[:limit]
         return list(dict.fromkeys((*extreme_leaves, *random_leaves)))[:limit]
 
-    def _place_thresholds(self, inputs: TreeInputs) -> Array:
+    def _convert_thresholds(self, inputs: TreeInputs) -> Array:
         """Return the float32 value of each node."""
         values = np.array(self._lists["nodes_values"])
         has_threshold = np.array(self._lists["nodes_modes"]) == "BRANCH_LEQ"
         features = np.array(self._lists["nodes_featureids"])[has_threshold]
         comparison: dict[str, Any] = {"double": self.double, "data_side": self.data_side}
-        placed = move_thresholds(
+        converted = move_thresholds(
             features, values[has_threshold], self.features, inputs.scale, **comparison
         )
         # Training values may lie right at a threshold. If the module computes the feature, the
         # threshold is moved away from them by more than that computation's error.
         largest = np.zeros(self.features)
-        np.maximum.at(largest, features, np.where(np.abs(placed) < LARGEST, np.abs(placed), 0))
+        np.maximum.at(
+            largest, features, np.where(np.abs(converted) < LARGEST, np.abs(converted), 0)
+        )
         margins = np.where(inputs.exact, 0, _ROUNDING * largest)
-        placed = placed - self.data_side * margins[features]
+        converted = converted - self.data_side * margins[features]
         if inputs.products:
-            placed = inputs.products.settle_ties(
-                features, values[has_threshold], placed, **comparison
+            converted = inputs.products.settle_ties(
+                features, values[has_threshold], converted, **comparison
             )
-        values[has_threshold] = placed
+        values[has_threshold] = converted
         return np.asarray(round_down(values))
 
     def write(self, nodes: Builder, x: str, inputs: TreeInputs | None = None) -> str:
@@ -301,7 +303,7 @@ class TreeModel:
         # An input scales to 0 if it is above the last one that gives a negative number, and at most
         # the last one that gives 0.
         limits = np.full((2, self.features), [[-np.finfo(np.float32).smallest_subnormal], [0.0]])
-        below, last = place_thresholds(limits, scale, double=False, data_side=0)
+        below, last = convert_thresholds(limits, scale, double=False, data_side=0)
         is_above = nodes.add("Greater", x, nodes.constant(below))
         return nodes.add("And", is_above, nodes.add("LessOrEqual", x, nodes.constant(last)))
 
@@ -310,7 +312,7 @@ class TreeModel:
 
         attributes: dict[str, Any] = {
             **self._lists,
-            "nodes_values": self._place_thresholds(inputs).tolist(),
+            "nodes_values": self._convert_thresholds(inputs).tolist(),
             "n_targets": self.width * (1 + self.linear * self.features),
             "aggregate_function": "AVERAGE" if self.average else "SUM",
         }
@@ -331,7 +333,7 @@ def move_thresholds(
     double: bool = False,
     data_side: int = 0,
 ) -> Array:
-    """Return the float32 thresholds on a module's inputs; see `readings.place_thresholds`.
+    """Return the float32 thresholds on a module's inputs; see `readings.convert_thresholds`.
 
     Each of the `values` is a threshold of one of the `features`, of which there are `count`.
     """
@@ -343,9 +345,9 @@ def move_thresholds(
     rows = np.arange(len(pairs)) - np.searchsorted(columns, columns)
     matrix = np.zeros((rows.max() + 1, count))
     matrix[rows, columns] = pairs[:, 1]
-    placed = place_thresholds(matrix, scale, double=double, data_side=data_side)
+    converted = convert_thresholds(matrix, scale, double=double, data_side=data_side)
     # A threshold at the largest float only separates missing values from numbers, so it stays.
-    return np.where(values >= LARGEST, LARGEST, placed[rows, columns][pair_of_value.ravel()])
+    return np.where(values >= LARGEST, LARGEST, converted[rows, columns][pair_of_value.ravel()])
 
 
 def add_link(nodes: Builder, scores: str, link: Link) -> str:

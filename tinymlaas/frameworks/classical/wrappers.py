@@ -111,11 +111,11 @@ def list_members(step: Any) -> list[tuple[Any, list[int] | None]]:
     return [(member, None) for member in step.estimators_] if is_kind(step, *_ENSEMBLES) else []
 
 
-def select_columns(places: Sequence[int], count: int) -> Any:
-    """Return a fitted transformer that takes `count` columns, and keeps those at `places`."""
+def select_columns(indices: Sequence[int], count: int) -> Any:
+    """Return a fitted transformer that takes `count` columns, and keeps those at `indices`."""
     from sklearn.compose import ColumnTransformer
 
-    return ColumnTransformer([(_KEPT, "passthrough", list(places))]).fit(np.zeros((1, count)))
+    return ColumnTransformer([(_KEPT, "passthrough", list(indices))]).fit(np.zeros((1, count)))
 
 
 def find_selection(step: Any) -> list[int] | None:

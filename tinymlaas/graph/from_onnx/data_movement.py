@@ -203,18 +203,18 @@ def split(values: Values, node: Node) -> None:
         start = end
 
 
-def gather_constant(values: Values, x: Tensor, places: Array, axis: int) -> Tensor:
-    """Gather the constant, non-negative indices `places` along the stored `axis` of `x`.
+def gather_constant(values: Values, x: Tensor, positions: Array, axis: int) -> Tensor:
+    """Gather the constant, non-negative indices `positions` along the stored `axis` of `x`.
 
     Evenly spaced indices become a slice, and others a GATHER.
     """
-    step = int(places[1] - places[0]) if len(places) > 1 else 1
-    if step and (np.diff(places) == step).all():
+    step = int(positions[1] - positions[0]) if len(positions) > 1 else 1
+    if step and (np.diff(positions) == step).all():
         ranges = [range(size) for size in x.shape]
-        ranges[axis] = range(int(places[0]), int(places[-1]) + (1 if step > 0 else -1), step)
+        ranges[axis] = range(int(positions[0]), int(positions[-1]) + (1 if step > 0 else -1), step)
         return values.graph.slice(x, ranges)
-    shape = (*x.shape[:axis], len(places), *x.shape[axis + 1 :])
-    return values.graph.add_move("GATHER", x, indices(places), shape=shape, axis=axis)
+    shape = (*x.shape[:axis], len(positions), *x.shape[axis + 1 :])
+    return values.graph.add_move("GATHER", x, indices(positions), shape=shape, axis=axis)
 
 
 def pad(values: Values, node: Node) -> None:

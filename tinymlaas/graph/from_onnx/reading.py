@@ -50,7 +50,7 @@ class OnnxModel:
         """Parse the ONNX file `data`.
 
         If `refused` is given, those nodes are decomposed into simpler ones, and so are all nodes
-        that have no reader. Each is the `place` and the `part` of an operator's `Origin`.
+        that have no reader. Each is the `index` and the `part` of an operator's `Origin`.
         Operators of the `intact_types` are never decomposed.
 
         Raises:
@@ -314,4 +314,4 @@ def _set_tensor_sources(values: Values, node: Node) -> None:
         x, order = stored_value
         if x.affine is None or values.rewriter.dtype(name).kind != "f":
             axes = () if order == identity_order(len(order)) else order
-            x.name, x.source = name, TensorSource(origin.place, position, origin.label, axes)
+            x.name, x.source = name, TensorSource(origin.index, position, origin.label, axes)

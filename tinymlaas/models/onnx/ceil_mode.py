@@ -41,11 +41,11 @@ def drop_window_beyond_input(graph: Any, shapes: Mapping[str, Sequence[int]]) ->
     return False
 
 
-def _insert_crop(graph: Any, place: int, sizes: Sequence[int], pads: Sequence[int]) -> None:
-    """Put a Slice before the node at `place`, in place of negative `pads` at the ends."""
+def _insert_crop(graph: Any, node_index: int, sizes: Sequence[int], pads: Sequence[int]) -> None:
+    """Put a Slice before the node at `node_index`, in place of negative `pads` at the ends."""
     from onnx import TensorProto, helper
 
-    node = graph.node[place]
+    node = graph.node[node_index]
     name = f"{node.output[0]}/cropped"
     bounds = {
         f"{name}/starts": [0] * len(sizes),
@@ -56,7 +56,7 @@ def _insert_crop(graph: Any, place: int, sizes: Sequence[int], pads: Sequence[in
         graph.initializer.append(helper.make_tensor(key, TensorProto.INT64, [len(sizes)], numbers))
     source = node.input[0]
     node.input[0] = name
-    graph.node.insert(place, helper.make_node("Slice", [source, *bounds], [name]))
+    graph.node.insert(node_index, helper.make_node("Slice", [source, *bounds], [name]))
 
 
 def _corrected_attributes(

@@ -90,7 +90,7 @@ class _ByteChunks:
 class _DataInliner:
     """Walks the bytes of an ONNX file, and re-encodes the messages that hold external tensors.
 
-    In its methods, `place` is the current byte offset and `end` that of the message's end.
+    In its methods, `offset` is the current byte offset and `end` that of the message's end.
     """
 
     def __init__(self, data: memoryview, read: Callable[[ExternalRange], bytes]) -> None:
@@ -98,45 +98,45 @@ class _DataInliner:
         self.read = read
         self.left = DEFAULT_LIMITS.fields  # how many more fields may be read
 
-    def inline_in_message(self, kind: str, place: int, end: int, depth: int) -> _ByteChunks | None:
+    def inline_in_message(self, kind: str, offset: int, end: int, depth: int) -> _ByteChunks | None:
         """Return a protobuf message with external tensor data inlined; None if it has none."""
         if depth > DEFAULT_LIMITS.depth:
             raise _UnreadableProtobuf
         if kind == TENSOR:
-            return self.inline_in_tensor(place, end)
+            return self.inline_in_tensor(offset, end)
         inner = INNER[kind]
         message = _ByteChunks()
-        copied_until = place
-        while place < end:
-            start = place
-            number, content, place = self.read_field(place, end)
+        copied_until = offset
+        while offset < end:
+            start = offset
+            number, content, offset = self.read_field(offset, end)
             if number not in inner or content is None:
                 continue
-            changed = self.inline_in_message(inner[number], content, place, depth + 1)
+            changed = self.inline_in_message(inner[number], content, offset, depth + 1)
             if changed is not None:
                 message.add(self.data[copied_until:start])
                 message.add_message_field(number, changed)
-                copied_until = place
+                copied_until = offset
         if not message.content:
             return None
         message.add(self.data[copied_until:end])
         return message
 
-    def inline_in_tensor(self, place: int, end: int) -> _ByteChunks | None:
+    def inline_in_tensor(self, offset: int, end: int) -> _ByteChunks | None:
         """Return a TensorProto with its external data as ``raw_data``; None if it has none."""
         tensor = _ByteChunks()
         entries = dict[str, str]()
         external = False
-        while place < end:
-            start = place
-            number, content, place = self.read_field(place, end)
+        while offset < end:
+            start = offset
+            number, content, offset = self.read_field(offset, end)
             if number == DATA_LOCATION and content is None:
                 # Skip the field's tag and read its value; 1 is ``EXTERNAL``.
                 external = self.read_varint(self.read_varint(start, end)[1], end)[0] == 1
             elif number == EXTERNAL_DATA and content is not None:
-                entries |= self.read_key_value(content, place)
+                entries |= self.read_key_value(content, offset)
             else:
-                tensor.add(self.data[start:place])
+                tensor.add(self.data[start:offset])
         external_range = _parse_external_range(entries)
         if not external or external_range is None:
             return None
@@ -145,17 +145,17 @@ class _DataInliner:
         tensor.add_message_field(RAW_DATA, raw)
         return tensor
 
-    def read_key_value(self, place: int, end: int) -> dict[str, str]:
+    def read_key_value(self, offset: int, end: int) -> dict[str, str]:
         """Return one entry of ``external_data`` as a dictionary with one item."""
         pair = {1: "", 2: ""}
-        while place < end:
-            number, content, place = self.read_field(place, end)
+        while offset < end:
+            number, content, offset = self.read_field(offset, end)
             if content is not None:
-                pair[number] = bytes(self.data[content:place]).decode("utf-8", "replace")
+                pair[number] = bytes(self.data[content:offset]).decode("utf-8", "replace")
         return {pair[1]: pair[2]}
 
-    def read_field(self, place: int, end: int) -> tuple[int, int | None, int]:
-        """Parse the protobuf field at byte offset `place`.
+    def read_field(self, offset: int, end: int) -> tuple[int, int | None, int]:
+        """Parse the protobuf field at byte offset `offset`.
 
         Return its number, the offset of its content if it is length-delimited, and the offset of
         the next field.
@@ -163,33 +163,33 @@ class _DataInliner:
         self.left -= 1
         if self.left < 0:
             raise _UnreadableProtobuf
-        tag, place = self.read_varint(place, end)
+        tag, offset = self.read_varint(offset, end)
         content = None
         match tag & 7:  # the wire type: varint, 64 bits, with a length, or 32 bits
             case 0:
-                place = self.read_varint(place, end)[1]
+                offset = self.read_varint(offset, end)[1]
             case 1:
-                place += 8
+                offset += 8
             case 2:
-                length, content = self.read_varint(place, end)
-                place = content + length
+                length, content = self.read_varint(offset, end)
+                offset = content + length
             case 5:
-                place += 4
+                offset += 4
             case _:
                 raise _UnreadableProtobuf
-        if place > end:
+        if offset > end:
             raise _UnreadableProtobuf
-        return tag >> 3, content, place
+        return tag >> 3, content, offset
 
-    def read_varint(self, place: int, end: int) -> tuple[int, int]:
-        """Return the base-128 number at `place`, of at most 10 bytes, and the offset after it."""
+    def read_varint(self, offset: int, end: int) -> tuple[int, int]:
+        """Return the base-128 number at `offset`, of at most 10 bytes, and the offset after it."""
         value = shift = 0
-        while place < end and shift < 70:
-            byte = self.data[place]
-            place += 1
+        while offset < end and shift < 70:
+            byte = self.data[offset]
+            offset += 1
             value |= (byte & 0x7F) << shift
             if byte < 0x80:
-                return value, place
+                return value, offset
             shift += 7
         raise _UnreadableProtobuf
 

@@ -39,7 +39,7 @@ def _replace_normalisation(node: Any, nodes: Builder) -> bool:
     if len(node.input) < 2 or not node.output or any(node.output[1:3]):
         return False
     if (node.domain, node.op_type) == ("com.microsoft", "SkipLayerNormalization"):
-        x, skip, scale, shift, bias = (input_at(node, place) for place in range(5))
+        x, skip, scale, shift, bias = (input_at(node, position) for position in range(5))
         x = nodes.add("Add", x, bias) if bias else x
         # The optional fourth output is this sum, before it is normalised.
         x = nodes.add("Add", x, skip, output=node.output[3] if node.output[3:] else "")
@@ -48,7 +48,7 @@ def _replace_normalisation(node: Any, nodes: Builder) -> bool:
         node.op_type == "SimplifiedLayerNormalization"
         or (node.op_type == "LayerNormalization" and nodes.opset < _STANDARD_OPSET)
     ):
-        x, scale, shift = (input_at(node, place) for place in range(3))
+        x, scale, shift = (input_at(node, position) for position in range(3))
         y = _normalise(node, nodes, x, _EPSILON)
     else:
         return False

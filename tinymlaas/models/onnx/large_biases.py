@@ -20,11 +20,13 @@ _PER_CHANNEL_OPSET = 13  # of DequantizeLinear
 class _AnyOpsetBuilder(Builder):
     """Dequantises weights by channel also in the opsets whose DequantizeLinear cannot."""
 
-    def dequantise(self, node: Any, place: tuple[int, int, int], **attributes: Any) -> str:
+    def dequantise(self, node: Any, positions: tuple[int, int, int], **attributes: Any) -> str:
         if self.opset >= _PER_CHANNEL_OPSET or not attributes:
-            return super().dequantise(node, place, **attributes)
-        # `place` has the input positions of value, scale and zero point. Type 1 is float32.
-        steps, scale, zero = (self.add("Cast", node.input[position], to=1) for position in place)
+            return super().dequantise(node, positions, **attributes)
+        # `positions` has the input positions of value, scale and zero point. Type 1 is float32.
+        steps, scale, zero = (
+            self.add("Cast", node.input[position], to=1) for position in positions
+        )
         # The channels are the first or the last axis, and broadcasting needs them last.
         move_channels = "Identity" if attributes["axis"] else "Transpose"
         return self.add(

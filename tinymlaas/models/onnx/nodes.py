@@ -46,16 +46,16 @@ class Builder:
 
         return self.add("Constant", value=numpy_helper.from_array(np.array(value, dtype)))
 
-    def dequantise(self, node: Any, place: tuple[int, int, int], **attributes: Any) -> str:
-        """Add a DequantizeLinear of the value, scale and zero point at input indices `place`."""
-        return self.add("DequantizeLinear", *present_inputs(node, place), **attributes)
+    def dequantise(self, node: Any, positions: tuple[int, int, int], **attributes: Any) -> str:
+        """Add a DequantizeLinear of the value, scale and zero point at input indices `positions`."""
+        return self.add("DequantizeLinear", *present_inputs(node, positions), **attributes)
 
-    def quantise(self, node: Any, value: str, place: tuple[int, int]) -> None:
+    def quantise(self, node: Any, value: str, positions: tuple[int, int]) -> None:
         """Add a QuantizeLinear of `value` that produces the output of the replaced `node`.
 
-        `place` has the indices of the node's inputs that hold the scale and the zero point.
+        `positions` has the indices of the node's inputs that hold the scale and the zero point.
         """
-        self.add("QuantizeLinear", value, *present_inputs(node, place), output=node.output[0])
+        self.add("QuantizeLinear", value, *present_inputs(node, positions), output=node.output[0])
 
 
 Writer = Callable[[Any, Builder, dict[str, Any]], bool]
@@ -104,9 +104,11 @@ def rename_in_graph(graph: Any, names: Mapping[str, str]) -> None:
         rename_in_node(node, names)
 
 
-def present_inputs(node: Any, places: tuple[int, ...]) -> list[str]:
-    """Return the inputs of `node` at `places`, without omitted ones at the end."""
-    names = [node.input[place] if place < len(node.input) else "" for place in places]
+def present_inputs(node: Any, positions: tuple[int, ...]) -> list[str]:
+    """Return the inputs of `node` at `positions`, without omitted ones at the end."""
+    names = [
+        node.input[positions] if positions < len(node.input) else "" for positions in positions
+    ]
     while names and not names[-1]:
         names.pop()
     return names

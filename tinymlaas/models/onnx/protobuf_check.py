@@ -83,7 +83,7 @@ def check_wire_format(data: bytes, schema: Schema, root: str, limits: WireLimits
 class _WireChecker:
     """Walks the bytes of one file.
 
-    In its methods, `name` is the type of the current message, and `place` a byte offset. `end` is
+    In its methods, `name` is the type of the current message, and `offset` a byte offset. `end` is
     the offset at which the message ends, and `after` that at which the field ends.
     """
 
@@ -146,24 +146,24 @@ class _WireChecker:
             else:
                 offset = self.check_leaf_field(wire_field, name, offset, end)
 
-    def check_leaf_field(self, wire_field: WireField, name: str, place: int, end: int) -> int:
+    def check_leaf_field(self, wire_field: WireField, name: str, offset: int, end: int) -> int:
         """Validate one protobuf field that is no submessage; return the next field's offset."""
         value: object
         if wire_field.kind in ("scalar", "enum"):
             if wire_field.wire == VARINT:
-                value, after = self.read_varint(place, end, _VALUE_BITS)
+                value, after = self.read_varint(offset, end, _VALUE_BITS)
             else:
                 value = None
-                after = place + _WIDTHS[wire_field.wire]
+                after = offset + _WIDTHS[wire_field.wire]
             if after > end:
-                raise _error(f"field {wire_field.name} of {name} is truncated", place)
+                raise _error(f"field {wire_field.name} of {name} is truncated", offset)
             if wire_field.kind == "enum" and value not in wire_field.values:
                 raise _error(
-                    f"field {wire_field.name} of {name} is {value}, which is unknown", place
+                    f"field {wire_field.name} of {name} is {value}, which is unknown", offset
                 )
         else:
-            after, place = self.read_content_bounds(place, end)
-            value = self.check_field_content(wire_field, name, place, after)
+            after, offset = self.read_content_bounds(offset, end)
+            value = self.check_field_content(wire_field, name, offset, after)
         if wire_field.watched:
             self.record_watched_value(name, wire_field, value)
         return after
@@ -172,35 +172,35 @@ class _WireChecker:
         self.walked.watched.setdefault(f"{name}.{wire_field.name}", set()).add(value)
 
     def check_field_content(
-        self, wire_field: WireField, name: str, place: int, after: int
+        self, wire_field: WireField, name: str, offset: int, after: int
     ) -> object:
         """Check a length-delimited field that is no message; return its text, if it is text."""
         field_label = f"field {wire_field.name} of {name}"
         if wire_field.kind == "packed":
-            self.check_packed_elements(wire_field, field_label, place, after)
+            self.check_packed_elements(wire_field, field_label, offset, after)
         if wire_field.kind != "text":
             return None
         try:
-            text = self.data[place:after].decode("utf-8")
+            text = self.data[offset:after].decode("utf-8")
         except UnicodeDecodeError:
-            raise _error(f"{field_label} is not UTF-8 text", place) from None
+            raise _error(f"{field_label} is not UTF-8 text", offset) from None
         if "\0" in text:
-            raise _error(f"{field_label} holds a NUL", place)
+            raise _error(f"{field_label} holds a NUL", offset)
         return text
 
     def check_packed_elements(
-        self, wire_field: WireField, field_label: str, place: int, after: int
+        self, wire_field: WireField, field_label: str, offset: int, after: int
     ) -> None:
         """Check that a packed field holds only whole numbers, and count its varints."""
         if wire_field.wire != VARINT:
-            if (after - place) % _WIDTHS[wire_field.wire]:
-                raise _error(f"{field_label} is truncated", place)
+            if (after - offset) % _WIDTHS[wire_field.wire]:
+                raise _error(f"{field_label} is truncated", offset)
             return
-        content = self.data[place:after]
+        content = self.data[offset:after]
         if content and content[-1] >= 0x80:
-            raise _error(f"{field_label} is truncated", place)
+            raise _error(f"{field_label} is truncated", offset)
         if _TOO_LONG.search(content):
-            raise _error(f"{field_label} holds an unterminated number", place)
+            raise _error(f"{field_label} holds an unterminated number", offset)
         # Each varint has one byte that is no continuation byte, so this counts them.
         self.packed -= len(content.translate(None, _CONTINUATION_BYTES))
         if self.packed < 0:
@@ -209,39 +209,39 @@ class _WireChecker:
                 "save its tensors as raw data"
             )
 
-    def read_content_bounds(self, place: int, end: int) -> tuple[int, int]:
-        """Return the end and the start of the content of the length-delimited field at `place`."""
-        length, start = self.read_varint(place, end, _TAG_BITS)
+    def read_content_bounds(self, offset: int, end: int) -> tuple[int, int]:
+        """Return the end and the start of the content of the length-delimited field at `offset`."""
+        length, start = self.read_varint(offset, end, _TAG_BITS)
         if start + length > end:
-            raise _error("a field reaches beyond its message", place)
+            raise _error("a field reaches beyond its message", offset)
         return start + length, start
 
-    def read_varint(self, place: int, end: int, bits: int) -> tuple[int, int]:
-        """Return the varint at `place`, which must fit in `bits`, and the offset after it."""
+    def read_varint(self, offset: int, end: int, bits: int) -> tuple[int, int]:
+        """Return the varint at `offset`, which must fit in `bits`, and the offset after it."""
         data = self.data
         value = 0
         shift = 0
-        while place < end and shift < 7 * _MAX_VARINT_BYTES:
-            byte = data[place]
-            place += 1
+        while offset < end and shift < 7 * _MAX_VARINT_BYTES:
+            byte = data[offset]
+            offset += 1
             value |= (byte & 0x7F) << shift
             if byte < 0x80:
                 if value >> bits:
-                    raise _error("a number is too large", place)
-                return value, place
+                    raise _error("a number is too large", offset)
+                return value, offset
             shift += 7
-        raise _error("a number is truncated or unterminated", place)
+        raise _error("a number is truncated or unterminated", offset)
 
-    def unknown_field_error(self, name: str, tag: int, place: int) -> InvalidModel:
+    def unknown_field_error(self, name: str, tag: int, offset: int) -> InvalidModel:
         number = tag >> 3
         wire = tag & 7
         if any(schema_tag >> 3 == number for schema_tag in self.schema[name]):
-            return _error(f"field {number} of {name} has wire type {wire}", place)
+            return _error(f"field {number} of {name} has wire type {wire}", offset)
         return InvalidModel(
-            f"field {number} of {name} at byte {place} is unknown: the file is damaged, or uses a "
+            f"field {number} of {name} at byte {offset} is unknown: the file is damaged, or uses a "
             "newer version of its format; export it for an older version"
         )
 
 
-def _error(problem: str, place: int) -> InvalidModel:
-    return InvalidModel(f"damaged or truncated protobuf: {problem} at byte {place}")
+def _error(problem: str, offset: int) -> InvalidModel:
+    return InvalidModel(f"damaged or truncated protobuf: {problem} at byte {offset}")

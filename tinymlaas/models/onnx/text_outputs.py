@@ -138,7 +138,7 @@ def _label_to_class_index(graph: Any, classifier: Any, value: Any) -> None:
         value_info for value_info in graph.value_info if value_info.name == classifier.output[0]
     ]:
         graph.value_info.remove(stale)
-    value.name += class_names.PLACE
+    value.name += class_names.INDEX_SUFFIX
     value.type.tensor_type.elem_type = _INT64
     value.type.tensor_type.ClearField("shape")
     graph.node.append(helper.make_node("Identity", classifier.output[:1], [value.name]))

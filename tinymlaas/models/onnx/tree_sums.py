@@ -68,7 +68,9 @@ class _GraphIndex:
         self._model = model
         self._nodes = list(model.graph.node)
         # The index of the node that computes each value.
-        self._places = {name: n for n, node in enumerate(self._nodes) for name in node.output}
+        self._producer_indices = {
+            name: n for n, node in enumerate(self._nodes) for name in node.output
+        }
         self._constants = {tensor.name: tensor for tensor in model.graph.initializer}
 
     def _constant(self, name: str) -> Array | None:
@@ -84,7 +86,7 @@ class _GraphIndex:
         trees = set[int]()
         todo = [name]
         while todo:
-            if (node_index := self._places.get(todo.pop())) is None:
+            if (node_index := self._producer_indices.get(todo.pop())) is None:
                 return None
             node = self._nodes[node_index]
             if node.op_type == _TREE:
@@ -126,7 +128,7 @@ class _GraphIndex:
 
     def _input_of(self, tree: Any) -> tuple[str, Array | None]:
         """Return a decision tree's input matrix, and the subset of columns it gets, if any."""
-        node_index = self._places.get(tree.input[0])
+        node_index = self._producer_indices.get(tree.input[0])
         node = None if node_index is None else self._nodes[node_index]
         if node is not None and node.op_type == "Gather" and [a.i for a in node.attribute] == [1]:
             columns = self._constant(node.input[1])

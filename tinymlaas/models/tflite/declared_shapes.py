@@ -63,10 +63,12 @@ def _find_runtime_shape_convs(graph: TfliteGraph) -> list[int]:
     ]
 
 
-def _set_constant_output_shape(tree: Any, graph: TfliteGraph, place: int) -> None:
-    """Give the TRANSPOSE_CONV at index `place` its declared output shape as its first input."""
-    shape = graph.tensors[graph.operators[place].outputs[0]].shape
+def _set_constant_output_shape(tree: Any, graph: TfliteGraph, operator_index: int) -> None:
+    """Give the TRANSPOSE_CONV at `operator_index` its declared output shape as its first input."""
+    shape = graph.tensors[graph.operators[operator_index].outputs[0]].shape
     subgraph = tree.subgraphs[0]
-    constant = Appender(tree, subgraph).add_constant(shape, "int32", f"declared shape {place}")
-    conv = subgraph.operators[place]
+    constant = Appender(tree, subgraph).add_constant(
+        shape, "int32", f"declared shape {operator_index}"
+    )
+    conv = subgraph.operators[operator_index]
     conv.inputs = [constant, *conv.inputs[1:]]

@@ -119,9 +119,11 @@ def _propagate_and_fold(
         graph = read_tflite(data).graphs[0]
 
 
-def _fold_or_reject(data: bytes, shapes: Sequence[tuple[int, ...]], places: Sequence[int]) -> bytes:
+def _fold_or_reject(
+    data: bytes, shapes: Sequence[tuple[int, ...]], positions: Sequence[int]
+) -> bytes:
     try:
-        return fold_shape_operators(data, shapes, places)
+        return fold_shape_operators(data, shapes, positions)
     except (RuntimeError, ValueError) as error:
         reason = first_line(error)
         raise UnsupportedModel(f"the model's shapes cannot be computed: {reason}") from error

@@ -115,10 +115,10 @@ def _extract_subgraph_model(
     return pack(tree)
 
 
-def _renumber_subgraph_calls(options: Any, places: dict[int, int]) -> None:
+def _renumber_subgraph_calls(options: Any, new_indices: dict[int, int]) -> None:
     for field in _CALLED:
         if hasattr(options, field):
-            setattr(options, field, places[getattr(options, field)])
+            setattr(options, field, new_indices[getattr(options, field)])
 
 
 def _clear_unused_buffers(tree: Any) -> None:

@@ -196,11 +196,11 @@ def _twiddle_table(angles: Array) -> Array:
     return np.floor(0.5 + 32767 * np.stack([np.cos(angles), np.sin(angles)], -1)).astype(np.int16)
 
 
-def _digit_reversal_order(places: Array) -> Array:
-    """Return the indices `places` in the order in which a radix-4 FFT reads its input."""
-    if len(places) < 4:
-        return places
-    return np.concatenate([_digit_reversal_order(places[first::4]) for first in range(4)])
+def _digit_reversal_order(indices: Array) -> Array:
+    """Return `indices` in the order in which a radix-4 FFT reads its input."""
+    if len(indices) < 4:
+        return indices
+    return np.concatenate([_digit_reversal_order(indices[first::4]) for first in range(4)])
 
 
 def _to_int16(values: Array) -> Array:

@@ -89,12 +89,14 @@ def mel_filters(definition: Definition) -> Array:
     )
 
 
-def _triangular_filters(places: Array, corners: Array) -> Array:
-    """Return a triangle for each three neighbouring `corners`, sampled at the bins' `places`."""
+def _triangular_filters(positions: Array, corners: Array) -> Array:
+    """Return a triangle for each three neighbouring `corners`, sampled at the bins' `positions`."""
     left = corners[:-2]
     middle = corners[1:-1]
     right = corners[2:]
-    triangles = np.minimum((places - left) / (middle - left), (right - places) / (right - middle))
+    triangles = np.minimum(
+        (positions - left) / (middle - left), (right - positions) / (right - middle)
+    )
     return np.asarray(np.maximum(np.round(triangles, 12), 0))
 
 

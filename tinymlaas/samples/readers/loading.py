@@ -131,7 +131,7 @@ class LoadResult:
     Attributes:
         inputs: One array for each model input, with a row for each sample.
         lack: The byte range that the sandbox needs first; there is then no other result.
-        places: The samples' numbers in the file, unless they are its first.
+        file_indices: The samples' numbers in the file, unless they are its first.
         by_rows: Whether the labels come from the logs' rows, and not from their paths.
         total: The number of samples in all parts of one audio file.
     """
@@ -142,7 +142,7 @@ class LoadResult:
     unlabelled: str = ""
     lack: MissingRange | None = None
     output: int = 0
-    places: Array | None = None
+    file_indices: Array | None = None
     overlap: float = 1.0
     starts: Array | None = None
     by_rows: bool = False
@@ -284,7 +284,7 @@ def load(
         remarks += opened.conversion_remarks()
     remarks += [labels.remark] if labels and labels.remark else []
     loaded = replace(
-        file_bounds, inputs=inputs, remarks=remarks, places=row_numbers, unlabelled=unlabelled
+        file_bounds, inputs=inputs, remarks=remarks, file_indices=row_numbers, unlabelled=unlabelled
     )
     loaded = replace(loaded, columns=read_headings(opened))
     loaded = _with_groups(loaded, arrays, roles.groups, layouts[0].count if layouts else 0, count)
@@ -298,11 +298,11 @@ def _convert_inputs(
     tensors: ModelTensors,
     name: str,
     count: int,
-    places: Array | None,
+    file_indices: Array | None,
 ) -> tuple[list[Array], list[str]]:
     """Return `count` samples for each input in its type and shape, and remarks on that.
 
-    `places` are the samples' numbers in the file, for messages.
+    `file_indices` are the samples' numbers in the file, for messages.
     """
     declared = _is_declared_quantised(arrays, tensors, name)
     inputs = []
@@ -327,7 +327,14 @@ def _convert_inputs(
         # A motion sensor may have another resolution on each axis.
         units = front_end.features.definition.by_axis if front_end and real else ()
         converted = numbers.convert_samples(
-            rows, layout, spec, name, real=real, places=places, gaps=tensors.gaps, units=units
+            rows,
+            layout,
+            spec,
+            name,
+            real=real,
+            file_indices=file_indices,
+            gaps=tensors.gaps,
+            units=units,
         )
         inputs.append(converted[:count])
     return inputs, remarks
@@ -383,7 +390,7 @@ def _drop_foreign_samples(loaded: LoadResult, foreign: ForeignLabels) -> LoadRes
         inputs=[array[kept_rows] for array in loaded.inputs],
         labels=None if loaded.labels is None else loaded.labels[kept_rows],
         groups=take_groups(loaded.groups, kept_rows),
-        places=kept_rows if loaded.places is None else loaded.places[kept_rows],
+        file_indices=kept_rows if loaded.file_indices is None else loaded.file_indices[kept_rows],
         starts=None if loaded.starts is None else np.searchsorted(kept_rows, loaded.starts),
     )
 

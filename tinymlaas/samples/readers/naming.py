@@ -70,9 +70,9 @@ def is_label(name: str) -> bool:
     return name.strip().casefold() in _CLASSES or name.startswith(OF_OUTPUT)
 
 
-def name_by_position(place: int) -> str:
-    """Return the name of the array for a model's input number `place`, whatever that is called."""
-    return f"input:{place}"
+def name_by_position(position: int) -> str:
+    """Return the name of the array for a model's input number `position`, whatever that is called."""
+    return f"input:{position}"
 
 
 def find_quantised_flag(names: Sequence[str]) -> str | None:

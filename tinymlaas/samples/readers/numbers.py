@@ -62,13 +62,13 @@ def convert_samples(
     name: str,
     *,
     real: bool,
-    places: Array | None = None,
+    file_indices: Array | None = None,
     gaps: bool = False,
     units: tuple[float, ...] = (),
 ) -> Array:
     """Return samples in the input's type and shape; `real` numbers are quantised.
 
-    `places` are the samples' numbers in their file, for messages, unless they are its first.
+    `file_indices` are the samples' numbers in their file, for messages, unless they are its first.
     With `gaps`, a float input takes NaN for a missing value. If there are `units`, the numbers
     along the input's last axis are first divided by them.
 
@@ -77,26 +77,26 @@ def convert_samples(
     """
     rows = layout.to_input_shape(array, spec.shape)
     converted = np.empty(rows.shape, spec.dtype.value)
-    places = np.arange(len(rows)) if places is None else places
+    file_indices = np.arange(len(rows)) if file_indices is None else file_indices
     for part in batch_slices(len(rows), spec.size):
         values = rows[part] / np.array(units) if units else rows[part]
-        converted[part] = _to_input_dtype(values, spec, real, gaps, places[part], name)
+        converted[part] = _to_input_dtype(values, spec, real, gaps, file_indices[part], name)
     return converted
 
 
 def _to_input_dtype(
-    rows: Array, spec: TensorSpec, real: bool, gaps: bool, places: Array, name: str
+    rows: Array, spec: TensorSpec, real: bool, gaps: bool, file_indices: Array, name: str
 ) -> Array:
     """Quantise or cast a batch of samples; `convert_samples` describes the arguments."""
     dtype = np.dtype(spec.dtype.value)
     if spec.quantization is not None and real:
-        _check_finite(rows, spec, places, name)
+        _check_finite(rows, spec, file_indices, name)
         return quantised(rows.astype(np.float64, copy=False), spec)
     with np.errstate(over="ignore", invalid="ignore"):  # damaged values are refused below
         numbers = rows.astype(dtype, copy=False)
     if dtype.kind == "f":
         _check_finite(
-            np.where(np.isnan(numbers), 0, numbers) if gaps else numbers, spec, places, name
+            np.where(np.isnan(numbers), 0, numbers) if gaps else numbers, spec, file_indices, name
         )
     elif rows.dtype != dtype and (wrong := rows[numbers != rows]).size:
         raise UsageError(
@@ -105,12 +105,12 @@ def _to_input_dtype(
     return numbers
 
 
-def _check_finite(rows: Array, spec: TensorSpec, places: Array, name: str) -> None:
-    """Raise UsageError for the first sample with NaN or infinity, by its number in `places`."""
+def _check_finite(rows: Array, spec: TensorSpec, file_indices: Array, name: str) -> None:
+    """Raise UsageError for the first sample with NaN or infinity, by its number in `file_indices`."""
     if rows.dtype.kind != "f" or np.isfinite(rows).all():
         return
     index = next(i for i, sample in enumerate(rows) if not np.isfinite(sample).all())
-    problem = f"{name}: sample {places[index]} of '{spec.name}' holds NaN or infinity"
+    problem = f"{name}: sample {file_indices[index]} of '{spec.name}' holds NaN or infinity"
     if np.isnan(rows[index]).any():
         raise UsageError(
             f"{problem}: fill in its missing values; only a float model takes NaN, if it has an "

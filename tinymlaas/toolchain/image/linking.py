@@ -264,8 +264,8 @@ def _explain_address_dependence(images: Sequence[LinkedImage], program: Path) ->
         symbol_names = {
             symbol.name
             for symbol in elf.get_section_by_name(".symtab").iter_symbols()
-            for place in differing_words
-            if 0 <= start + place - (symbol["st_value"] & ~1) < symbol["st_size"]
+            for offset in differing_words
+            if 0 <= start + offset - (symbol["st_value"] & ~1) < symbol["st_size"]
         }
     culprits = ", ".join(sorted(symbol_names)[:5]) or "its constants"
     return f"the module's code depends on its address, by {culprits}"

@@ -46,15 +46,15 @@ class BoardLink(Protocol):
 
 
 @contextlib.contextmanager
-def open_link(place: str) -> Iterator[BoardLink]:
+def open_link(address: str) -> Iterator[BoardLink]:
     """Open ``/dev/ttyACM0``, ``COM3``, ``COM3:57600`` (baud; default 115200) or ``tcp://host:port``.
 
     Raises:
-        UsageError: `place` has another form, the device does not exist, may not be used or does not
-            support the speed.
+        UsageError: `address` has another form, the device does not exist, may not be used or does
+            not support the speed.
         LinkFailed: it cannot be opened or reached for another reason.
     """
-    link = _open_tcp(place) if place.startswith(_TCP) else _open_serial_port(place)
+    link = _open_tcp(address) if address.startswith(_TCP) else _open_serial_port(address)
     try:
         yield link
     finally:
@@ -166,44 +166,46 @@ def _wrap_os_errors(name: str) -> Iterator[None]:
         raise LinkFailed(f"{name}: {error.strerror or error}") from None
 
 
-def _open_tcp(place: str) -> _DescriptorLink:
-    """Connect to `place`, which is an address such as ``tcp://host:port``."""
-    host, _, port = place.partition("://")[2].rpartition(":")
+def _open_tcp(address: str) -> _DescriptorLink:
+    """Connect to `address`, which is an address such as ``tcp://host:port``."""
+    host, _, port = address.partition("://")[2].rpartition(":")
     if host.startswith("[") and host.endswith("]"):  # an IPv6 address as in a URL
         host = host[1:-1]
     if not host or not port.isdecimal():
-        raise UsageError(f"--serial {place}: write host and port after ://, as in tcp://bench:4000")
+        raise UsageError(
+            f"--serial {address}: write host and port after ://, as in tcp://bench:4000"
+        )
     if int(port) > _MAX_PORT:  # glibc would take it modulo 65,536, and so reach another server
-        raise UsageError(f"--serial {place}: a port is at most {_MAX_PORT}")
+        raise UsageError(f"--serial {address}: a port is at most {_MAX_PORT}")
     try:
         connection = socket.create_connection((host, int(port)), timeout=10.0)
     except UnicodeError:  # raised by the codec for host names
-        raise UsageError(f"--serial {place}: {host!a} is not a valid host name") from None
+        raise UsageError(f"--serial {address}: {host!a} is not a valid host name") from None
     except (OSError, OverflowError) as error:
         reason = getattr(error, "strerror", None) or error
-        raise LinkFailed(f"{place} cannot be reached: {reason}") from None
+        raise LinkFailed(f"{address} cannot be reached: {reason}") from None
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return _SocketLink(place, connection)
+    return _SocketLink(address, connection)
 
 
-def _open_serial_port(place: str) -> _DescriptorLink | _ComPortLink:
-    """Open `place`, which is a serial device with an optional ``:baud`` after it."""
-    path, _, speed = place.rpartition(":")
+def _open_serial_port(address: str) -> _DescriptorLink | _ComPortLink:
+    """Open `address`, which is a serial device with an optional ``:baud`` after it."""
+    path, _, speed = address.rpartition(":")
     if not path or not speed.isdecimal():
-        path = place
+        path = address
         speed = str(_DEFAULT_BAUD)
     if sys.platform == "win32":
-        return _ComPortLink(place, path, int(speed) or _DEFAULT_BAUD)
+        return _ComPortLink(address, path, int(speed) or _DEFAULT_BAUD)
     import termios
 
     baud = getattr(termios, f"B{speed}", None)
     if baud is None or speed == "0":
-        raise UsageError(f"--serial {place}: {speed} is not a supported baud rate")
+        raise UsageError(f"--serial {address}: {speed} is not a supported baud rate")
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
     except (FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError) as error:
         raise UsageError(
-            f"--serial {place}: {path} cannot be opened: {error.strerror}; is the board plugged "
+            f"--serial {address}: {path} cannot be opened: {error.strerror}; is the board plugged "
             "in, and do you have permission to use the port?"
         ) from None
     except OSError as error:
@@ -212,8 +214,8 @@ def _open_serial_port(place: str) -> _DescriptorLink | _ComPortLink:
         _make_raw(descriptor, baud)
     except termios.error:
         os.close(descriptor)
-        raise UsageError(f"--serial {place}: {path} is not a serial device") from None
-    return _DescriptorLink(place, descriptor, int(speed) / _BITS_PER_BYTE)
+        raise UsageError(f"--serial {address}: {path} is not a serial device") from None
+    return _DescriptorLink(address, descriptor, int(speed) / _BITS_PER_BYTE)
 
 
 def _make_raw(descriptor: int, baud: int) -> None:

@@ -50,18 +50,18 @@ def parse_destination(text: str) -> str:
     return f"ssh://{text.removeprefix('ssh://')}" if _WITH_PORT.fullmatch(text) else text
 
 
-def run_over_ssh(job: RunJob, place: str, patience: float) -> RunResult:
-    """Run and time a module on its samples on the Linux board `place`, in one SSH session.
+def run_over_ssh(job: RunJob, destination: str, patience: float) -> RunResult:
+    """Run and time a module on its samples on the Linux board `destination`, in one SSH session.
 
     Raises:
-        UsageError: `place` names no host, or has another processor.
+        UsageError: `destination` names no host, or has another processor.
         Failure: it is silent for `patience` seconds, refuses the login, or the module fails.
     """
     seconds = max(math.ceil(patience), 1)
     options = (f"ConnectTimeout={seconds}", f"ServerAliveInterval={seconds}")
     ssh = shutil.which("ssh") or tools.require("ssh", "openssh-client")  # the user's own: no job
     command = [ssh, "-T", *(f"-o{option}" for option in options)]
-    command += ["--", parse_destination(place), f"sh -c {shlex.quote(_SCRIPT)}"]
+    command += ["--", parse_destination(destination), f"sh -c {shlex.quote(_SCRIPT)}"]
     program = sandbox.call(
         host.link_static_program,
         job,
@@ -78,8 +78,10 @@ def run_over_ssh(job: RunJob, place: str, patience: float) -> RunResult:
             command, input=_pack_tar(files), capture_output=True, timeout=job.timeout, check=False
         )
     except subprocess.TimeoutExpired:
-        raise Failure(f"the module did not finish on {place} within {job.timeout:g} s") from None
-    return _parse_run_result(done, job, place)
+        raise Failure(
+            f"the module did not finish on {destination} within {job.timeout:g} s"
+        ) from None
+    return _parse_run_result(done, job, destination)
 
 
 def _pack_tar(files: Mapping[str, bytes]) -> bytes:
@@ -94,32 +96,32 @@ def _pack_tar(files: Mapping[str, bytes]) -> bytes:
 
 
 def _parse_run_result(
-    done: subprocess.CompletedProcess[bytes], job: RunJob, place: str
+    done: subprocess.CompletedProcess[bytes], job: RunJob, destination: str
 ) -> RunResult:
     """Return the outputs and timing in what `_SCRIPT` has printed, or raise why it failed."""
     # After the marker comes one line with the board's processor, and then the harness's outputs.
     uname, _, stream = done.stdout.partition(f"{_BEGIN}\n".encode())[2].partition(b"\n")
     reason = _last_line(done.stderr) or f"status {done.returncode}"
     if done.returncode == _SSH_FAILED:
-        raise Failure(f"ssh to {place} failed: {reason}")
+        raise Failure(f"ssh to {destination} failed: {reason}")
     if done.returncode in (_NOT_EXECUTABLE, _ILLEGAL_INSTRUCTION):
         raise UsageError(
-            f"{place} ({_last_line(uname)}) cannot run a module for {job.target.core} ({reason}): "
+            f"{destination} ({_last_line(uname)}) cannot run a module for {job.target.core} ({reason}): "
             "compile it for that board"
         )
     if done.returncode != 0:
-        raise Failure(f"the module for {job.target.core} failed on {place}: {reason}")
+        raise Failure(f"the module for {job.target.core} failed on {destination}: {reason}")
     try:
         answer = harness_streams.decode(stream, len(job.samples), job.outputs)
     except harness_streams.BrokenStream as error:
-        raise Failure(f"{place} answered with {error} instead of the outputs") from None
+        raise Failure(f"{destination} answered with {error} instead of the outputs") from None
     stack = max(measurement.stack for measurement in (answer.init, *answer.samples))
     return RunResult(
         outputs=answer.outputs,
         instructions=None,
         instructions_by_sample=(),
         stack_bytes=None if stack == harness_streams.STACK_UNKNOWN else stack,
-        machine=f"the board at {place}",
+        machine=f"the board at {destination}",
         simulator="",
         level=Level.MEASURED,
         # In this run the harness counts nanoseconds.

@@ -105,9 +105,9 @@ class ProbedBoard:
         core = self._core
         # Only the stub is needed: no arena, no image, and no stack for a module.
         layout = RamLayout.from_sizes(len(self._core.stub), 0, 0, 0)
-        places = placement.ram_ranges(core.target, layout.size, self._ram, "use another board")
+        ranges = placement.ram_ranges(core.target, layout.size, self._ram, "use another board")
         try:
-            with self._take_over_core(places, None):
+            with self._take_over_core(ranges, None):
                 watch = Stopwatch(core, self._get_clock_hz(), self.timeout)
                 watch.call(core.address_of("idle") | core.function_bit, 0)
         except ModuleFailed as error:
@@ -194,13 +194,13 @@ class ProbedBoard:
         in_ram = 0 if self._flash else len(data)
         layout = RamLayout.from_sizes(len(core.stub), image.arena_bytes, in_ram, image.stack_bytes)
         hint = "compile with --objective ram" if self._flash else "add --flash to run from flash"
-        places = placement.ram_ranges(core.target, layout.size, self._ram, hint)
+        ranges = placement.ram_ranges(core.target, layout.size, self._ram, hint)
         with contextlib.ExitStack() as stack:
             in_flash = None
             if self._flash is not None:
                 start = stack.enter_context(self._flash.flash_temporarily(data))
                 in_flash = range(start, start + len(data))
-            ram = stack.enter_context(self._take_over_core(places, in_flash))
+            ram = stack.enter_context(self._take_over_core(ranges, in_flash))
             address = in_flash.start if in_flash else ram.start + layout.image
             if in_flash is None:
                 core.write_memory(address, data)
@@ -219,15 +219,15 @@ class ProbedBoard:
             yield _LoadedImage(core, image, address, ram.start + layout.arena, watch)
 
     @contextlib.contextmanager
-    def _take_over_core(self, places: list[range], code: range | None) -> Iterator[range]:
-        """Borrow the core and the first idle one of the RAM ranges `places`, and yield that range.
+    def _take_over_core(self, ranges: list[range], code: range | None) -> Iterator[range]:
+        """Borrow the core and the first idle one of the RAM `ranges`, and yield that range.
 
         `code` is where the image is in flash, or None if it runs from RAM.
         """
         core = self._core
         core.exit_interrupt()
         core.detect_caches()
-        ram, saved = placement.find_idle_ram_range(core.read_memory, places)
+        ram, saved = placement.find_idle_ram_range(core.read_memory, ranges)
         try:
             with core.take_over(ram, saved, code or ram):
                 yield ram

@@ -127,7 +127,7 @@ def _ranges_at_region_ends(region: range, size: int) -> Iterator[range]:
 
 
 def find_idle_ram_range(
-    read: Callable[[int, int], bytes], places: list[range]
+    read: Callable[[int, int], bytes], ranges: list[range]
 ) -> tuple[range, bytes]:
     """Return the first RAM range that no DMA or other core is writing to, and its content.
 
@@ -135,7 +135,7 @@ def find_idle_ram_range(
         BoardUnavailable: there is none.
     """
     problem = ""
-    for span in places:
+    for span in ranges:
         try:
             content = read(span.start, len(span))
             if read(span.start, len(span)) == content:

@@ -30,18 +30,17 @@ def tflite_hints(static: bytes, summary: ModelSummary) -> Hints:
     """Return hints for generating test inputs, read from a TFLite model with static shapes."""
     graph = _Graph(static, summary)
     with np.errstate(all="ignore"):
-        for place, operator in enumerate(graph.graph.operators):
+        for operator_index, operator in enumerate(graph.graph.operators):
             if any(index in graph.tracer.traced for index in operator.inputs):
                 with contextlib.suppress(*_UNUSABLE):
-                    graph.trace(place, operator)  # hints are optional, so errors are ignored
+                    graph.trace(
+                        operator_index, operator
+                    )  # hints are optional, so errors are ignored
     return graph.tracer.hints
 
 
 class _Graph:
-    """A TFLite model's main subgraph, for tracing the model's inputs through it.
-
-    An operator's `place` is its index in that subgraph.
-    """
+    """A TFLite model's main subgraph, for tracing the model's inputs through it."""
 
     def __init__(self, data: bytes, summary: ModelSummary) -> None:
         import tflite
@@ -58,29 +57,29 @@ class _Graph:
         raw = self._model.Buffers(tensor.buffer).DataAsNumpy()
         return np.asarray(raw.view(tensor.type.lower()).reshape(tensor.shape))
 
-    def _axis(self, place: int, kind: str) -> int:
-        options = self._read_builtin_options(place, kind)
+    def _axis(self, operator_index: int, kind: str) -> int:
+        options = self._read_builtin_options(operator_index, kind)
         return 0 if options is None else int(options.Axis())
 
-    def _read_builtin_options(self, place: int, kind: str) -> Any:
+    def _read_builtin_options(self, operator_index: int, kind: str) -> Any:
         """Return an operator's options as the flatbuffer class named `kind`; None without any."""
         import tflite
 
-        table = self._model.Subgraphs(0).Operators(place).BuiltinOptions()
+        table = self._model.Subgraphs(0).Operators(operator_index).BuiltinOptions()
         if table is None:
             return None
         options: Any = getattr(tflite, kind)()
         options.Init(table.Bytes, table.Pos)
         return options
 
-    def trace(self, place: int, operator: TfliteOperator) -> None:
+    def trace(self, operator_index: int, operator: TfliteOperator) -> None:
         """Record what a TFLite operator reveals about the likely range of the model's inputs."""
         kind = operator.name
         inputs = operator.inputs
         tracer = self.tracer
         shapes = [self.graph.tensors[index].shape for index in inputs]
         if kind == "GATHER" and inputs[1] in tracer.traced:
-            count = shapes[0][self._axis(place, "GatherOptions")]
+            count = shapes[0][self._axis(operator_index, "GatherOptions")]
             tracer.set_range(inputs[1], 0, count - 1, index=True)
         elif kind == "GATHER_ND":
             tracer.set_range(inputs[1], 0, min(shapes[0][: shapes[1][-1]]) - 1, index=True)
@@ -99,7 +98,7 @@ class _Graph:
         elif kind in ("QUANTIZE", "DEQUANTIZE"):
             self._trace_type_conversion(operator)
         else:
-            self._trace_data_movement(place, operator)
+            self._trace_data_movement(operator_index, operator)
 
     def _trace_arithmetic(self, operator: TfliteOperator) -> None:
         is_traced_first = operator.inputs[0] in self.tracer.traced
@@ -124,7 +123,7 @@ class _Graph:
             limits = np.iinfo(after.type.lower())
             self.tracer.set_range(source, (limits.min - zero) * scale, (limits.max - zero) * scale)
 
-    def _trace_data_movement(self, place: int, operator: TfliteOperator) -> None:
+    def _trace_data_movement(self, operator_index: int, operator: TfliteOperator) -> None:
         """Trace an operator that only casts, moves or selects elements; ignore any other."""
         kind = operator.name
         tracer = self.tracer
@@ -139,9 +138,11 @@ class _Graph:
             order = self._constant(operator.inputs[1]).tolist()
             tracer.rearrange(result, source, lambda x: x.transpose(order))
         elif kind == "CONCATENATION":
-            tracer.trace_concat(result, operator.inputs, self._axis(place, "ConcatenationOptions"))
+            tracer.trace_concat(
+                result, operator.inputs, self._axis(operator_index, "ConcatenationOptions")
+            )
         elif kind in ("SLICE", "STRIDED_SLICE"):
-            parts = self._read_slices(place, operator)
+            parts = self._read_slices(operator_index, operator)
             tracer.rearrange(result, source, lambda x: x[parts].reshape(tensor.shape))
         elif kind in ("SPLIT", "SPLIT_V"):
             shapes = [self.graph.tensors[index].shape for index in operator.outputs]
@@ -149,13 +150,13 @@ class _Graph:
             tracer.split(operator.outputs, operator.inputs[kind == "SPLIT"], shapes)
         elif kind == "GATHER":
             indices = self._constant(operator.inputs[1])
-            axis = self._axis(place, "GatherOptions")
+            axis = self._axis(operator_index, "GatherOptions")
             tracer.rearrange(result, source, lambda x: np.asarray(x.take(indices, axis)))
         elif kind in _MOVES:
             for output in operator.outputs:
                 tracer.rearrange(output, source, None)
 
-    def _read_slices(self, place: int, operator: TfliteOperator) -> tuple[slice, ...]:
+    def _read_slices(self, operator_index: int, operator: TfliteOperator) -> tuple[slice, ...]:
         """Return a Python slice for each axis of a SLICE or STRIDED_SLICE."""
         starts, ends, *rest = (self._constant(index).tolist() for index in operator.inputs[1:])
         if not rest:  # SLICE has sizes
@@ -163,7 +164,7 @@ class _Graph:
             return tuple(
                 slice(begin, begin + size) for begin, size in zip(starts, sizes, strict=True)
             )
-        options = self._read_builtin_options(place, "StridedSliceOptions")
+        options = self._read_builtin_options(operator_index, "StridedSliceOptions")
         return tuple(
             slice(start, start + 1 or None)
             if options.ShrinkAxisMask() >> axis & 1

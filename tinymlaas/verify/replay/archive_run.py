@@ -228,9 +228,9 @@ class _ArchivedModuleFiles:
     header: bytes
 
 
-def _read_file(archive: Archive, place: Callable[[str], str]) -> bytes:
-    """Return the archive's file whose path the function `place` derives from the module's name."""
-    path = place(archive.manifest.name)
+def _read_file(archive: Archive, path_of: Callable[[str], str]) -> bytes:
+    """Return the archive's file whose path the function `path_of` derives from the module's name."""
+    path = path_of(archive.manifest.name)
     if path not in archive.members:
         raise VerificationError(f"the archive has no {path}: it cannot be run")
     return archive.members[path]
@@ -256,19 +256,21 @@ def replay_golden(archive: Archive, cache: Path, runners: Runners | None = None)
     return verify_golden(archive, golden, run)
 
 
-def replay_on_board(archive: Archive, place: str, patience: float) -> Verification:
-    """Run the golden inputs on the board at `place`, which runs the module's harness.
+def replay_on_board(archive: Archive, address: str, patience: float) -> Verification:
+    """Run the golden inputs on the board at `address`, which runs the module's harness.
 
-    Whether `place` is a board, and no simulator, cannot be checked; the user says so.
+    Whether `address` is a board, and no simulator, cannot be checked; the user says so.
 
     Raises:
-        UsageError: `place` is no device and no address.
+        UsageError: `address` is no device and no address.
         Failure: the board is silent for `patience` seconds, or reports a failure.
         VerificationError: it runs another module, or its outputs are beyond the tolerance.
     """
     golden = decode_golden(archive.members)
     samples = split_samples(golden.inputs, golden.samples)
-    return verify_golden(archive, golden, make_serial_runner(place, patience)(archive, samples, ()))
+    return verify_golden(
+        archive, golden, make_serial_runner(address, patience)(archive, samples, ())
+    )
 
 
 def run_with_board(
@@ -284,11 +286,11 @@ def run_with_board(
     return on_board(archive, samples, reset_indices if may_keep_state(archive) else ())
 
 
-def make_serial_runner(place: str, patience: float, progress: Progress | None = None) -> BoardRun:
-    """Return a function that runs a module's samples on the board at the serial port `place`."""
+def make_serial_runner(address: str, patience: float, progress: Progress | None = None) -> BoardRun:
+    """Return a function that runs a module's samples on the board at the serial port `address`."""
 
     def run(archive: Archive, samples: Sequence[Sample], resets: Collection[int]) -> RunResult:
-        with open_link(place) as link:
+        with open_link(address) as link:
             inputs, outputs = _input_output_specs(archive)
             return run_on_board(
                 link,
@@ -310,7 +312,7 @@ def make_golden_run_job(archive: Archive, cache: Path) -> RunJob:
     golden = decode_golden(archive.members)
     inputs, outputs = map(tuple, _input_output_specs(archive))
     samples = split_samples(golden.inputs, golden.samples)
-    places = (host.build_target(manifest.target, cache, count_instructions=False),)
+    run_targets = (host.build_target(manifest.target, cache, count_instructions=False),)
     return RunJob(
         name=manifest.name,
         target=manifest.target,
@@ -319,13 +321,15 @@ def make_golden_run_job(archive: Archive, cache: Path) -> RunJob:
         inputs=inputs,
         outputs=outputs,
         samples=samples,
-        run_targets=places,
+        run_targets=run_targets,
         timeout=_TIMEOUT,
     )
 
 
-def replay_over_ssh(archive: Archive, place: str, patience: float, cache: Path) -> Verification:
-    """Run and time the golden inputs on the Linux machine that ssh reaches as `place`.
+def replay_over_ssh(
+    archive: Archive, destination: str, patience: float, cache: Path
+) -> Verification:
+    """Run and time the golden inputs on the Linux machine that ssh reaches as `destination`.
 
     Raises:
         UsageError: the module is not for Linux, or see `ssh.run_over_ssh`.
@@ -342,7 +346,7 @@ def replay_over_ssh(archive: Archive, place: str, patience: float, cache: Path) 
         raise UsageError(f"--ssh is for Linux boards, and this module is for {core}: use {other}")
     if certificate is None or certificate.level is Level.HOST:
         raise UsageError("--ssh needs a module that was linked and run; this one was only built")
-    run = run_over_ssh(make_golden_run_job(archive, cache), place, patience)
+    run = run_over_ssh(make_golden_run_job(archive, cache), destination, patience)
     return verify_golden(archive, decode_golden(archive.members), run)
 
 

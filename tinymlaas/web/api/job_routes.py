@@ -295,13 +295,13 @@ def list_jobs(call: Call, query: Annotated[_Listing, Query()]) -> Response:
 
 
 @contextlib.contextmanager
-def _acquire_listing_slot(places: threading.Semaphore) -> Iterator[None]:
-    if not places.acquire(timeout=_LISTING_SECONDS):
+def _acquire_listing_slot(slots: threading.Semaphore) -> Iterator[None]:
+    if not slots.acquire(timeout=_LISTING_SECONDS):
         raise Busy
     try:
         yield
     finally:
-        places.release()
+        slots.release()
 
 
 @router.get("/v1/usage", response_model=Usage)

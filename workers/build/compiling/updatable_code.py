@@ -76,7 +76,7 @@ def describe_code(
         shapes=job.shapes,
         signature=job.signature,
         classes=job.classes,
-        decided_class=decision.place if decision else None,
+        decided_class=decision.class_index if decision else None,
         decision_threshold=decision.threshold if decision else None,
         has_floats=_has_floats(summary),
         has_test_sequence=has_test_sequence,

@@ -229,7 +229,7 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
     calibration, playback = _read_calibration(model, module, request)
     outputs = model.boundary.outputs
     expected = deviation.run_each(calibration.samples.samples, model.run)
-    reject_non_finite_outputs(expected, outputs, request.calibration_name, calibration.places)
+    reject_non_finite_outputs(expected, outputs, request.calibration_name, calibration.file_indices)
     if not request.int8_weights:
         calibration, expected = calibration.without_glitches(
             expected, [spec.name for spec in outputs]

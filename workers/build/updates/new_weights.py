@@ -296,7 +296,7 @@ def _with_new_metadata(stored: Archive, job: CandidateJob, record: ModuleRecord)
     )
     outdated = {WORK_PATH, BOX_TEST_PATH, *map(PROVEN_FILE.format, range(len(first.outputs)))}
     if record.updatable and record.updatable.operators != require_updatable(stored).operators:
-        outdated.add(VISIBLE_PATH)  # it names tensors by their operator's place in the file
+        outdated.add(VISIBLE_PATH)  # it names tensors by their operator's index in the file
     members = {path: data for path, data in stored.members.items() if path not in outdated}
     return replace(stored, manifest=manifest, members=members | encode_record(record))
 

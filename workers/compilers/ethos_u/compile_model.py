@@ -3,8 +3,8 @@
 Vela is Arm's compiler for the Ethos-U NPU. It replaces the operators that the NPU can run by NPU
 operators, each with a command stream. Our kernels compute the rest on the CPU, "the core".
 
-A tensor is "placed" if Vela has fixed its offset in the arena. An operator's `origin.place` is its
-index in the graph. A hop is the new input that a streaming module takes in one call.
+A tensor is "placed" if Vela has fixed its offset in the arena. A hop is the new input that a
+streaming module takes in one call.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class NpuModule:
             flag=self.shared,
             calls=[
                 (
-                    _function_name(self.name, operator.origin.place),
+                    _function_name(self.name, operator.origin.index),
                     *(names[n] for n in operator.inputs[:2]),
                 )
                 for operator in self.optimised.npu_operators
@@ -193,7 +193,7 @@ def _lower_vela_graph(graph: Graph, name: str, switches: Switches) -> Program:
         Failure: an operator cannot be lowered, although all of the user's model can.
     """
     npu_labels_by_index = {
-        operator.origin.place: "on the NPU"
+        operator.origin.index: "on the NPU"
         for operator in graph.operators
         if operator.name == vela.NPU_OPERATOR
     }

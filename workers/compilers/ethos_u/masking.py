@@ -1,7 +1,7 @@
 """Keeps chosen operators off the Ethos-U by disguising them to Vela as custom operators.
 
 Vela is Arm's compiler for the Ethos-U NPU. Its own option to ignore operators applies to all of a
-kind, and it still reads each of them. An operator's `origin.place` is its index in the graph.
+kind, and it still reads each of them.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ def mask_operators(data: bytes, graph: Graph, cpu_indices: Iterable[int]) -> byt
         if tensor.shape is not None and 0 in tensor.shape:
             tensor.buffer = 0  # by the schema, the buffer of a tensor without data
     main.operators = [
-        main.operators[operator.origin.place]
+        main.operators[operator.origin.index]
         for operator in graph.operators
         if operator.name != _SETUP
     ]
@@ -105,7 +105,7 @@ def unmask_operators(optimised: VelaOutput, original: Graph) -> VelaOutput:
             inputs = list(map(restore_shape, inputs, writer.inputs))
         operators.append(replace(operator, inputs=inputs))
     renumbered_operators = [
-        replace(operator, origin=replace(operator.origin, place=index))
+        replace(operator, origin=replace(operator.origin, index=index))
         for index, operator in enumerate(operators)
     ]
     booleans = {

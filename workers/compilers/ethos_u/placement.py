@@ -83,7 +83,7 @@ def cpu_operators(graph: Graph, accelerator: str, *, folds: bool = False) -> lis
     """
     folded = _computed_from_constants(graph) if folds else set()
     cpu_indices = {
-        operator.origin.place
+        operator.origin.index
         for operator in graph.operators
         if not folded.isdisjoint((*operator.inputs, *operator.outputs))
         or not _is_tested(operator)
@@ -93,10 +93,10 @@ def cpu_operators(graph: Graph, accelerator: str, *, folds: bool = False) -> lis
         or _must_stay_on_cpu(operator, u85="u85" in accelerator)
     }
     npu_operators = (
-        operator for operator in graph.operators if operator.origin.place not in cpu_indices
+        operator for operator in graph.operators if operator.origin.index not in cpu_indices
     )
     return sorted(
-        cpu_indices.union(operator.origin.place for operator in _cache_collisions(npu_operators))
+        cpu_indices.union(operator.origin.index for operator in _cache_collisions(npu_operators))
     )
 
 

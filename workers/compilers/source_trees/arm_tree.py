@@ -178,10 +178,10 @@ class CmsisNnTree:
         return tuple(f"{FOLDER}/{path}" for path in sources)
 
 
-def find_in(folder: Path, places: Iterable[str]) -> CmsisNnTree | None:
-    """Find CMSIS-NN's sources in `folder`, or at one of the `places` below it; else None."""
+def find_in(folder: Path, subfolders: Iterable[str]) -> CmsisNnTree | None:
+    """Find CMSIS-NN's sources in `folder`, or at one of the `subfolders` below it; else None."""
     root = search.find(
-        folder, places, _MAIN_HEADER, lambda candidate: CmsisNnTree(candidate).release
+        folder, subfolders, _MAIN_HEADER, lambda candidate: CmsisNnTree(candidate).release
     )
     return CmsisNnTree(root) if root else None
 

@@ -42,14 +42,14 @@ def resolve_folder(text: str) -> Path:
 
 
 def find(
-    folder: Path, places: Iterable[str], proof: str, release: Callable[[Path], str]
+    folder: Path, patterns: Iterable[str], proof: str, release: Callable[[Path], str]
 ) -> Path | None:
-    """Find a source tree in `folder`: the first of the glob `places` with the file `proof`.
+    """Find a source tree in `folder`: the first of the glob `patterns` with the file `proof`.
 
     Of several that match one pattern, such as the versions of a pack, it is the newest `release`.
     """
-    for place in ("", *places):
-        matches = sorted(folder.glob(place)) if place else [folder]
+    for pattern in ("", *patterns):
+        matches = sorted(folder.glob(pattern)) if pattern else [folder]
         if trees := [match for match in matches if _has_file(match, proof)]:
             return max(trees, key=lambda tree: _release_sort_key(release(tree))).resolve()
     return None

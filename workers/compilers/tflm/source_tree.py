@@ -1,4 +1,4 @@
-"""A source tree of TensorFlow Lite Micro (TFLM): its place, version, and the files a module needs.
+"""A source tree of TensorFlow Lite Micro (TFLM): its folder, version, and the files a module needs.
 
 `methods` are those of TFLM's operator resolver, such as ``AddConv2D``. Each calls a ``Register_``
 function, which a kernel's source file defines.
@@ -26,7 +26,7 @@ HOW = (
     "downloads, or to a Zephyr workspace or a CMSIS pack folder that has it"
 )
 # Glob patterns of where the tree may lie, relative to the folder that the user names.
-_PLACES = (
+_SUBFOLDERS = (
     *(f"{up}{top}modules/lib/tflite-micro" for up in ("", "../") for top in ("optional/", "")),
     "tensorflow/tensorflow-lite-micro/*",  # CMSIS_PACK_ROOT
     "tensorflow-lite-micro/*",
@@ -248,7 +248,7 @@ def configured_tflm_tree(environment: Mapping[str, str] = os.environ) -> TflmTre
         return None
     folder = search.resolve_folder(setting)
     root = search.find(
-        folder, _PLACES, _MAIN_HEADER, lambda candidate: TflmTree(candidate, folder).release
+        folder, _SUBFOLDERS, _MAIN_HEADER, lambda candidate: TflmTree(candidate, folder).release
     )
     if root is None:
         raise ToolchainError(

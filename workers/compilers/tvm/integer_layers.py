@@ -185,16 +185,16 @@ class _Window:
 
     def read(self, y: Expr, x: Expr, load: Callable[[Expr, Expr], Expr], outside: int = 0) -> Expr:
         """Return what `load` gives at the current tap of output (y, x); `outside` in padding."""
-        places = []
+        coordinates = []
         inside = []
         for axis, position in enumerate((y, x)):
-            place = self._start(axis, position) + self.taps[axis] * self._dilation[axis]
-            places.append(place)
+            coordinate = self._start(axis, position) + self.taps[axis] * self._dilation[axis]
+            coordinates.append(coordinate)
             if self._padding[axis]:
-                inside.append(place >= 0)
+                inside.append(coordinate >= 0)
             if self._padding[2 + axis]:
-                inside.append(place < self._lengths[axis])
-        value = load(*places)
+                inside.append(coordinate < self._lengths[axis])
+        value = load(*coordinates)
         return tirx.if_then_else(tirx.all(*inside), value, to_int32(outside)) if inside else value
 
     def count_inside(self, y: Expr, x: Expr) -> Expr:
@@ -242,7 +242,7 @@ def _pool(layer: layers.PoolLayer | layers.PoolS16Layer, operator: IntegerOperat
 
 
 def _offset(indices: Sequence[Expr], strides: Sequence[int]) -> Expr:
-    """Return the place in a flat tensor that these indices reach."""
+    """Return the offset in a flat tensor that these indices reach."""
     return sum((index * stride for index, stride in zip(indices, strides, strict=True)), start=0)
 
 
@@ -293,8 +293,8 @@ def _reduce(
         axes = [te.reduce_axis((0, length), f"k{n}") for n, length in enumerate(inner_lengths)]
 
         def total(*indices: Expr) -> Expr:
-            place = _offset((*indices, *axes), (*strides, *inner_strides))
-            return combine(to_int32(x[place]), axis=axes)
+            offset = _offset((*indices, *axes), (*strides, *inner_strides))
+            return combine(to_int32(x[offset]), axis=axes)
 
         totals = te.compute(lengths, total, name="totals")
         return te.compute(lengths, lambda *indices: finish(totals[indices]), name=operator.name)
@@ -314,7 +314,7 @@ def _mean(layer: layers.ReduceLayer, operator: IntegerOperator) -> Any:
 
 
 def _extreme(layer: MinMaxLayer, operator: IntegerOperator) -> Any:
-    """Convert REDUCE_MAX or REDUCE_MIN. TVM itself finds the place of an extreme."""
+    """Convert REDUCE_MAX or REDUCE_MIN. TVM itself finds the index of an extreme."""
     if layer.index is not None:
         return None
     combine = te.max if layer.largest else te.min
@@ -326,8 +326,8 @@ def _bilinear(layer: layers.BilinearLayer, operator: IntegerOperator) -> Any:
     """Convert RESIZE_BILINEAR, which rounds halves away from zero."""
     images, _, _, depth = layer.input_shape
 
-    def neighbours(table: Any, place: Expr) -> tuple[tuple[Expr, Expr], ...]:
-        lower, upper, weight = (to_int32(table[place, column]) for column in range(3))
+    def neighbours(table: Any, position: Expr) -> tuple[tuple[Expr, Expr], ...]:
+        lower, upper, weight = (to_int32(table[position, column]) for column in range(3))
         return (lower, (1 << _WEIGHT_BITS) - weight), (upper, weight)
 
     def compute(image: Any, rows: Any, columns: Any) -> Any:

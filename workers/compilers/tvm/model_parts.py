@@ -148,23 +148,22 @@ class TfliteParts:
         """Compile a TFLite model or subgraph with TVM; on failure, name its operators."""
         from tinymlaas.workers.compilers.tvm.tflite_to_relax import import_tflite
 
-        # TVM cannot compile these. Say why our own kernels refused each, where that is known. An
-        # operator's `origin.place` is its index in the model.
+        # TVM cannot compile these. Say why our own kernels refused each, where that is known.
         if _dynamic_range_operators(data):
             layers = [step.layer for step in self.lower_with_placeholders({}).steps]
-            reasons_by_place = {
+            reasons_by_index = {
                 layer.index: layer.reason for layer in layers if isinstance(layer, DelegatedLayer)
             }
             dynamic_operators = _dynamic_range_operators(self.data)
             dynamic_operators = [
                 operator
                 for operator in dynamic_operators
-                if operator.origin.place in reasons_by_place
+                if operator.origin.index in reasons_by_index
             ] or dynamic_operators
             raise UnsupportedModel(
                 *(
-                    f"{operator.name} #{operator.origin.place}: dynamic-range quantised: "
-                    f"{reasons_by_place.get(operator.origin.place, _ONLY_C)}"
+                    f"{operator.name} #{operator.origin.index}: dynamic-range quantised: "
+                    f"{reasons_by_index.get(operator.origin.index, _ONLY_C)}"
                     for operator in dynamic_operators
                 )
             )

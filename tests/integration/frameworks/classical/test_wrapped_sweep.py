@@ -64,7 +64,11 @@ def build_quickly(model: Any, data: Any, folder: Path) -> Callable[[Any], Any]:
     def predict(table: Any) -> Any:
         (rows,) = load_excerpt(pack_samples(table, "table").whole(), "table", ends).inputs
         got = np.squeeze([module.run([row])[0] for row in rows])
-        return np.array(names)[got] if summary.outputs[0].name.endswith(class_names.PLACE) else got
+        return (
+            np.array(names)[got]
+            if summary.outputs[0].name.endswith(class_names.INDEX_SUFFIX)
+            else got
+        )
 
     return predict
 

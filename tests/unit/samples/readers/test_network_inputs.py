@@ -75,8 +75,8 @@ def test_calibration_state_comes_from_the_whole_recording():
     stream = Stream(asked=StreamRequest(state={}), state=((1, 1),), **ends)
     ones = np.ones((3000, 1), np.float32)
     found = calibrated(stream, lambda given: [np.zeros(1), given[0] + given[1]], x=ones)
-    assert [h.item() for _, h in found.samples.samples] == list(found.places)
-    assert (len(found.places), found.places[-1] > 2990) == (MAX_SAMPLES, True)
+    assert [h.item() for _, h in found.samples.samples] == list(found.file_indices)
+    assert (len(found.file_indices), found.file_indices[-1] > 2990) == (MAX_SAMPLES, True)
     assert calibrated(stream, None, x=ones, h=ones[:5]) is None
 
 

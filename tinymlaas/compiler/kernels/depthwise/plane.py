@@ -44,8 +44,8 @@ class PaddedChannel:
     def taps(self) -> list[int]:
         """The index in the padded channel of each element of the first convolution window."""
         g = self.geometry
-        places = product(range(g.window_height), range(g.window_width))
-        return [y * g.dilation_y * self.width + x * g.dilation_x for y, x in places]
+        taps = product(range(g.window_height), range(g.window_width))
+        return [y * g.dilation_y * self.width + x * g.dilation_x for y, x in taps]
 
 
 def shape_suffix(g: Geometry, dtype: str = "s8") -> str:

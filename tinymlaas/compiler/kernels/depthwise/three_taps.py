@@ -41,7 +41,7 @@ class Walk:
     """The outputs of a line that share their inputs: all, or with a dilation every so many.
 
     Attributes:
-        first_input: The place in the line of the first input that is no padding.
+        first_input: The position in the line of the first input that is no padding.
         start: For each input before those of the first turn, whether it is loaded or is padding.
         turns: How many outputs in a row have the same new inputs, and whether each is loaded.
     """
@@ -56,7 +56,7 @@ def _plan_walk(g: Geometry, first_output: int, early: bool) -> Walk:
     outputs = len(range(first_output, g.out_width, g.dilation_x))
     count = (outputs - 1) * g.step_x + _TAPS
     input_positions = [first_output - g.left + n * g.dilation_x for n in range(count)]
-    loaded = [0 <= place < g.width for place in input_positions] + [False] * early
+    loaded = [0 <= position < g.width for position in input_positions] + [False] * early
     # The inputs that are read before the first turn.
     preloaded = _TAPS - g.step_x + early
     turns = list[tuple[int, tuple[bool, ...]]]()
@@ -65,7 +65,7 @@ def _plan_walk(g: Geometry, first_output: int, early: bool) -> Walk:
         # Run-length encoding: equal turns in a row become one loop.
         repeats = turns.pop()[0] if turns and turns[-1][1] == new_inputs else 0
         turns.append((repeats + 1, new_inputs))
-    first_input = next((place for place in input_positions if 0 <= place < g.width), 0)
+    first_input = next((position for position in input_positions if 0 <= position < g.width), 0)
     return Walk(first_input, tuple(loaded[:preloaded]), tuple(turns))
 
 
@@ -76,7 +76,7 @@ def _plan_walks(g: Geometry, *, early: bool) -> list[tuple[int, int, Walk]]:
         walk = _plan_walk(g, first_output, early)
         if walks:
             first, count, last = walks[-1]
-            # A walk that is the one before, moved by one place, joins its loop.
+            # A walk that is the one before, moved by one position, joins its loop.
             if walk == Walk(last.first_input + count, last.start, last.turns):
                 walks[-1] = (first, count + 1, last)
                 continue

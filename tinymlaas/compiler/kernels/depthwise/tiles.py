@@ -97,7 +97,7 @@ class Tile:
         multiplications = []
         for output in range(self.outputs):
             taps = {output * g.step_x + tap * g.dilation_x: tap for tap in range(g.window_width)}
-            for turn, operand in enumerate(dict.fromkeys(place // parts for place in taps)):
+            for turn, operand in enumerate(dict.fromkeys(position // parts for position in taps)):
                 # The weight position that meets each part of the input `operand`, or None.
                 met = tuple(taps.get(operand * parts + part) for part in range(parts))
                 multiplications.append((turn, output, operand, met))

@@ -76,12 +76,12 @@ def _count_elements(scratch_bytes: int) -> int:
     return (scratch_bytes - _WEIGHT_BYTES) // (_ELEMENT_BYTES * LANES) * LANES
 
 
-def _normalise(places: NDArray[np.int16]) -> NDArray[np.int16] | None:
-    """Return `places` with weights from 0 to 1024; None unless each lies between two neighbours.
+def _normalise(neighbours: NDArray[np.int16]) -> NDArray[np.int16] | None:
+    """Return `neighbours` with weights from 0 to 1024; None unless each lies between two neighbours.
 
     At a border TFLite takes one pixel twice, with any weights.
     """
-    lower, upper, weight = places.T
+    lower, upper, weight = neighbours.T
     weight = weight * (lower != upper)
     between = (abs(upper - lower) <= 1) & (weight >= 0) & (weight <= _WHOLE_WEIGHT)
     return np.column_stack([lower, upper, weight]) if between.all() else None

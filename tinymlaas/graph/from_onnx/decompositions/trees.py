@@ -51,14 +51,14 @@ class _TreeTable:
         # For each row, the largest number of tests from there to a leaf.
         self._depths = [0] * len(self.rows)
         # The row of each subtree that is in the table already.
-        self._places: dict[Tree, int] = {leaf: index for index, leaf in enumerate(self.leaves)}
+        self._row_of: dict[Tree, int] = {leaf: index for index, leaf in enumerate(self.leaves)}
         self.roots = [self._row_index(tree) for tree in ensemble.trees]
         self.depth = max(self._depths)
 
     def _row_index(self, node: Tree) -> int:
         """Return the row at which the subtree `node` begins; add its rows if they are new."""
-        if isinstance(node, VotingLeaf) or node in self._places:
-            return self._places[node]
+        if isinstance(node, VotingLeaf) or node in self._row_of:
+            return self._row_of[node]
         left, right = self._row_index(node.left), self._row_index(node.right)
         bounds = [(-inf, node.threshold)]
         # A test for membership in a set becomes a chain of rows, each of which tests one member.
@@ -71,7 +71,7 @@ class _TreeTable:
             )
             self._depths.append(1 + max(self._depths[left], self._depths[right]))
             right = len(self.rows) - 1
-        self._places[node] = right
+        self._row_of[node] = right
         return right
 
 

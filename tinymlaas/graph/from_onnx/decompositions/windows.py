@@ -171,18 +171,19 @@ def transposed_convolution(node: Node, rewriter: Rewriter) -> None:
     x = node.input[0]
     pads = np.zeros((2, len(kernel)), np.int64)
     for axis, taps in enumerate(_window_taps(node, rewriter, kernel)):
-        # The input position at each place of the padded row that the mirrored window slides over.
-        places = np.full(taps.shape[1] + (len(taps) - 1) * dilations[axis], -1)
+        # The input position for each element of the padded row that the mirrored window slides
+        # over.
+        positions = np.full(taps.shape[1] + (len(taps) - 1) * dilations[axis], -1)
         for tap, row in enumerate(taps[::-1]):
-            places[tap * dilations[axis] :][: len(row)] = row
+            positions[tap * dilations[axis] :][: len(row)] = row
         size = rewriter.shape(x)[2 + axis]
-        if (inside := np.flatnonzero((places >= 0) & (places < size))).size:
-            pads[:, axis] = inside[0], len(places) - 1 - inside[-1]
-            places = places[inside[0] : inside[-1] + 1]
-        # With a large dilation, no window reads some places; they may hold anything.
-        is_read = places >= 0
-        if len(places) != size or (places != np.arange(size))[is_read].any():
-            x = _gather_or_zero(rewriter, x, 2 + axis, places)
+        if (inside := np.flatnonzero((positions >= 0) & (positions < size))).size:
+            pads[:, axis] = inside[0], len(positions) - 1 - inside[-1]
+            positions = positions[inside[0] : inside[-1] + 1]
+        # With a large dilation, no window reads some elements; they may hold anything.
+        is_read = positions >= 0
+        if len(positions) != size or (positions != np.arange(size))[is_read].any():
+            x = _gather_or_zero(rewriter, x, 2 + axis, positions)
     # ConvTranspose's weights are [input, output of the group, ...], and Conv's the other way round.
     by_output = weights.reshape(groups, -1, *weights.shape[1:]).swapaxes(1, 2)
     mirrored = np.flip(by_output.reshape(-1, *by_output.shape[2:]), tuple(range(2, weights.ndim)))
@@ -247,18 +248,18 @@ def _window_taps(node: Node, rewriter: Rewriter, kernel: Sequence[int]) -> list[
     return taps_by_axis
 
 
-def _gather_or_zero(rewriter: Rewriter, x: str, axis: int, places: Array) -> str:
-    """Add a Gather of the indices `places` along `axis` of `x`; return the name of its result.
+def _gather_or_zero(rewriter: Rewriter, x: str, axis: int, positions: Array) -> str:
+    """Add a Gather of the indices `positions` along `axis` of `x`; return the name of its result.
 
     An index that is negative or too large gives 0, like zero padding.
     """
     shape = rewriter.shape(x)
-    outside = (places < 0) | (places >= shape[axis])
+    outside = (positions < 0) | (positions >= shape[axis])
     if outside.any():
         pads = np.zeros((2, len(shape)), np.int64)
         pads[1, axis] = 1
         x = rewriter.add_op("Pad", x, rewriter.const(pads.ravel()))
-    inside = np.where(outside, shape[axis], places).astype(np.int64)
+    inside = np.where(outside, shape[axis], positions).astype(np.int64)
     return rewriter.add_op("Gather", x, rewriter.const(inside), axis=axis)
 
 

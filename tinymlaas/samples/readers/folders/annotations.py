@@ -108,8 +108,8 @@ def _sibling(home: Path, name: str) -> Path | None:
 
 def _json_files(folder: Path, home: Path) -> Iterator[Path]:
     """Yield the files that may be COCO's, likeliest first; `home` is the pictures' own folder."""
-    for place in dict.fromkeys((home, folder)):
-        yield from sorted(place.glob("*.json"))
+    for directory in dict.fromkeys((home, folder)):
+        yield from sorted(directory.glob("*.json"))
     if annotation_files := sorted((home.parent / "annotations").glob("*.json")):
         split_files = [
             file for file in annotation_files if home.name in file.stem

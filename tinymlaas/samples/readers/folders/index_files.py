@@ -95,7 +95,7 @@ class IndexRow(NamedTuple):
             long as these are used.
         note: Why it is not used.
         clock: The clock of `start` and `end`, if a heading names one; see `find_named_clock`.
-        place: The table and the line that it was read from, for messages.
+        location: The table and the line that it was read from, for messages.
     """
 
     file: str
@@ -111,7 +111,7 @@ class IndexRow(NamedTuple):
     is_copy: bool = False
     note: str = ""
     clock: str = ""
-    place: str = ""
+    location: str = ""
 
     @property
     def has_rows(self) -> bool:
@@ -131,7 +131,7 @@ class IndexRow(NamedTuple):
     @property
     def source(self) -> str:
         """The name of the table that it was read from."""
-        return self.place.rpartition(", line")[0]
+        return self.location.rpartition(", line")[0]
 
 
 class ParsedIndex(NamedTuple):
@@ -293,12 +293,12 @@ def _match_headings(
 
 
 def _parse_row(
-    texts: dict[str, str], units: dict[str, str], place: str, *, is_list: bool, says_yes: bool
+    texts: dict[str, str], units: dict[str, str], location: str, *, is_list: bool, says_yes: bool
 ) -> IndexRow:
     """Return the row with these `texts` for its fields; raise ValueError with the reason.
 
-    `units` has the unit of each time that is not in seconds, and `place` names the table and line.
-    `says_yes` is whether any row of the table says yes in its column "used".
+    `units` has the unit of each time that is not in seconds, and `location` names the table and
+    line. `says_yes` is whether any row of the table says yes in its column "used".
     """
 
     def parse(name: str, parser: Callable[[str], _Value | None], form: str) -> _Value | None:
@@ -338,7 +338,7 @@ def _parse_row(
         is_used=_parse_use(texts.get("is_used", ""), says_yes=says_yes),
         is_copy=texts.get("is_used", "").casefold() == _COPY,
         note=texts.get("note", ""),
-        place=place,
+        location=location,
     )
     if row.has_rows and row.has_times:
         raise ValueError("has both rows and times: keep one of them")

@@ -221,13 +221,13 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
         reason = f"there is no file {missing[0].file[:80]!r}"
         if padded_name:
             reason += f"; if it is {path_text(padded_name)}, write that name, with its zeros"
-        notes.append(describe_left_out([row.place for row in missing], reason))
+        notes.append(describe_left_out([row.location for row in missing], reason))
     return present
 
 
 def describe_namesakes(row: IndexRow, matches: Sequence[str]) -> str:
     """Return the error for a `row` whose file may be any of the `matches`."""
-    return f"{row.place}: {row.file[:80]!r} may be {matches[0]} or {matches[1]}: write its path"
+    return f"{row.location}: {row.file[:80]!r} may be {matches[0]} or {matches[1]}: write its path"
 
 
 def _read_tracks(
@@ -259,7 +259,7 @@ def _read_tracks(
 
 
 def _to_row(recording: str, track: str, event: event_files.MarkedEvent) -> IndexRow:
-    row = IndexRow(recording, label=event.label or None, place=f"{track}, line {event.line:,}")
+    row = IndexRow(recording, label=event.label or None, location=f"{track}, line {event.line:,}")
     if event.in_samples:
         return row._replace(first_row=int(event.start) + 1, last_row=int(event.end))
     return row._replace(start=event.start, end=event.end, clock=event.clock)

@@ -80,7 +80,7 @@ def read_array_table(data: bytes, name: str, width: int | None, signal: ColumnSe
         np.arange(steps) + 1,
         (f"{name}: left out the arrays {naming.name_list(unused)}",) if unused else (),
         words=words,
-        places=tuple(range(len(headings))),
+        file_positions=tuple(range(len(headings))),
         clock=TimeColumn("rate", np.arange(steps) / rate) if rate else None,
         groups=groups,
         are_labels_settled=words is not None,

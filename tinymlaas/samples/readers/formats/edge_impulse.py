@@ -91,7 +91,7 @@ def read_sample(file: ExcerptReader) -> Table:
         ("time (ms)", *names),
         np.column_stack([times, values]),
         np.arange(len(values)) + 1,
-        places=tuple(range(-1, len(names))),  # --columns counts the sensors
+        file_positions=tuple(range(-1, len(names))),  # --columns counts the sensors
         is_sound=is_sound,
     )
 
@@ -116,8 +116,8 @@ def _decode(data: bytes) -> object:
 def find_list(folder: Path) -> Path | None:
     """Return the absolute path of the export's list, in `folder` or in the folder above it."""
     folder = Path(os.path.abspath(folder))
-    places = (root / name for name in (LABEL_FILE, BOX_FILE) for root in (folder, folder.parent))
-    return next(filter(Path.is_file, places), None)
+    paths = (root / name for name in (LABEL_FILE, BOX_FILE) for root in (folder, folder.parent))
+    return next(filter(Path.is_file, paths), None)
 
 
 def read_entries(folder: Path) -> dict[Path, Entry]:

@@ -522,7 +522,7 @@ def _add_unused_columns(table: Table, signal: ColumnSelection) -> Table:
         table,
         columns=table.columns + missing_headings,
         values=np.pad(table.values, ((0, 0), (0, len(missing_headings)))),
-        places=table.places + (-1,) * len(missing_headings),
+        file_positions=table.file_positions + (-1,) * len(missing_headings),
     )
 
 

@@ -27,7 +27,7 @@ _TURNED = (5, 6, 7, 8)  # the EXIF orientations that exchange width and height
 _OUTSIDE = -1
 
 
-def place_boxes(
+def fit_boxes(
     boxes: Array, picture: bytes, name: str, keys: ImageFeatures, *, in_pixels: bool
 ) -> Array:
     """Convert rows of boxes from shares or pixels of the `picture` to shares of the input."""
@@ -46,7 +46,7 @@ def place_boxes(
     )
 
 
-def place_mask(mask: bytes, name: str, keys: ImageFeatures) -> Array:
+def fit_mask(mask: bytes, name: str, keys: ImageFeatures) -> Array:
     """Decode a PNG `mask` to the size of the network's input; borders are -1."""
     with _open(mask, name) as opened:
         scale = _scale_in_input(opened.size, keys)

@@ -154,12 +154,12 @@ class PictureFiles(Pictures):
     def get(self, name: str, rows: int | None = None) -> Array | None:
         """Return the first `rows` of an array, with boxes and masks as the network sees them."""
         if name in _SPATIAL_TRUTH:
-            return self._place_truth(name, np.arange(self._count)[:rows])
+            return self._fit_truth(name, np.arange(self._count)[:rows])
         return super().get(name, rows)
 
-    def _place_truth(self, name: str, rows: Array) -> Array:
+    def _fit_truth(self, name: str, rows: Array) -> Array:
         """Return the boxes or masks (`name`) of the pictures `rows`, cropped and scaled as they."""
-        from tinymlaas.samples.readers.formats.picture_truth import place_boxes, place_mask
+        from tinymlaas.samples.readers.formats.picture_truth import fit_boxes, fit_mask
 
         keys = self._camera.features
         truth = self._arrays.get(name)
@@ -184,16 +184,16 @@ class PictureFiles(Pictures):
             file = self._name if names is None else f"{self._name}/{names[row]}"
             data = content[offsets[row] : offsets[row + 1]].tobytes()
             placed.append(
-                place_boxes(truth[row], data, file, keys, in_pixels=in_pixels)
+                fit_boxes(truth[row], data, file, keys, in_pixels=in_pixels)
                 if are_boxes
-                else place_mask(data, f"the mask of {file}", keys)
+                else fit_mask(data, f"the mask of {file}", keys)
             )
         return np.array(placed)
 
     def rows_at(self, name: str, rows: Array) -> Array:
         """Decode only the pictures with the indices `rows`, or return those rows of the labels."""
         if name in _SPATIAL_TRUTH:
-            return self._place_truth(name, rows)
+            return self._fit_truth(name, rows)
         if name == ANONYMOUS:
             return self._convert_rows(rows)
         return np.asarray(np.asarray(self.get(name))[rows])

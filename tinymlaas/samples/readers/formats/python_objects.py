@@ -23,7 +23,7 @@ from tinymlaas.samples.readers.array_layout import batch_slices
 from tinymlaas.samples.readers.formats.subsampling import stratified_rows
 from tinymlaas.samples.readers.tables import headings
 from tinymlaas.samples.readers.tables.column_roles import (
-    check_known_places,
+    check_known_positions,
     find_known_order,
 )
 from tinymlaas.samples.readers.tables.number_notation import is_number
@@ -106,7 +106,7 @@ def pack_samples(
         return UserFile.of(text, name + ".csv" * suffix)
     if model_headings and (names := list_headings(samples)):
         order = find_known_order(names, model_headings)
-        check_known_places([names[column] for column in order], model_headings, name)
+        check_known_positions([names[column] for column in order], model_headings, name)
         samples = to_array(samples, name)[:, order]
     arrays = dict(samples) if isinstance(samples, Mapping) else {naming.ANONYMOUS: samples}
     if truth is not None:

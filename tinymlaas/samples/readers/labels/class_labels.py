@@ -1,8 +1,9 @@
 """Reads the class of each sample from any usual form, and computes the accuracy of outputs.
 
 An output tells the class in one of three ways: as a row of scores, as the class's own number, or
-as the one probability of class 1. An output whose name ends in `PLACE` holds the position of the
-class among the model's names. If the user renamed the classes, `names.own` has the model's names.
+as the one probability of class 1. An output whose name ends in `INDEX_SUFFIX` holds the position of
+the class among the model's names. If the user renamed the classes, `names.own` has the model's
+names.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ import numpy as np
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.truth import Truth
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.class_names import PLACE, UserClassNames
+from tinymlaas.models.class_names import INDEX_SUFFIX, UserClassNames
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.samples.readers.labels.foreign_labels import ForeignLabels
 from tinymlaas.samples.readers.naming import OF_OUTPUT, name_list
@@ -64,7 +65,7 @@ class Labels:
 def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str] = ()) -> Labels:
     """Return the classes in `array`, and which of `outputs` they are for.
 
-    Accepts whole numbers of any type, also in a column; bools; rows with a single 1 at the place of
+    Accepts whole numbers of any type, also in a column; bools; rows with a single 1 at the index of
     the class; and the `names` that the model has for its classes. Without `outputs` only numbers
     are accepted, and only their form is checked.
 
@@ -84,7 +85,9 @@ def read_labels(array: Array, outputs: Sequence[TensorSpec], names: Sequence[str
     fitting = []
     problems = []
     # Two names are those of a single score only if no output has a score for each.
-    is_binary = len(names) == 2 and not any(x.size == 2 or x.name.endswith(PLACE) for x in outputs)
+    is_binary = len(names) == 2 and not any(
+        x.size == 2 or x.name.endswith(INDEX_SUFFIX) for x in outputs
+    )
     for number, output in enumerate(outputs):
         try:
             fitting.append(Labels(_labels_for_output(array, output, names, is_binary), number))
@@ -113,7 +116,7 @@ def read_indexed_labels(
 
     Raises:
         NotClassLabels: see `read_labels`.
-        UnknownClasses: also if the model has only some of the names, and in other places.
+        UnknownClasses: also if the model has only some of the names, and at other indices.
     """
     numbers = _to_class_numbers(array)[0]
     file_names = [str(name) for name in _flatten_labels(file_classes)]
@@ -203,7 +206,7 @@ def _labels_for_output(
 
     `is_binary` says that the two `names` may be the classes of a single score.
     """
-    if output.name.endswith(PLACE) and len(names) > 1:  # as with a score for each name
+    if output.name.endswith(INDEX_SUFFIX) and len(names) > 1:  # as with a score for each name
         output = output.model_copy(update={"shape": (len(names),)})
     is_numbered = _is_integer_scalar(output) and all(map(_INTEGER.fullmatch, names))
     has_score_per_name = len(names) == output.size > 1 or (

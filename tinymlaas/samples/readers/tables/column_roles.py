@@ -115,8 +115,8 @@ def find_text_roles(
         ]
         label = words[0] if len(words) == 1 else None
     if group is None and names:
-        place = headings.find_group_heading([names[column] for column in unassigned_columns])
-        group = None if place is None else unassigned_columns[place]
+        position = headings.find_group_heading([names[column] for column in unassigned_columns])
+        group = None if position is None else unassigned_columns[position]
     return TextRoles(label, group, is_named, problems)
 
 
@@ -309,7 +309,7 @@ def _move_to_roles(table: Table, roles: dict[str, int]) -> Table:
         column_name = (
             f"'{table.columns[role_column][:40]}'"
             if table.columns
-            else table.places[role_column] + 1
+            else table.file_positions[role_column] + 1
         )
         table = replace(table, remarks=(*table.remarks, f"column {column_name} has the {role}"))
         cells = table.values[:, role_column].copy()
@@ -366,7 +366,7 @@ def assign_column_roles(
     table = table.keep_columns(order) if is_moved else table
     roles = _guess_roles(table, size, signal, name)
     input_headings = [table.columns[column] for column in sorted(roles.data)]
-    check_known_places(input_headings, signal.known_headings, name)
+    check_known_positions(input_headings, signal.known_headings, name)
     label = None if roles.label is None else order[roles.label]
     data, times = ([order[column] for column in columns] for columns in (roles.data, roles.times))
     return ColumnRoles(data, label, times, by_name=is_moved)
@@ -401,7 +401,7 @@ def find_known_order(names: Sequence[str], known_headings: Sequence[str]) -> lis
     return [column if rank < 0 else next(in_order) for column, rank in ranks.items()]
 
 
-def check_known_places(
+def check_known_positions(
     input_headings: Sequence[str], known_headings: Sequence[str], name: str
 ) -> None:
     """Refuse a table that has unknown headings, and one of `known_headings` in the wrong position.
@@ -572,12 +572,12 @@ def _roles_for_readings(
     ]
     if len(data) == width:
         # The count fits. Within the columns of each sensor, put the axes in the order x, y, z.
-        places = {
+        moved_columns = {
             column: axis
             for triple in triples
             for column, axis in zip(sorted(triple), triple, strict=True)
         }
-        return replace(roles, data=[places.get(column, column) for column in data])
+        return replace(roles, data=[moved_columns.get(column, column) for column in data])
     axes = headings.find_window_axes([names[column] for column in data])
     has_steps = len(axes) == width and len(data) >= MIN_ROW_WINDOW  # also as in x[0]
     is_numbered = has_steps or all(headings.is_numbered(names[column]) for column in data)
@@ -622,8 +622,8 @@ def _find_column(table: Table, heading: str, name: str) -> int:
             f"{name}: several columns are headed '{heading[:40]}': give --columns the whole "
             "heading, or the column's number"
         )
-    if heading.isdecimal() and len(heading) < 10 and int(heading) - 1 in table.places:
-        return table.places.index(int(heading) - 1)
+    if heading.isdecimal() and len(heading) < 10 and int(heading) - 1 in table.file_positions:
+        return table.file_positions.index(int(heading) - 1)
     headings_text = (
         name_list([column_name[:40] for column_name in table.columns])
         if table.columns
@@ -663,8 +663,8 @@ def check_label_words(tables: Sequence[Table], signal: ColumnSelection, name: st
     if any(x.words is not None and len(np.unique(x.words)) > 1 for x in tables):
         column = next(
             position
-            for position in range(len(tables[0].places) + 1)
-            if position not in tables[0].places
+            for position in range(len(tables[0].file_positions) + 1)
+            if position not in tables[0].file_positions
         )
         raise make_label_doubt(name, str(column + 1))
 

@@ -61,7 +61,7 @@ class Stamps(NamedTuple):
 
 def find_stamps(table: Table, roles: ColumnRoles) -> Stamps | None:
     """Return a log's time stamps, preferably those with a unit; None if it has none."""
-    names = table.columns or [f"column {place + 1}" for place in table.places]
+    names = table.columns or [f"column {position + 1}" for position in table.file_positions]
     clocks = [
         Stamps(names[x], table.values[:, x], headings.time_unit(names[x])) for x in roles.times
     ]
@@ -94,7 +94,9 @@ def describe_column_use(table: Table, roles: ColumnRoles, signal: ColumnSelectio
     """Return remarks on which columns were used, and which were not."""
     if signal.are_roles_shown:
         return []
-    names = [name[:40] for name in table.columns] or [str(place + 1) for place in table.places]
+    names = [name[:40] for name in table.columns] or [
+        str(position + 1) for position in table.file_positions
+    ]
     used = set(roles.data)
     times = [column for column in roles.times if column not in used]
     unused = [

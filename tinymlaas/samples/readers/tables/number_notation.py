@@ -48,8 +48,8 @@ def infer_number_separators(rows: Iterable[Row]) -> tuple[str, str]:
             break
     if len(examples) > 1:
         (first, first_cell), (second, other) = sorted(examples.values())
-        places = f"{_locate(first, first_cell)} and {_locate(second, other)}"
-        raise NotATable(f"{places} have different decimal marks")
+        locations = f"{_locate(first, first_cell)} and {_locate(second, other)}"
+        raise NotATable(f"{locations} have different decimal marks")
     if not examples and ambiguous is not None:
         raise UnclearNumber(
             f"{_locate(*ambiguous)} may have a decimal mark or a thousands separator: remove the "

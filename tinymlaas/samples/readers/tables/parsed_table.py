@@ -23,7 +23,7 @@ class Table:
         remarks: Notes for the user on how the table was read.
         unlabelled: Why the label column could not be read as numbers.
         words: The cells of the label column.
-        places: Each column's position in the file.
+        file_positions: Each column's position in the file.
         clock: Time stamps that are not plain numbers, such as dates.
         groups: The cells of the group column.
         are_labels_settled: Whether `words` are the labels even if another column has a heading like
@@ -46,7 +46,7 @@ class Table:
     remarks: tuple[str, ...] = ()
     unlabelled: str = ""
     words: Array | None = None
-    places: tuple[int, ...] = ()
+    file_positions: tuple[int, ...] = ()
     clock: TimeColumn | None = None
     groups: Array | None = None
     are_labels_settled: bool = False
@@ -79,7 +79,7 @@ class Table:
             self,
             columns=tuple(self.columns[column] for column in columns) if self.columns else (),
             values=self.values[:, list(columns)],
-            places=tuple(self.places[column] for column in columns),
+            file_positions=tuple(self.file_positions[column] for column in columns),
             remarks=(*self.remarks, *remarks),
         )
 
@@ -89,7 +89,7 @@ class Table:
         return (
             heading
             if heading and self.columns.count(heading) == 1
-            else str(self.places[column] + 1)
+            else str(self.file_positions[column] + 1)
         )
 
 

@@ -146,7 +146,7 @@ def read_table(
         values,
         line_numbers,
         dialect.remarks,
-        places=dialect.used,
+        file_positions=dialect.used,
         clock=clock,
         text_columns=dialect.unread,
         is_plain=dialect.used == first_choice.used
@@ -350,9 +350,9 @@ def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
     table = replace(table, are_labels_settled=roles.is_label_named)
     if roles.is_label_named and words is not None:
         with suppress(ValueError):
-            kinds, places = np.unique(words, return_inverse=True)
+            kinds, word_indices = np.unique(words, return_inverse=True)
             numbers = [float(form.plain_number(label)) for label in kinds.tolist()]
-            return replace(table, words=np.array(numbers)[places])
+            return replace(table, words=np.array(numbers)[word_indices])
     reason = f"column {form.quote_heading(roles.label)} holds no numbers: number the classes from 0"
     return replace(table, words=words, unlabelled=reason)
 

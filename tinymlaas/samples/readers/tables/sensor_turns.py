@@ -99,7 +99,7 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
         joined,
         columns=tuple(columns),
         values=values,
-        places=tuple(range(values.shape[1])),
+        file_positions=tuple(range(values.shape[1])),
         slots=None,
         text_columns=tuple(name for name in table.text_columns if name != heading),
         remarks=(*table.remarks, remark),

@@ -46,7 +46,9 @@ class TextColumns:
             UnknownCategory: the model would stop with an error at one.
         """
         begin, width, columns_by_cell = self._find_columns(lines, split)
-        coders = {place: _Coder(column, gaps=gaps) for place, column in columns_by_cell.items()}
+        coders = {
+            position: _Coder(column, gaps=gaps) for position, column in columns_by_cell.items()
+        }
         encoded = lines[:begin]
         for number, line in enumerate(lines[begin:], begin + 1):
             cells = split(line)
@@ -83,16 +85,20 @@ class TextColumns:
             columns_by_cell = {
                 _find_heading(row, self.get_heading(column)): column for column in self.columns
             }
-            places = {cell: column for cell, column in columns_by_cell.items() if cell is not None}
-            return line_index + 1, len(row) - (not row[-1]), places
+            by_position = {
+                cell: column for cell, column in columns_by_cell.items() if cell is not None
+            }
+            return line_index + 1, len(row) - (not row[-1]), by_position
         # Without the model's headings, columns are taken in their order.
         for (
             line_index,
             row,
         ) in rows:
-            places = {self._find_place(column): column for column in self.columns}
-            places = {cell: column for cell, column in places.items() if cell < len(row)}
-            has_category = any(row[cell] in column.categories for cell, column in places.items())
+            by_position = {self._find_position(column): column for column in self.columns}
+            by_position = {cell: column for cell, column in by_position.items() if cell < len(row)}
+            has_category = any(
+                row[cell] in column.categories for cell, column in by_position.items()
+            )
             if has_category or any(map(_is_number, row)):
                 later = [
                     other
@@ -106,7 +112,7 @@ class TextColumns:
                     len(row),
                     {
                         cell: column
-                        for cell, column in places.items()
+                        for cell, column in by_position.items()
                         if any(
                             x[cell] in column.categories or not _is_number(x[cell]) for x in later
                         )
@@ -114,7 +120,7 @@ class TextColumns:
                 )
         return len(lines), 0, {}
 
-    def _find_place(self, column: InputColumn) -> int:
+    def _find_position(self, column: InputColumn) -> int:
         heading = self.get_heading(column)  # --columns may count them, from 1
         is_counted = heading != column.name and heading.isdecimal() and len(heading) < 10
         return max(int(heading) - 1, 0) if is_counted else column.place
@@ -165,7 +171,7 @@ def _find_heading(row: Sequence[str], heading: str) -> int | None:
     heading = " ".join(_normalise(heading).split())
     if heading in row:
         return row.index(heading)
-    matches = [place for place, cell in enumerate(row) if to_key(cell) == to_key(heading)]
+    matches = [position for position, cell in enumerate(row) if to_key(cell) == to_key(heading)]
     return matches[0] if len(matches) == 1 else None
 
 

@@ -85,7 +85,7 @@ def check_timing(
 
     if (jumps := np.flatnonzero(steps < 0)).size:
         remarks.append(
-            f"{column} jumps back in {_format_places(len(jumps))}, first after line "
+            f"{column} jumps back in {_format_occurrences(len(jumps))}, first after line "
             f"{line_before(int(jumps[0])):,}: the rows were not sorted; if they are several "
             "recordings, split the file"
         )
@@ -97,7 +97,7 @@ def check_timing(
     if (gaps := np.flatnonzero(steps > _GAP_FACTOR * usual_step)).size:
         missing = float(steps[gaps].sum()) / period - len(gaps)
         remarks.append(
-            f"{column} has a gap in {_format_places(len(gaps))}, first after line "
+            f"{column} has a gap in {_format_occurrences(len(gaps))}, first after line "
             f"{line_before(int(gaps[0])):,}: the missing readings, about {missing:,.0f} in all, "
             "were not filled in"
         )
@@ -351,7 +351,7 @@ def _mean_period(steps: Array, usual_step: float) -> tuple[float, int]:
     return float(even.mean()) if even.sum() > 0 else usual_step, len(even)
 
 
-def _format_places(count: int) -> str:
+def _format_occurrences(count: int) -> str:
     return "1 place" if count == 1 else f"{count:,} places"
 
 

@@ -75,8 +75,8 @@ class DataFile:
 
     def refuse(self, error: UsageError) -> UsageError:
         """Return an `error` in reading it, with the line of the index that says to use it."""
-        place = next(row.place for row in self.rows if row.is_used)
-        return UsageError(f"{place}: {error.reasons[0]}; or set used to no")
+        location = next(row.location for row in self.rows if row.is_used)
+        return UsageError(f"{location}: {error.reasons[0]}; or set used to no")
 
     @property
     def is_cut(self) -> bool:
@@ -167,7 +167,7 @@ def read_index_rows(
             raise UsageError(describe_namesakes(row, matches))
         elif row.is_used:
             raise UsageError(
-                f"{row.place}: the data set has no recording {row.file[:80]!r}: write a path "
+                f"{row.location}: the data set has no recording {row.file[:80]!r}: write a path "
                 "inside it, or set used to no"
             )
     if not any(row.is_used for row in parsed.rows):
@@ -202,10 +202,10 @@ def apply_index(
         else:
             unused += rows[name]
     if not files:
-        raise UsageError(f"{unused[0].place}: neither this row nor any other is used")
+        raise UsageError(f"{unused[0].location}: neither this row nor any other is used")
     is_audio = file_types.WAV.has_suffix(files[0].name)
     if odd := next((x for x in files if file_types.WAV.has_suffix(x.name) != is_audio), None):
-        raise UsageError(f"{odd.rows[0].place}: use only WAV files, or only logs")
+        raise UsageError(f"{odd.rows[0].location}: use only WAV files, or only logs")
     return FileList(by_paths.root, files, is_audio, unused=unused)
 
 
@@ -230,7 +230,7 @@ def apply_label_lists(
     # A folder without any label track, such as one of background noise, is a class as usual.
     listed_folders = {paths[name].parent for name in rows}
     untracked_rows = {
-        name: [IndexRow(name, place=name)]
+        name: [IndexRow(name, location=name)]
         for name, file in files_by_name.items()
         if not labels.lists and file.label is not None and file.path.parent not in listed_folders
     }

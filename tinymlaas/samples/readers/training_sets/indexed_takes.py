@@ -79,7 +79,7 @@ class LogIndexer:
         previous = None
         for piece in self._cover(rows) if rows else [Piece(0, self._count, IndexRow(""))]:
             if not piece.row.is_used:
-                if tells_gaps and not piece.row.place:
+                if tells_gaps and not piece.row.location:
                     self._add_note("has readings that no row or label covers; they were not used")
                 pieces.append(self._with_limits(piece, ""))
                 previous = None
@@ -109,8 +109,8 @@ class LogIndexer:
         for number, row in enumerate(unused[1:], 1):
             if used and not row.has_limits:
                 raise UsageError(
-                    f"{row.place}: marks all of {self._log.name} as unused, but "
-                    f"{used[0].row.place.rpartition(', ')[2]} uses it: remove one of the rows"
+                    f"{row.location}: marks all of {self._log.name} as unused, but "
+                    f"{used[0].row.location.rpartition(', ')[2]} uses it: remove one of the rows"
                 )
             for piece in self._locate(row, rows):
                 reasons[piece.first : piece.end] = number
@@ -129,7 +129,7 @@ class LogIndexer:
             if previous is not None and piece.first < covered_end:
                 if self._is_exact:
                     raise UsageError(
-                        f"{piece.row.place}: overlaps {previous.place.rpartition(', ')[2]} in "
+                        f"{piece.row.location}: overlaps {previous.location.rpartition(', ')[2]} in "
                         f"{self._log.name}: give each reading to one row"
                     )
                 self._add_note("has labels that overlap, of which the earlier one counts")
@@ -153,7 +153,7 @@ class LogIndexer:
             parts = np.split(positions, np.flatnonzero(np.diff(positions) > 1) + 1)
             runs = [range(part[0], part[-1] + 1) for part in parts if len(part)]
         if not runs and self._is_exact and row.is_used:
-            raise UsageError(f"{row.place}: {self._log.name} has no readings there")
+            raise UsageError(f"{row.location}: {self._log.name} has no readings there")
         if not runs and row.is_used:
             self._add_note("has labels where it has no readings")
         return [Piece(run.start, run.stop, row) for run in runs]
@@ -165,7 +165,7 @@ class LogIndexer:
         first_line = row.first_row or 1
         last_line = row.last_row or final_line
         if self._is_exact and max(first_line, last_line - 1) > final_line:
-            raise UsageError(f"{row.place}: {self._log.name} ends with row {final_line:,}")
+            raise UsageError(f"{row.location}: {self._log.name} ends with row {final_line:,}")
         order, lines = self._sorted_lines
         inside = order[lines.searchsorted(first_line) : lines.searchsorted(last_line, "right")]
         groups = self._log.groups
@@ -192,7 +192,7 @@ class LogIndexer:
         start = 0.0 if row.start is None else row.start - origin
         end = length if row.end is None else row.end - origin
         if self._is_exact and end > length + max(END_TOLERANCE_SECONDS, period):
-            raise UsageError(f"{row.place}: {self._log.name} ends after {length:.6g} seconds")
+            raise UsageError(f"{row.location}: {self._log.name} ends after {length:.6g} seconds")
         if not self._is_exact and len(rows) == 1 and end - start >= _WHOLE_FILE_SHARE * length:
             return range(self._count)  # the times tell where the clip was cut from a longer one
         if seconds is None:
@@ -207,7 +207,7 @@ class LogIndexer:
             return LogSpan(first_stamp, float(seconds[-1]) + period, period)
         if not self._rate:
             raise UsageError(
-                f"{row.place}: has times, but the rate of {self._log.name} is not known: give "
+                f"{row.location}: has times, but the rate of {self._log.name} is not known: give "
                 "--rate, or write first_row and last_row"
             )
         return LogSpan(None, self._count / self._rate, 1 / self._rate)
@@ -287,7 +287,7 @@ def select_pieces(log: Log, pieces: Sequence[Piece], *, has_gaps: bool) -> Log:
 
     With `has_gaps`, the readings that no row covers stay too, without a label.
     """
-    pieces = [x for x in pieces if x.row.is_used or (has_gaps and not x.row.place)]
+    pieces = [x for x in pieces if x.row.is_used or (has_gaps and not x.row.location)]
     lengths = [piece.end - piece.first for piece in pieces]
     positions = np.concatenate([np.arange(0), *(np.arange(x.first, x.end) for x in pieces)])
     selection = log.select(log.rows[positions], positions)

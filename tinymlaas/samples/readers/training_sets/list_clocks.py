@@ -83,7 +83,7 @@ def _choose_clock(name: str, rows: Sequence[tuple[IndexRow, LogSpan]]) -> str:
         return "elapsed"
     if named_clocks and (row := next((x for x, span in rows if span.first_stamp is None), None)):
         raise UsageError(
-            f"{row.place}: has time stamps, but {row.file} has none that only rise: head their "
+            f"{row.location}: has time stamps, but {row.file} has none that only rise: head their "
             "column as in time_ms, or write first_row and last_row"
         )
     candidates = ["stamp", "day"] if named_clocks else [*_CLOCKS]
@@ -94,8 +94,8 @@ def _choose_clock(name: str, rows: Sequence[tuple[IndexRow, LogSpan]]) -> str:
         own_clocks = [clock for clock in candidates if span.has_start(row, clock)] or candidates
         if not (common := [clock for clock in clocks if clock in own_clocks]):
             raise UsageError(
-                f"{row.place}: fits its log only if the times {_CLOCKS[own_clocks[0]]}, and "
-                f"{deciding_row.place} only if they {_CLOCKS[clocks[0]]}: correct one, or {_ADVICE}"
+                f"{row.location}: fits its log only if the times {_CLOCKS[own_clocks[0]]}, and "
+                f"{deciding_row.location} only if they {_CLOCKS[clocks[0]]}: correct one, or {_ADVICE}"
             )
         deciding_row = deciding_row if common == clocks else row
         clocks = common

@@ -224,7 +224,7 @@ def _peek_usual_logs(
             remaining_values -= table.values.size
         if rows > (judged_rows := max(_MAX_VALUES // count // width, _MIN_ROWS)):
             table = table.keep_rows(np.arange(judged_rows))
-        layouts[table.columns, table.places].append(
+        layouts[table.columns, table.file_positions].append(
             _PeekedLog(partial(open_log, number), file.name, classes[number], table)
         )
     usual_logs = max(layouts.values(), key=_rank_layout, default=[])
@@ -237,7 +237,11 @@ def _take_roles(usual_logs: Sequence[_PeekedLog], signal: ColumnSelection) -> li
     logs_with_roles = [
         replace(x, table=take_role_columns(x.table, None, bare, x.name)) for x in usual_logs
     ]
-    return [log for log in logs_with_roles if log.table.places == logs_with_roles[0].table.places]
+    return [
+        log
+        for log in logs_with_roles
+        if log.table.file_positions == logs_with_roles[0].table.file_positions
+    ]
 
 
 def _rank_layout(logs: Sequence[_PeekedLog]) -> tuple[int, bool, int]:
@@ -277,12 +281,12 @@ def _choose_inputs(
 def _sort_axes(table: Table, data: list[int]) -> list[int]:
     """Return the columns `data` with each sensor's axes in the order x, y, z."""
     triples = headings.find_xyz_columns([table.columns[column] for column in data if table.columns])
-    places = {
+    moved_columns = {
         position: axis
         for triple in triples
         for position, axis in zip(sorted(triple), triple, strict=True)
     }
-    return [data[places.get(position, position)] for position in range(len(data))]
+    return [data[moved_columns.get(position, position)] for position in range(len(data))]
 
 
 def _settle_labels(

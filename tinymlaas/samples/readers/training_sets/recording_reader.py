@@ -534,7 +534,7 @@ def cut_recordings(
             is_window=is_window,
             split=row.split or "",
             # A class in the user's table is as certain as one in a column.
-            has_row_labels=labels is not None and (log.has_row_labels or bool(row.place)),
+            has_row_labels=labels is not None and (log.has_row_labels or bool(row.location)),
             values=None if values is None else np.broadcast_to(values[first:end], len(readings)),
             span=log.span,
             original=original,
@@ -569,7 +569,7 @@ def _read_values(log: Log, pieces: Sequence[Piece]) -> Array:
         if log.labels is not None and any(x.row.is_used and not x.row.label for x in pieces):
             values[:] = (log.labels[:1] if is_constant(log.labels) else log.labels).astype("f8")
         for piece in labelled_pieces:
-            location = piece.row.place or log.name
+            location = piece.row.location or log.name
             values[piece.first : piece.end] = float(str(piece.row.label).replace(",", "."))
     except ValueError:
         raise UsageError(

@@ -1,7 +1,7 @@
 """Writes a tiled nest as TIR loops, with accumulators in local variables and padding in bounds.
 
 A tile is a block of results, its "points", that are computed together. A point maps each spatial
-loop variable to an expression, and `place` is a tile's first point. A "cell" is the buffer and the
+loop variable to an expression, and `corner` is a tile's first point. A "cell" is the buffer and the
 indices of one point's accumulator. A segment is a run of equal tiles along one axis, and is `free`
 if no guard can fail in it.
 """
@@ -35,8 +35,8 @@ def emit(nest: ReductionNest, tiling: Tiling) -> Any:
     guards = group_guards_by_axis(nest)
     tiled = {axis for axis, _ in tiling.tile}
     outer = [axis for axis in nest.spatial if axis not in tiled]
-    place: dict[Any, Expr] = {axis.var: axis.var for axis in outer}
-    body = make_sequence(_tile_loops(nest, tiling, guards, place, ()))
+    corner: dict[Any, Expr] = {axis.var: axis.var for axis in outer}
+    body = make_sequence(_tile_loops(nest, tiling, guards, corner, ()))
     for axis in reversed(outer):
         body = for_loop(axis.var, const(0, axis.var), const(axis.extent, axis.var), body)
     return body
@@ -46,25 +46,25 @@ def _tile_loops(
     nest: ReductionNest,
     tiling: Tiling,
     guards: GuardMap,
-    place: dict[Any, Expr],
+    corner: dict[Any, Expr],
     outer_segments: tuple[Segment, ...],
 ) -> Statements:
     """Return the loops over the tiles of the next tiled axis, and all within them."""
     if len(outer_segments) == len(tiling.tile):
-        return _TileEmitter(nest, tiling, place, outer_segments).statements()
+        return _TileEmitter(nest, tiling, corner, outer_segments).statements()
     axis, size = tiling.tile[len(outer_segments)]
     loops: Statements = []
     for segment in split_axis(axis, size, tiling, guards):
         start = const(segment.start, axis.var)
         count = const(segment.count, axis.var)
         if segment.count == 1:
-            tile_place = {**place, axis.var: start}
-            loops += _tile_loops(nest, tiling, guards, tile_place, (*outer_segments, segment))
+            tile_corner = {**corner, axis.var: start}
+            loops += _tile_loops(nest, tiling, guards, tile_corner, (*outer_segments, segment))
             continue
         tile = Axis.like(f"{axis.var.name}_t", segment.count, axis.var)
         base = tile.var * const(segment.stride, axis.var) + start
         inner = _tile_loops(
-            nest, tiling, guards, {**place, axis.var: base}, (*outer_segments, segment)
+            nest, tiling, guards, {**corner, axis.var: base}, (*outer_segments, segment)
         )
         loops.append(for_loop(tile.var, const(0, axis.var), count, make_sequence(inner)))
     return loops
@@ -72,11 +72,11 @@ def _tile_loops(
 
 @dataclass(frozen=True)
 class _TileEmitter:
-    """Generates the TIR for one loop tile; `place` is its first point on each spatial axis."""
+    """Generates the TIR for one loop tile; `corner` is its first point on each spatial axis."""
 
     nest: ReductionNest
     tiling: Tiling
-    place: dict[Any, Expr]
+    corner: dict[Any, Expr]
     segments: tuple[Segment, ...]
 
     def statements(self) -> Statements:
@@ -112,7 +112,7 @@ class _TileEmitter:
         sides = zip(self.tiling.tile, self.segments, strict=True)
         axes = sorted(((axis, s.size) for (axis, _), s in sides), key=lambda side: -side[1])
         for steps in product(*(range(size) for _, size in axes)):
-            point = dict(self.place)
+            point = dict(self.corner)
             for (axis, _), step in zip(axes, steps, strict=True):
                 point[axis.var] = _add_constant(point[axis.var], step)
             yield point
@@ -147,14 +147,14 @@ class _TileEmitter:
         body = _group_under_conditions(pairs)
         for axis in reversed(looped):
             body = [self._emit_loop(axis, step if axis is looped[-1] else 1, levels[axis], body)]
-        return _wrap_in_if([substitute(g.condition, self.place) for g in levels[None]], body)
+        return _wrap_in_if([substitute(g.condition, self.corner) for g in levels[None]], body)
 
     def _emit_loop(self, axis: Axis, step: int, guards: list[LoopGuard], body: Statements) -> Any:
         """Return the loop over `axis`. Guards become its bounds if possible, else tests."""
         bounding = [guard for guard in guards if can_become_loop_bounds(guard, axis, self.nest)]
         tested_guards = [guard for guard in guards if guard not in bounding]
         body = _wrap_in_if(
-            [substitute(guard.condition, self.place) for guard in tested_guards], body
+            [substitute(guard.condition, self.corner) for guard in tested_guards], body
         )
         low, high = self._loop_bounds_from_guards(axis, bounding)
         # Each loop has its own variable, since TVM's analyser knows only one range for a variable.
@@ -215,7 +215,7 @@ class _TileEmitter:
             # The guard is slope × axis + rest ≥ 0, so the axis's bound is -slope × rest.
             bound = const(0, axis.var)
             for var, coef in rest.coefs.items():
-                bound = bound + self.place[var] * const(-slope * coef, axis.var)
+                bound = bound + self.corner[var] * const(-slope * coef, axis.var)
             bound = bound + const(-slope * rest.const, axis.var)
             if slope > 0:
                 low = tirx.max(low, bound)

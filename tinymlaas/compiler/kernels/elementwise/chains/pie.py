@@ -119,8 +119,10 @@ class _Writer:
         """Add an instruction, and return the register of its result."""
         result = next(self._numbers)
         names = [f"{{{n}}}" for n in range(results)]
-        places = count(results)
-        names += ["q7" if register == _ONES else f"{{{next(places)}}}" for register in reads]
+        operand_numbers = count(results)
+        names += [
+            "q7" if register == _ONES else f"{{{next(operand_numbers)}}}" for register in reads
+        ]
         reads = tuple(register for register in reads if register != _ONES)
         self.operations.append(Operation(text.format(*names), (result,) * results, reads))
         return result
@@ -333,15 +335,17 @@ def _hoist_constants(
         if not any(register in constants for register in operation.writes):
             hoisted.append(operation)
             continue
-        places = range(max(last_load, len(hoisted) - distance), len(hoisted))
-        products = [place for place in places if hoisted[place].text.startswith(f"{_MAC} ")]
+        positions = range(max(last_load, len(hoisted) - distance), len(hoisted))
+        products = [
+            position for position in positions if hoisted[position].text.startswith(f"{_MAC} ")
+        ]
         if products and operation.writes != (last_constant,):
-            place = max((p for p in products if p < len(hoisted) - 1), default=products[0])
-            factors = hoisted[place].text.removeprefix(_MAC).format("{1}", "{2}")
+            position = max((p for p in products if p < len(hoisted) - 1), default=products[0])
+            factors = hoisted[position].text.removeprefix(_MAC).format("{1}", "{2}")
             text = f"{_MAC}.ld.ip {{0}}, a4, 16,{factors}"
-            hoisted[place] = replace(hoisted[place], text=text, writes=operation.writes)
+            hoisted[position] = replace(hoisted[position], text=text, writes=operation.writes)
         else:
-            place = max(places.start, len(hoisted) - 1)
-            hoisted.insert(place, operation)
-        last_load = place + 1
+            position = max(positions.start, len(hoisted) - 1)
+            hoisted.insert(position, operation)
+        last_load = position + 1
     return hoisted

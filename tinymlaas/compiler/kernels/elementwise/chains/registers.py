@@ -40,22 +40,22 @@ def allocate_registers(operations: Sequence[Operation], registers: range) -> lis
     """
     last_use = {n: index for index, x in enumerate(operations) for n in (*x.writes, *x.reads)}
     free = list(registers)
-    places: dict[int, int] = {}
+    register_of: dict[int, int] = {}
 
     def release(numbers: Sequence[int], index: int) -> None:
-        ended = (n for n in dict.fromkeys(numbers) if last_use[n] == index and n in places)
-        free.extend([places.pop(number) for number in ended])
+        ended = (n for n in dict.fromkeys(numbers) if last_use[n] == index and n in register_of)
+        free.extend([register_of.pop(number) for number in ended])
 
     allocated = []
     for index, operation in enumerate(operations):
-        reads = tuple(places[number] for number in operation.reads)
+        reads = tuple(register_of[number] for number in operation.reads)
         if not operation.early:
             release([n for n in operation.reads if n not in operation.writes], index)
         for number in operation.writes:
-            if number not in places and not free:
+            if number not in register_of and not free:
                 raise UnsuitedChain("it needs too many vector registers")
-            places[number] = places[number] if number in places else free.pop()
-        writes = tuple(places[number] for number in operation.writes)
+            register_of[number] = register_of[number] if number in register_of else free.pop()
+        writes = tuple(register_of[number] for number in operation.writes)
         allocated.append(replace(operation, writes=writes, reads=reads))
         release((*operation.reads, *operation.writes), index)
     return allocated

@@ -191,13 +191,13 @@ def max_unpool(node: Node, rewriter: Rewriter) -> None:
 
 
 def _add_concat_and_gather(
-    node: Node, rewriter: Rewriter, first: str, second: str, places: Array
+    node: Node, rewriter: Rewriter, first: str, second: str, positions: Array
 ) -> None:
-    """Compute `node` by gathering `places` from `first` and `second`, flattened and joined."""
+    """Compute `node` by gathering `positions` from `first` and `second`, flattened and joined."""
     flat = [reshape(rewriter, name, [prod(rewriter.shape(name))]) for name in (first, second)]
     rewriter.add_op(
         "Gather",
         rewriter.add_op("Concat", *flat, axis=0),
-        rewriter.const(places),
+        rewriter.const(positions),
         outputs=node.output,
     )

@@ -1,6 +1,6 @@
 """Reads and writes a module's facts where versions before ``record.json`` kept them.
 
-These places are archive members below ``verify/``, a sentence in the bill of materials, and three
+These are archive members below ``verify/``, a sentence in the bill of materials, and three
 unsigned files beside the module. Only `record` reads them. New modules still get the members,
 because an older version would silently misinterpret a module without them. Add no new facts here.
 """
