@@ -1,8 +1,8 @@
 """Turns an optimised program into a module: chooses kernels and plans the arena.
 
 The arena is the one block of RAM that holds a module's tensors and its kernels' scratch. If it is
-too large, chains of layers are computed in *strips* of a few rows, so that the images between them
-are never stored whole. A *small* core has 16-bit pointers: an AVR or an MSP430. An *updatable*
+too large, cascades of layers are computed in *strips* of a few rows, so that the images between
+them are never stored whole. A *small* core has 16-bit pointers: an AVR or an MSP430. An *updatable*
 module has C that does not depend on its trained values, so it can take new weights.
 
 Throughout, `codes` holds the C kernel of each step, and `entry` is the name of the module's entry
@@ -20,7 +20,7 @@ from functools import partial
 from tinymlaas.compiler.board_memory import available_bytes, has_room
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.emit.source import ModuleSource
-from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_chains
+from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_cascades
 from tinymlaas.compiler.kernels.choice.bands import with_banded_layers
 from tinymlaas.compiler.kernels.choice.table import generic_kernel
 from tinymlaas.compiler.kernels.choice.worth import is_worth_leaving_loop
@@ -374,7 +374,7 @@ def _min_ram_variant(
 ) -> tuple[Program, Sequence[KernelCode]]:
     """Return the variant of a program that needs the minimum RAM on an 8- or 16-bit core.
 
-    Chains run row by row only if the board or the objective asks for it, since that takes flash.
+    Cascades run row by row only if the board or the objective asks for it, since that takes flash.
     Strips take more of it, but also pass through residual blocks.
     """
 
@@ -401,9 +401,10 @@ def _min_ram_variant(
     from tinymlaas.compiler.memory.schedule import MemoryScheduler
 
     unfused = best
-    # A chain of rows cannot pause, since its state is on the stack, and it has its scales in its C.
+    # A cascade of rows cannot pause, since its state is on the stack, and it has its scales in its
+    # C.
     if not switches.in_steps and not switches.updatable:
-        pairs = fuse_into_row_chains(
+        pairs = fuse_into_row_cascades(
             program, [*zip(program.steps, best[1], strict=True)], in_far_flash=is_avr
         )
         steps, joined = zip(*pairs, strict=True)

@@ -96,7 +96,7 @@ _MOTION_LEVEL = 55
 _MOTION_POINT = 53
 _MOTION_STAGE = 3.5
 _TILE = 4  # pixels of a convolution that cost about as much as fewer do
-_STRIP_COPY = 0.5  # cycles for each byte that enters a chain of strips
+_STRIP_COPY = 0.5  # cycles for each byte that enters a cascade of strips
 _STRIP_OVERLAP = 8  # cycles for each input of a depthwise layer, whose strips overlap
 _STRIP_OVERLAP_WITH_DUAL_ISSUE = 2
 _KERNEL_BYTES = 1024  # of the loops that stay in a cache while a layer runs
@@ -244,13 +244,15 @@ def list_priced_layers(built: BuiltModule) -> Iterator[PricedLayer]:
     """Yield the layers of a module that have code, also those that run in strips."""
     program = built.program
     for _, step, code in built.module.live_steps():
-        chain = step.layer
-        if not isinstance(chain, StripsLayer):
+        cascade = step.layer
+        if not isinstance(cascade, StripsLayer):
             yield _describe_layer(program, step, code.function, code.tier, 1)
             continue
-        for inner, function, tier in zip(chain.steps, chain.functions, chain.tiers, strict=True):
+        for inner, function, tier in zip(
+            cascade.steps, cascade.functions, cascade.tiers, strict=True
+        ):
             if tier is not None:
-                strips = -(-num_rows(program.values[inner.outputs[0]]) // chain.rows)
+                strips = -(-num_rows(program.values[inner.outputs[0]]) // cascade.rows)
                 yield _describe_layer(program, inner, function, tier, strips)
 
 

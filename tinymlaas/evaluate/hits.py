@@ -131,7 +131,7 @@ def _suppress_hits_in_pauses(hops: Hops, files: Hops, pause: int) -> Hops:
     # A burst is a series of hops in one file, each within the pause of the one before it.
     begins_burst = np.concatenate([[True], (np.diff(hops) > pause) | (np.diff(files) > 0)])
     bursts = np.append(np.cumsum(begins_burst), 0)
-    # Link each hop to the first one after its pause. The index `count` ends a burst's chain.
+    # Link each hop to the first one after its pause. The index `count` ends a burst's links.
     following = np.searchsorted(hops, hops + pause, "right")
     following = np.append(np.where(bursts[following] == bursts[:-1], following, count), count)
     hits = np.flatnonzero(begins_burst)

@@ -221,13 +221,13 @@ def _narrow_argmax_outputs(graph: Graph) -> None:
     """
     readers = graph.count_readers()
     for x in graph.outputs:
-        chain = [x]
-        while reshape := graph.find_producer(chain[-1], "RESHAPE"):
-            chain.append(reshape.inputs[0])
-        arg_operator = graph.find_producer(chain[-1], "ARG_MAX", "ARG_MIN")
-        if arg_operator and all(readers[link] == 1 for link in chain):
+        path = [x]
+        while reshape := graph.find_producer(path[-1], "RESHAPE"):
+            path.append(reshape.inputs[0])
+        arg_operator = graph.find_producer(path[-1], "ARG_MAX", "ARG_MIN")
+        if arg_operator and all(readers[member] == 1 for member in path):
             arg_operator.options = {"output_type": _INT32}
-            for tensor in chain:
+            for tensor in path:
                 tensor.dtype = np.dtype(np.int32)
 
 

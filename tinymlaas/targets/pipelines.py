@@ -364,7 +364,7 @@ class XtensaLx7(Pipeline):
     """Cycle timings of the ESP32-S3's five-stage Xtensa core (its reference manual, 1.7).
 
     An instruction waits until its operands are `LATENCY` cycles old. The end of a zero-overhead
-    loop is free. A division or root of floats is a chain of eight multiply-adds, and is traced as
+    loop is free. A division or root of floats is a series of eight multiply-adds, and is traced as
     one instruction: see toolchain/firmware/xtensa/divide.S.
 
     Only our assembly is traced as the chip will run it. C is traced as clang compiled it, while

@@ -51,19 +51,21 @@ def plan(samples: int, *, stateful: bool, sequence: bool, brief: bool) -> tuple[
         return ()
     # With state, a sample gives the same only after the same predecessors. What a reset or init
     # has left behind may take some inferences to reach an output.
-    chained = stateful and sequence
+    keeps_state = stateful and sequence
     if stateful:
         fault = "after a reset: the reset does not restore its state, or " + _UNWRITTEN
-        repeats = _make_repeat_sequence(range(repeated_count if chained else 1), RESET, fault)
+        repeats = _make_repeat_sequence(range(repeated_count if keeps_state else 1), RESET, fault)
     else:
         fault = f"after other inferences: {_UNWRITTEN}, or keeps state without saying so"
         repeats = _make_repeat_sequence([0], 0, fault)
     for turn, garbage in enumerate(list(_GARBAGE)[: 1 if brief else None]):
         fault = f"in an arena that held {_GARBAGE[garbage]} before init: {_UNWRITTEN}"
-        # A chained module repeats samples from its start. Any other takes a different one each
-        # turn.
+        # A module that keeps its state repeats samples from its start. Any other takes a different
+        # one each turn.
         numbers = (
-            range(repeated_count if turn == 0 else 1) if chained else [(2 - turn) % repeated_count]
+            range(repeated_count if turn == 0 else 1)
+            if keeps_state
+            else [(2 - turn) % repeated_count]
         )
         repeats += _make_repeat_sequence(numbers, FILL | garbage, fault)
     return tuple(repeats)

@@ -33,7 +33,7 @@ def layer_list(
             why_slow=slow.get(function, ""),
         )
         # A `StripsLayer` fuses several layers that run a few rows at a time. Each is listed itself,
-        # with the RAM of the whole chain.
+        # with the RAM of the whole cascade.
         for index, outer_step, code in module.live_steps()
         for step, function in (
             zip(outer_step.layer.steps, outer_step.layer.functions, strict=True)

@@ -3,7 +3,7 @@
 A module does not record why a kernel was declined. So the table of kernels is asked again, with a
 *probe*: a context that has unlimited RAM, and collects the reasons of the kernels that decline.
 
-A kernel's *tier* is its class of speed. A *strip* is the few rows that a fused chain of layers
+A kernel's *tier* is its class of speed. A *strip* is the few rows that a fused cascade of layers
 computes at a time. PIE is the vector unit of the ESP32-S3 and P4, and MVE is Arm's Helium.
 """
 
@@ -100,17 +100,19 @@ def explain_slow_layers(
 def _list_kernels(module: ModuleSource) -> Iterator[_Kernel]:
     """Yield each kernel of the module, also those within strips; none that calls esp-nn."""
     for _, step, code in module.live_steps():
-        chain = step.layer
-        if not isinstance(chain, StripsLayer):
+        cascade = step.layer
+        if not isinstance(cascade, StripsLayer):
             if not has_esp_nn_call(code):
-                yield _Kernel(code.function, step, chain, code.tier, has_vector_code(code))
+                yield _Kernel(code.function, step, cascade, code.tier, has_vector_code(code))
             continue
-        for inner, function, tier in zip(chain.steps, chain.functions, chain.tiers, strict=True):
+        for inner, function, tier in zip(
+            cascade.steps, cascade.functions, cascade.tiers, strict=True
+        ):
             part = inner.layer
             if isinstance(part, _WEIGHTED):
                 height = num_rows(module.program.values[inner.outputs[0]])
-                part = to_strip(part, chain.rows, height)
-            yield _Kernel(function, inner, part, tier, function in chain.vectorised)
+                part = to_strip(part, cascade.rows, height)
+            yield _Kernel(function, inner, part, tier, function in cascade.vectorised)
 
 
 def _computes_much(module: ModuleSource, step: Step) -> bool:

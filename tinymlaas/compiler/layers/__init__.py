@@ -532,6 +532,6 @@ class ExternalCallLayer(Layer):
 
 @dataclass(frozen=True)
 class RowFusedLayer(Layer):
-    """A chain of int8 `layers` that are computed together, row by row."""
+    """A cascade of int8 `layers` that are computed together, row by row."""
 
     layers: tuple[Layer, ...]

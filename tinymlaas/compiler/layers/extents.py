@@ -93,7 +93,7 @@ def _loop(layer: LoopLayer) -> Extents:
     ]
 
 
-def _row_chain(layer: layers.RowFusedLayer) -> Extents:
+def _row_cascade(layer: layers.RowFusedLayer) -> Extents:
     return access_extents(layer.layers[0])[0], access_extents(layer.layers[-1])[1]
 
 
@@ -211,7 +211,7 @@ EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
     layers.RequantizeLayer: _by_size,
     layers.ReshapeLayer: _reshape,
     layers.ResizeNearestLayer: _resize,
-    layers.RowFusedLayer: _row_chain,
+    layers.RowFusedLayer: _row_cascade,
     layers.ScatterLayer: _scatter,
     layers.SigmoidS16Layer: _by_size,
     layers.SoftmaxLayer: _by_size,

@@ -49,10 +49,10 @@ _CONVOLUTIONS = (
 
 @dataclass(frozen=True, eq=False)
 class StripsLayer(layers.Layer):
-    """A fused chain of `steps` that run alternately, each on a strip of `rows` rows, to save RAM.
+    """A fused cascade of `steps` that run alternately, each on a strip of `rows` rows, to save RAM.
 
-    `functions` are their C functions. The chain may write `room` bytes from its result's start on.
-    `tiers` are those of their kernels; None for a step without a kernel of its own.
+    `functions` are their C functions. The cascade may write `room` bytes from its result's start
+    on. `tiers` are those of their kernels; None for a step without a kernel of its own.
     `vectorised` are the functions that use Helium or the ESP32-S3's vector unit.
     """
 

@@ -8,8 +8,8 @@ tensor and its slices.
 An output never shares bytes with an input, unless the option ``separate-io`` is off (`overlap`).
 
 `codes` are the kernels of the steps. A `Part` of a buffer is (bytes, first step, last step). A
-`MoveLayer` consists of strided copies, its *regions*. A `StripsLayer` is a chain of layers that run
-a few rows at a time; it may write `room` bytes, which can be more than its result.
+`MoveLayer` consists of strided copies, its *regions*. A `StripsLayer` is a cascade of layers that
+run a few rows at a time; it may write `room` bytes, which can be more than its result.
 """
 
 from __future__ import annotations

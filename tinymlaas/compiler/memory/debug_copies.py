@@ -69,7 +69,7 @@ def _producer_label(program: Program, debug_copy: TensorDebugCopy) -> str:
     """Return a label that names the (possibly fused) operators which compute a copied tensor."""
     step = program.steps[debug_copy.step]
     # A step's `origin` is an operator's name and index, such as "CONV_2D 3". The label leaves the
-    # indices out. For a chain of layers it names the first and the last.
+    # indices out. For a cascade or a chain, it names the first and the last.
     steps = step.layer.steps if isinstance(step.layer, StripsLayer) else (step,)
     step = steps[-1]
     *before, last = (origin for part in steps for origin in part.origin.split(" to "))

@@ -1,7 +1,7 @@
 """Schedules a program for the minimum time within a RAM limit, or for the minimum RAM.
 
 The steps are cut into runs (`_ScheduledUnit`). A run is one whole step with one of its kernels, or
-a chain of steps that take turns in strips of rows. The bytes and cycles of a run do not depend on
+a cascade of steps that take turns in strips of rows. The bytes and cycles of a run do not depend on
 the other runs. So dynamic programming finds the best cuts, step by step. For the first n steps,
 over all runs r that end with the last of them:
 
@@ -17,7 +17,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 from math import inf, prod
 
-from tinymlaas.compiler.kernels.chain.strips import fuse_strip_chain
+from tinymlaas.compiler.kernels.chain.strips import fuse_strip_cascade
 from tinymlaas.compiler.kernels.chain.timetable import StripSchedule, plan_strip_schedule
 from tinymlaas.compiler.kernels.choice.cycles import cycles_of
 from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel
@@ -41,10 +41,10 @@ from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
-# A schedule: the program with its chains fused, and the kernel of each step.
+# A schedule: the program with its cascades fused, and the kernel of each step.
 Form = tuple[Program, Sequence[KernelCode]]
 _ROWS = (1, 2, 4, 8, 16, 32)  # the strip heights that are tried
-_MAX_CHAIN_STEPS = 40  # steps in a chain
+_MAX_CASCADE_STEPS = 40  # steps in a cascade
 # Between two strips, the rows that a buffer still needs slide to its start.
 _COPY_CYCLES_PER_BYTE = 0.7  # cycles for each byte that slides
 _MAX_FIT_ATTEMPTS = 4  # free bytes may not lie side by side
@@ -76,7 +76,7 @@ class _KernelCall:
 
 @dataclass(frozen=True, eq=False)
 class _ScheduledUnit:
-    """A scheduled unit from step `start` on: one whole step, or a chain that runs in strips of
+    """A scheduled unit from step `start` on: one whole step, or a cascade that runs in strips of
     rows.
 
     It needs at least `least` bytes of RAM, and spends `moving` cycles on copying.
@@ -86,9 +86,9 @@ class _ScheduledUnit:
     calls: Sequence[_KernelCall]
     least: int
     moving: float = 0
-    # The buffers and timing of a chain; None for a whole step.
+    # The buffers and timing of a cascade; None for a whole step.
     table: StripSchedule | None = None
-    # Whether a chain writes its result over its input.
+    # Whether a cascade writes its result over its input.
     in_place: bool = False
 
     def cycles(self, budget: int) -> float:
@@ -96,7 +96,7 @@ class _ScheduledUnit:
 
 
 class MemoryScheduler:
-    """Trades speed for RAM by choosing kernels and fusing layers into chains that run in strips.
+    """Trades speed for RAM by choosing kernels and fusing layers into cascades that run in strips.
 
     `codes` are the kernels that the program would use with unlimited RAM.
     """
@@ -224,7 +224,7 @@ class MemoryScheduler:
         if run.table is None:
             return self._program.steps[run.start], kernels[run.start]
         names = [code.function for code in self._codes]
-        return fuse_strip_chain(
+        return fuse_strip_cascade(
             self._program,
             run.table,
             names,
@@ -267,9 +267,9 @@ class MemoryScheduler:
         return _ScheduledUnit(index, [call], min(map(call.bytes_needed, tiers)))
 
     def _candidate_units(self, enough: int, max_bytes: int) -> list[list[_ScheduledUnit]]:
-        """Return for each step the schedulable units that end with it: the step alone, and chains.
+        """Return for each step the units that end with it: the step alone, and cascades.
 
-        A chain is considered only if one of its steps wants more than `enough` bytes, and if it
+        A cascade is considered only if one of its steps wants more than `enough` bytes, and if it
         needs at most `max_bytes`.
         """
         calls = [run.calls[0] for run in self._whole]
@@ -279,7 +279,7 @@ class MemoryScheduler:
         units = [[run] for run in self._whole]
         for end, ending in enumerate(units):
             sizes = [*_ROWS]
-            for start, source in self._chains_ending_at(end):
+            for start, source in self._cascades_ending_at(end):
                 limit = max(preferred_bytes[start : end + 1])
                 if limit > enough and sizes:
                     ending.extend(
@@ -287,19 +287,19 @@ class MemoryScheduler:
                     )
         return units
 
-    def _chains_ending_at(self, end: int) -> Iterator[tuple[int, int]]:
-        """Yield the first step and the only input of each chain that ends with step `end`."""
+    def _cascades_ending_at(self, end: int) -> Iterator[tuple[int, int]]:
+        """Yield the first step and the only input of each cascade that ends with step `end`."""
         steps = self._program.steps
         inputs = set[int]()
         if isinstance(steps[end].layer, VIEWS):
             return
-        for start in range(end, max(-1, end - _MAX_CHAIN_STEPS), -1):
+        for start in range(end, max(-1, end - _MAX_CASCADE_STEPS), -1):
             step = steps[start]
             if self._windows[start] is None:
                 return
-            # Only the last step's result may be read after the chain, or be a sum over pixels.
-            stays_in_chain = step.outputs[0] in inputs and self._last[step.outputs[0]] <= end
-            if start < end and (not stays_in_chain or is_channel_sum(self._program, step)):
+            # Only the last step's result may be read after the cascade, or be a sum over pixels.
+            stays_in_cascade = step.outputs[0] in inputs and self._last[step.outputs[0]] <= end
+            if start < end and (not stays_in_cascade or is_channel_sum(self._program, step)):
                 return
             inputs = inputs - {*step.outputs} | {*step.inputs}
             if len(inputs) == 1 and not is_channel_sum(self._program, step):
@@ -310,7 +310,7 @@ class MemoryScheduler:
     ) -> Iterator[_ScheduledUnit]:
         """Yield the ways to run steps `start` to `end` in strips within `max_bytes`.
 
-        Strip heights that cannot work for any longer chain either are removed from `sizes`.
+        Strip heights that cannot work for any longer cascade either are removed from `sizes`.
         """
         program = self._program
         root = self._root(source)
@@ -350,7 +350,7 @@ class MemoryScheduler:
                     * max(0, stage.held - rows)
                     * stage.line
                 )
-                # The chain's input has no kernel, nor has a last stage that only sums.
+                # The cascade's input has no kernel, nor has a last stage that only sums.
                 if stage.index is None:
                     continue
                 if table.total and stage.index == end:

@@ -79,7 +79,7 @@ def _list_writes(
             continue
         if code.scratch_bytes:
             yield index, layout.scratch[index], code.scratch_bytes
-        # A chain that runs in strips of rows may write `room` bytes, beyond its result's end.
+        # A cascade that runs in strips of rows may write `room` bytes, beyond its result's end.
         if isinstance(step.layer, StripsLayer):
             yield index, offsets[step.outputs[0]], step.layer.room
         for number in step.outputs:

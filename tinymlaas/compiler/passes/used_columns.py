@@ -67,8 +67,8 @@ def _find_only_readers(program: Program) -> dict[int, Step]:
 
 
 def _list_followers(program: Program, step: Step, readers: dict[int, Step]) -> list[Step]:
-    """Return the chain of copies and activations after `step`, up to its last slice."""
-    chain: list[Step] = []
+    """Return the run of copies and activations after `step`, up to its last slice."""
+    followers: list[Step] = []
     length = 0
     while (reader := readers.get(step.outputs[0])) is not None:
         source = program.values[reader.inputs[0]]
@@ -76,11 +76,11 @@ def _list_followers(program: Program, step: Step, readers: dict[int, Step]) -> l
         is_activation = isinstance(reader.layer, _Activation) and source.dtype is result.dtype
         if not (is_activation or is_copy(program, reader)) or result.nbytes > source.nbytes:
             break
-        chain.append(reader)
+        followers.append(reader)
         if result.nbytes < source.nbytes:
-            length = len(chain)
+            length = len(followers)
         step = reader
-    return chain[:length]
+    return followers[:length]
 
 
 def _find_span(layer: _Convolution, axis: int, used: Array) -> _Span:

@@ -144,7 +144,7 @@ def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
         if earlier:
             functions.insert(0, earlier)
         break
-    return partial(_chain, functions) if functions else None
+    return partial(_apply_in_order, functions) if functions else None
 
 
 def _take_column_scalers(step: Any) -> Scaling | None:
@@ -156,7 +156,7 @@ def _take_column_scalers(step: Any) -> Scaling | None:
         if output_slice.stop > output_slice.start and (scale := _take_scalers(steps)):
             functions.append(partial(_scale_slice, scale, output_slice))
             step.transformers_[index] = name, steps[0][1], columns
-    return partial(_chain, functions) if functions else None
+    return partial(_apply_in_order, functions) if functions else None
 
 
 def _take_polynomial_scalers(steps: list[tuple[str, Any]], index: int) -> Scaling | None:
@@ -209,7 +209,7 @@ def _restore_fills(fills: Array, values: Array) -> Array:
     return np.where(filled, fills, values).astype(values.dtype)
 
 
-def _chain(functions: Sequence[Scaling], values: Array) -> Array:
+def _apply_in_order(functions: Sequence[Scaling], values: Array) -> Array:
     for function in functions:
         values = function(values)
     return values

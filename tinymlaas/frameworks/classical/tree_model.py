@@ -151,22 +151,22 @@ class TreeModel:
             if isinstance(node, Leaf):
                 self._add_leaf(node, start)
                 continue
-            # A set is a chain of equalities with one left side; nothing equals NaN.
+            # A set is a series of equalities with one left side; nothing equals NaN.
             tests_membership = node.members is not None
             values = [node.threshold] if node.members is None else list(node.members) or [np.nan]
             for value in values:
                 mode = "BRANCH_EQ" if tests_membership else "BRANCH_LEQ"
                 self._add_node(start, mode, node.feature, value, node.missing_left)
-            chain = range(first, first + len(values))
-            pending.append((node.left, "nodes_truenodeids", chain))
-            pending.append((node.right, "nodes_falsenodeids", chain[-1:]))
+            test_ids = range(first, first + len(values))
+            pending.append((node.left, "nodes_truenodeids", test_ids))
+            pending.append((node.right, "nodes_falsenodeids", test_ids[-1:]))
         self._trees += 1
 
     def _add_node(self, start: int, mode: str, feature: int, value: float, missing: bool) -> int:
         """Append a node to the tree that begins at the position `start`, and return its number.
 
         `missing` says that a missing value takes the true branch. The false branch leads to the
-        next node, as a chain needs, until `add_tree` sets it.
+        next node, as such a series needs, until `add_tree` sets it.
         """
         number = len(self._lists["nodes_modes"]) - start
         fields = {

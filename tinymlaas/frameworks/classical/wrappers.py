@@ -32,7 +32,7 @@ class DecisionThreshold:
 
 @dataclass(frozen=True)
 class Unwrapped:
-    """A model flattened into a chain of steps.
+    """A model flattened into a list of steps.
 
     Attributes:
         steps: The named steps, in order. They are shared with the user's model.
@@ -65,7 +65,7 @@ def is_kind(model: Any, *names: str) -> bool:
 
 
 def unwrap(model: Any, name: str = "", *, is_last: bool = True) -> Unwrapped:
-    """Flatten a fitted scikit-learn `model` into the chain of steps that run in a prediction.
+    """Flatten a fitted scikit-learn `model` into the list of steps that run in a prediction.
 
     A wrapper such as GridSearchCV is replaced by its estimator, and nested pipelines are inlined.
     Samplers and disabled steps are dropped. An ensemble stays one step. `name` is the model's name

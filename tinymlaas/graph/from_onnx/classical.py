@@ -95,7 +95,7 @@ def _try_add_distances(values: Values, node: Node) -> bool:
     shape = values.shape(node.input[0])
     if points is None or len(shape) != 2 or points.shape[1:] != (1, shape[1]):
         return False
-    # Follow the chain Sub, [Abs, [Pow,]] ReduceSum or ReduceSumSquare, and collect the exponent p.
+    # Follow the nodes Sub, [Abs, [Pow,]] ReduceSum or ReduceSumSquare, and collect the exponent p.
     last = values.only_reader(node.output[0])
     power = 1.0
     has_abs = False

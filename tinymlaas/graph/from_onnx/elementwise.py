@@ -47,7 +47,7 @@ def make_operator_reader(name: str, **defaults: Any) -> Reader:
     """Return a reader that translates a node to the graph operator `name`.
 
     The node's attributes become the options, and override `defaults`. A variadic node, such as Sum,
-    becomes a chain of binary operators.
+    becomes a series of binary operators.
     """
 
     def read(values: Values, node: Node) -> None:

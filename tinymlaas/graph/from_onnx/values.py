@@ -3,7 +3,7 @@
 A value stays in the form in which it was produced, and is converted only when a consumer needs
 another. The stored form can differ from ONNX's in three ways:
 
-* Its axes may be in another order, so that a chain of convolutions needs no transposes.
+* Its axes may be in another order, so that consecutive convolutions need no transposes.
 * A float value may be stored as the int8 tensor that it is dequantised from.
 * A uint8 value may be stored as int8, with 128 subtracted.
 """

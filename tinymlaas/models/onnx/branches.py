@@ -18,7 +18,7 @@ from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
 from tinymlaas.models.onnx.shape_folding import fold_shapes
 
 _MAX_PASSES = 200
-"""Each pass settles at least one more chain of shapes; Silero's voice detector needs about 20."""
+"""Each pass settles at least one more series of shapes; Silero's voice detector needs about 20."""
 
 
 def inline_branches_and_sequences(

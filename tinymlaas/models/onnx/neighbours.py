@@ -81,7 +81,7 @@ def vectorise_scan(node: Any, nodes: Builder, constants: Mapping[str, Any]) -> b
         n.output[0]: n.attribute[0].t for n in body.node if n.op_type == "Constant"
     }
     state, point = (body_input.name for body_input in body.input)
-    # The body must pass its state on unchanged, and its operators must form one chain from the
+    # The body must pass its state on unchanged, and its operators must form one path from the
     # state to the second output.
     expected_sources = [state, state, *(body_node.output[0] for body_node in steps)]
     sources = [
@@ -90,10 +90,10 @@ def vectorise_scan(node: Any, nodes: Builder, constants: Mapping[str, Any]) -> b
         body.output[1].name,
     ]
     parameters = [name for body_node in steps[1:] for name in body_node.input[1:]]
-    chained = [copied_from.get(name, name) for name in sources] == expected_sources and steps[
+    is_one_path = [copied_from.get(name, name) for name in sources] == expected_sources and steps[
         0
     ].input[1] == point
-    if not chained or not visible_constants.keys() >= set(parameters):
+    if not is_one_path or not visible_constants.keys() >= set(parameters):
         return False
     # The reduction must remove the feature axis of a [rows, features] state.
     values = {name: numpy_helper.to_array(visible_constants[name]) for name in parameters}

@@ -1,7 +1,7 @@
 """Computes values of an ONNX graph that depend on shapes only.
 
 Exporters write ``x.view(x.size(0), -1)`` as Shape → Gather → Concat → Reshape. onnx's own data
-propagation follows such chains only for some operators and versions.
+propagation follows such computations only for some operators and versions.
 """
 
 from __future__ import annotations

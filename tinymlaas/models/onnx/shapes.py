@@ -39,7 +39,7 @@ _SHAPED_BY_VALUES: dict[str, tuple[int, ...] | None] = {
 }
 
 _FOLDING_PASSES = 200
-"""Each pass computes one more chain of shape arithmetic; the denoiser UL-UNAS needs 45."""
+"""Each pass computes one more series of shape arithmetic; the denoiser UL-UNAS needs 45."""
 # The longest vector with which onnx's data propagation is used; see `_find_oversized_vector`.
 _MAX_ROW_LENGTH = 1 << 20
 

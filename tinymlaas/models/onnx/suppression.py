@@ -110,7 +110,7 @@ def _max_boxes(model: Any, node: Node, shapes: Shapes) -> int:
 
 
 def _evaluate_constant(model: Any, name: str, depth: int) -> Array | None:
-    """Return the value of `name` if a chain of at most `depth` nodes computes it from constants."""
+    """Return the value of `name` if a path of at most `depth` nodes computes it from constants."""
     from onnx import numpy_helper
 
     for tensor in model.graph.initializer:

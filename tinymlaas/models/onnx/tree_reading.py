@@ -397,7 +397,7 @@ class _TreeBuilder:
     def _make_membership_branch(
         self, feature: int, members: tuple[float, ...], missing: bool, left: Tree, right: Tree
     ) -> Tree:
-        """Return a set-membership branch, merging the chains of equalities of LightGBM exports."""
+        """Return a set-membership branch, merging the series of equalities of LightGBM exports."""
         members = tuple(value + 0.0 for value in members)
         if (
             isinstance(right, Branch)

@@ -77,7 +77,7 @@ class _DilationFuser:
         }
 
     def _find_upstream_operator(self, operator_indices: list[int], *names: str) -> int | None:
-        """Follow an operator chain backwards to a producer among `names`, and return its index.
+        """Follow a path of operators backwards to a producer among `names`, and return its index.
 
         The producer must feed only the last operator of `operator_indices`. It is appended to
         `operator_indices`, as are reshapes in between.

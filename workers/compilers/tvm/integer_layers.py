@@ -32,7 +32,7 @@ from tinymlaas.workers.compilers.tvm.fixed_point import (
 from tinymlaas.workers.compilers.tvm.schedule.terms import Expr
 
 # TVM's kOutEWiseFusable: element-wise operators may be fused after such a layer, but not before
-# it. Rounding reads its operand twice, so the C of a chain of layers would double with each.
+# it. Rounding reads its operand twice, so the C of a series of layers would double with each.
 _BEGINS_A_GROUP = 4
 _STANDS_ALONE = 8  # TVM's kOpaque
 _WEIGHT_BITS = 10  # the fraction bits of a bilinear weight along one axis

@@ -36,7 +36,7 @@ def built(data: bytes, target: CapabilityClass = M4, **options: object) -> Built
     return build(data, "m_run", target, switches)
 
 
-def chains(module: BuiltModule) -> list[StripsLayer]:
+def cascades(module: BuiltModule) -> list[StripsLayer]:
     return [step.layer for step in module.program.steps if isinstance(step.layer, StripsLayer)]
 
 

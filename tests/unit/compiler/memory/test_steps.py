@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.compiler.memory.strip_checks import CHECKED, TARGETS, built, chains
+from tests.support.compiler.memory.strip_checks import CHECKED, TARGETS, built, cascades
 from tests.support.compiler.memory.tall_networks import Network
 from tests.support.compiler.operators.running import Module, Oracle, assert_equal
 from tinymlaas.scheduler.rules.candidates import list_candidates
@@ -34,8 +34,8 @@ def test_stepped_inference_matches_tflm(seed: int, objective: str, tmp_path: Pat
     data = network.model.to_bytes()
     module = built(data, TARGETS[seed % len(TARGETS)], objective=objective, steps="layers")
     count, layers = module.module.step_count, len(module.module.live_steps())
-    assert bool(chains(module)) == (objective == "ram")
-    assert count > layers if chains(module) else count == layers
+    assert bool(cascades(module)) == (objective == "ram")
+    assert count > layers if cascades(module) else count == layers
     stepped, oracle = Stepped(module, tmp_path, CHECKED), Oracle(data)
     for sample in network.samples(2):
         assert_equal(stepped.run(sample), oracle.run(sample, len(network.model.outputs)))

@@ -8,7 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from tests.support.compiler.memory.strip_checks import M4, TARGETS, built, chains, check
+from tests.support.compiler.memory.strip_checks import M4, TARGETS, built, cascades, check
 from tests.support.compiler.memory.tall_networks import Branching, Network
 from tests.support.compiler.operators.networks import KIND, conv, weights_of
 from tests.support.compiler.operators.schema import Model, T
@@ -41,7 +41,7 @@ def test_strips_support_multiple_inputs_outputs_slices_and_joins(seed: int, tmp_
     network = Branching(seed)
     overlap = "off" if seed == 2 else "on"
     least = built(network.model.to_bytes(), TARGETS[seed], objective="ram", separate_io=overlap)
-    assert chains(least)
+    assert cascades(least)
     check(network, least, tmp_path)
 
 
@@ -49,7 +49,9 @@ def test_strips_work_with_vector_kernels(tmp_path: Path) -> None:
     network, target = Network(101), CapabilityClass(core=Core("x86-64"))
     data = network.model.to_bytes()
     module = built(data, target, max_ram=built(data, target).arena_bytes // 2 + 4096)
-    joined = [code for _, step, code in module.module.live_steps() if step.layer in chains(module)]
+    joined = [
+        code for _, step, code in module.module.live_steps() if step.layer in cascades(module)
+    ]
     assert any("nn_vector.h" in code.library for code in joined)
     check(network, module, tmp_path)
 
@@ -62,7 +64,7 @@ def test_the_result_of_a_chain_is_named_by_its_first_and_last_operator() -> None
         parse({"objective": "ram"}),
         with_debug_copies=True,
     )
-    first, *_, last = max((chain.steps for chain in chains(least)), key=len)
+    first, *_, last = max((cascade.steps for cascade in cascades(least)), key=len)
     names = [tap.operator for tap in taps.describe_debug_copies(least.module.kept, least.program)]
     assert f"{first.origin} to {last.origin.split()[0]}" in names
 
@@ -96,7 +98,7 @@ def test_convolutions_in_groups_run_in_strips(target: CapabilityClass, tmp_path:
         x = conv(model, x, weights, (1, 60, 7, channels))
     model.outputs.append(x)
     least = built(model.to_bytes(), target, objective="ram")
-    assert chains(least)
+    assert cascades(least)
     assert "_group0(" in least.source
     check(network, least, tmp_path)
 
@@ -124,7 +126,7 @@ def test_small_board_gets_strips_and_the_estimate_includes_them() -> None:
         return module, estimate.sizes(module, board).ram_at_least
 
     between = (least.arena_bytes + whole.arena_bytes) // 2
-    assert chains(on(between)[0])
+    assert cascades(on(between)[0])
     assert on(between)[1] < between
     assert on(100)[1] == least.arena_bytes
 
@@ -148,7 +150,7 @@ def test_fewer_channels_need_no_more_ram(seed: int) -> None:
     models = [_Thinned(seed, thin=thin).model.to_bytes() for thin in (False, True)]
     for objective in ("latency", "ram"):
         wide, thin = (built(data, TARGETS[seed], objective=objective) for data in models)
-        stack = 128 if chains(wide) and not chains(thin) else 0  # which strips may take more
+        stack = 128 if cascades(wide) and not cascades(thin) else 0  # which strips may take more
         assert thin.arena_bytes <= wide.arena_bytes + stack
 
 
@@ -156,12 +158,12 @@ def test_layer_profile_lists_every_layer_with_strips() -> None:
     data = Network(101).model.to_bytes()
     # For latency, element-wise layers of int8 would be fused, and so listed as one.
     least, whole = built(data, objective="ram"), built(data, objective="flash")
-    assert not chains(whole)
+    assert not cascades(whole)
     lists = [layer_list(each.module, each.switches) for each in (least, whole)]
-    assert chains(least)
+    assert cascades(least)
     assert [(n.operator, n.macs) for n in lists[0]] == [(n.operator, n.macs) for n in lists[1]]
     assert all(f"void {layer.function}(" in least.source for layer in lists[0])
 
 
 def test_without_in_place_there_are_no_strips() -> None:
-    assert not chains(built(Network(101).model.to_bytes(), objective="ram", in_place="off"))
+    assert not cascades(built(Network(101).model.to_bytes(), objective="ram", in_place="off"))

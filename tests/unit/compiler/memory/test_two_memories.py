@@ -31,7 +31,7 @@ def test_random_networks_in_two_memories_match_tflm(seed: int, tmp_path: Path) -
     module = built(data, target, fast_ram=room, **options)
     layout, program = module.layout, module.program
     assert len(layout.fast) <= room
-    assert layout.fast or seed % 2  # a chain's scratch may be too large
+    assert layout.fast or seed % 2  # a cascade's scratch may be too large
     assert module.arena_bytes <= single.arena_bytes
     for number in (*program.inputs, *program.outputs):
         assert layout.values[number] + program.values[number].nbytes <= module.arena_bytes

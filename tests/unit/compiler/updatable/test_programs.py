@@ -13,7 +13,7 @@ from tests.fuzz.graphs import updatable as sweep
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.support.compiler import camera_front_ends, signal_front_ends
 from tests.support.compiler.loop_models import looping
-from tests.support.compiler.memory.strip_checks import TARGETS, chains
+from tests.support.compiler.memory.strip_checks import TARGETS, cascades
 from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.stream.networks import tflite_network
 from tests.support.compiler.stream.running import ending, recording
@@ -108,7 +108,7 @@ def test_strips_are_padded_with_the_new_zero_points(seed: int, tmp_path: Path) -
     first, second = (_tall_network(seed, training).graph for training in (0, 1))
     programs = (lowered(graph.file(), switches) for graph in (first, second))
     module = Updated(*programs, tmp_path, switches, TARGETS[seed % len(TARGETS)])
-    assert max(len(chain.steps) for chain in chains(module.built)) > 3
+    assert max(len(cascade.steps) for cascade in cascades(module.built)) > 3
     for graph in (second, first):  # two sets of weights take turns in one arena
         for sample in graph.samples():
             assert_equal(module.run(sample), Oracle(graph.file()).run(sample, 1))

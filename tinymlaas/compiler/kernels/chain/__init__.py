@@ -1,1 +1,4 @@
-"""Kernels that fuse several consecutive layers, so that intermediate images need less RAM."""
+"""Kernels for *cascades*: consecutive layers that take turns on a few rows, to need less RAM.
+
+The kernels of element-wise chains are in `elementwise.chains`.
+"""

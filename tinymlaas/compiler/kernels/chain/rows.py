@@ -1,4 +1,4 @@
-"""Runs a chain of int8 layers row by row, so that no intermediate image is stored whole.
+"""Runs a cascade of int8 layers row by row, so that no intermediate image is stored whole.
 
 Each layer keeps only the rows that its window spans, in a ring. Nothing is computed twice.
 
@@ -28,22 +28,22 @@ from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.packers.small_cores import encode_filters
 from tinymlaas.contract.tensors import DType
 
-_MAX_CHAIN_LAYERS = 32  # layers in a chain
+_MAX_CASCADE_LAYERS = 32  # layers in a cascade
 # A program's steps, each with its kernel.
 Pairs = list[tuple[Step, KernelCode]]
 
 
 @dataclass(frozen=True)
 class _Stage:
-    """One layer of a row-by-row chain. The `kind` ``total`` is a global sum, which ends
-    the chain.
+    """One layer of a row-by-row cascade. The `kind` ``total`` is a global sum, which ends
+    the cascade.
     """
 
     # "conv", "depthwise", the kind of a pool, or "total".
     kind: str
     layer: Layer
     g: Geometry
-    # Whether the layer reads the chain's own input.
+    # Whether the layer reads the cascade's own input.
     first: bool = False
 
     @property
@@ -53,23 +53,23 @@ class _Stage:
 
     @property
     def held(self) -> int:
-        """The input rows that are in RAM at a time. The chain's own input is there whole."""
+        """The input rows that are in RAM at a time. The cascade's own input is there whole."""
         return self.g.height if self.first else min(self.span, self.g.height)
 
 
-def fuse_into_row_chains(program: Program, pairs: Pairs, *, in_far_flash: bool) -> Pairs:
-    """Fuse consecutive steps into row-by-row chains, chosen to minimise the peak RAM."""
-    stages = [_make_chain_stage(program, step) for step, _ in pairs]
-    # Dynamic programming: for each `end`, `needs` maps the start of a possible last chain
-    # to the bytes of RAM that this chain takes. A single step counts as a chain here.
+def fuse_into_row_cascades(program: Program, pairs: Pairs, *, in_far_flash: bool) -> Pairs:
+    """Fuse consecutive steps into row-by-row cascades, chosen to minimise the peak RAM."""
+    stages = [_make_stage(program, step) for step, _ in pairs]
+    # Dynamic programming: for each `end`, `needs` maps the start of a possible last cascade
+    # to the bytes of RAM that this cascade takes. A single step counts as a cascade here.
     single_reader_values = program.read_once()
-    # For the first n steps: the bytes of the largest, and the chains or steps as (start, end).
+    # For the first n steps: the bytes of the largest, and the cascades or steps as (start, end).
     best: list[tuple[int, list[tuple[int, int]]]] = [(0, [])]
     for end, (last, code) in enumerate(pairs, 1):
         sizes = [program.values[n].nbytes for n in (*last.inputs[:1], last.outputs[0])]
         needs = {end - 1: (max if code.in_place else sum)(sizes) + code.scratch_bytes}
-        # Extend the chain backwards while each step's output is read by the next step alone.
-        for start in reversed(range(max(0, end - _MAX_CHAIN_LAYERS), end - 1)):
+        # Extend the cascade backwards while each step's output is read by the next step alone.
+        for start in reversed(range(max(0, end - _MAX_CASCADE_LAYERS), end - 1)):
             step = pairs[start][0]
             next_step = pairs[start + 1][0]
             stage = stages[start]
@@ -80,21 +80,21 @@ def fuse_into_row_chains(program: Program, pairs: Pairs, *, in_far_flash: bool) 
                 continue  # a state that is updated in place must be read whole before it is written
             scratch = _scratch_offsets([*filter(None, stages[start:end])])[-1]
             needs[start] = program.values[step.inputs[0]].nbytes + scratch + sizes[-1]
-        # Of chains that give the same peak, the shortest wins.
+        # Of cascades that give the same peak, the shortest wins.
         peak, length = min(
             (max(best[first][0], need), end - first) for first, need in needs.items()
         )
         best.append((peak, [*best[end - length][1], (end - length, end)]))
     return [
-        _fuse_chain(pairs[a:b], [*filter(None, stages[a:b])], in_far_flash=in_far_flash)
+        _fuse_cascade(pairs[a:b], [*filter(None, stages[a:b])], in_far_flash=in_far_flash)
         if b - a > 1
         else pairs[a]
         for a, b in best[-1][1]
     ]
 
 
-def _make_chain_stage(program: Program, step: Step) -> _Stage | None:
-    """Return `step` as a stage of a chain, or None if it cannot run row by row.
+def _make_stage(program: Program, step: Step) -> _Stage | None:
+    """Return `step` as a stage of a cascade, or None if it cannot run row by row.
 
     It must read one int8 image. Convolutions in groups, and those whose filters exceed the largest
     C array of a 16-bit core, are left out.
@@ -125,8 +125,8 @@ def _make_chain_stage(program: Program, step: Step) -> _Stage | None:
 
 
 def _scratch_offsets(stages: Sequence[_Stage]) -> list[int]:
-    """Return a chain's scratch offsets: each row ring buffer, the window buffer, and the end."""
-    # The scratch begins with an int32 sum for each channel, if the chain ends in a global sum.
+    """Return a cascade's scratch offsets: each row ring buffer, the window buffer, and the end."""
+    # The scratch begins with an int32 sum for each channel, if the cascade ends in a global sum.
     sums = 4 * stages[-1].g.channels if stages[-1].kind == "total" else 0
     rings = (s.held * s.g.width * s.g.channels for s in stages[1:])
     taps = (
@@ -136,7 +136,7 @@ def _scratch_offsets(stages: Sequence[_Stage]) -> list[int]:
     return list(accumulate((sums, *rings, max(taps))))
 
 
-def _fuse_chain(
+def _fuse_cascade(
     pairs: Pairs, stages: list[_Stage], *, in_far_flash: bool
 ) -> tuple[Step, KernelCode]:
     """Return the one step, and its kernel, that replace the steps `pairs` with these `stages`."""

@@ -1,7 +1,7 @@
-"""Fuses a chain of layers into one step that computes strips of rows, by a `StripSchedule`.
+"""Fuses a cascade of layers into one step that computes strips of rows, by a `StripSchedule`.
 
-A strip is a few rows of an image. The tensors within the chain are never stored whole, which saves
-RAM. A tick is one time step of the schedule; `timetable` explains it.
+A strip is a few rows of an image. The tensors within the cascade are never stored whole, which
+saves RAM. A tick is one time step of the schedule; `timetable` explains it.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from tinymlaas.compiler.layers.strips import Fill, StripsLayer, TrainedFill
 from tinymlaas.compiler.packers.fields import pack_scalars
 
 
-def fuse_strip_chain(
+def fuse_strip_cascade(
     program: Program,
     table: StripSchedule,
     names: Sequence[str],
@@ -31,12 +31,12 @@ def fuse_strip_chain(
     in_place: bool,
     by_tick: bool = False,
 ) -> tuple[Step, KernelCode]:
-    """Return the fused step that runs a chain of layers strip by strip, and its C code.
+    """Return the fused step that runs a cascade of layers strip by strip, and its C code.
 
     `names` are the C functions of all steps; a final global sum has no entry in `kernels`. The C
     function runs the whole timetable in one call, or with `by_tick` one tick in each call.
 
-    With `in_place`, the result may overwrite the chain's input.
+    With `in_place`, the result may overwrite the cascade's input.
     """
     indices = [stage.index for stage in table.stages if stage.index is not None]
     steps = tuple(program.steps[index] for index in indices)
@@ -45,7 +45,7 @@ def fuse_strip_chain(
     first = steps[0]
     last = steps[-1]
     slide = render_shared("chain/slide.c.j2", "tk_slide")
-    # `table.total` says that the chain ends in a global sum, which the template writes itself. In
+    # `table.total` says that the cascade ends in a global sum, which the template writes itself. In
     # an updatable module it gets the sum's trained numbers as C expressions that read constants.
     sum_layer, sum_constants = (
         mask_fields(last.layer, names[indices[-1]], context) if table.total else (None, ())

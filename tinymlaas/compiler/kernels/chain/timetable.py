@@ -1,4 +1,4 @@
-"""Plans when each step of a chain computes a strip of rows, and which rows are kept meanwhile.
+"""Plans when each step of a cascade computes a strip of rows, and which rows are kept meanwhile.
 
 Time goes in ticks. Each tensor grows by one strip at regular intervals, as late as its readers
 allow. Its newest rows lie in a buffer, which slides up before each strip. So a kernel finds its
@@ -22,17 +22,17 @@ _ALIGNMENT = 16
 
 @dataclass(eq=False)
 class Stage:
-    """The buffer and timing of one tensor in a chain of layers that runs strip by strip.
+    """The buffer and timing of one tensor in a cascade of layers that runs strip by strip.
 
     Attributes:
-        index: The step that computes the tensor; None for the chain's input.
+        index: The step that computes the tensor; None for the cascade's input.
         height: The tensor's rows.
         line: The bytes of a row.
         period: The ticks from one new strip to the next.
         start: The tick of the first strip.
         held: How many rows the buffer holds.
         fill: What the rows of padding hold.
-        offset: Where the buffer begins in the chain's scratch, in bytes.
+        offset: Where the buffer begins in the cascade's scratch, in bytes.
         scratch: Where the kernel's own scratch begins there, in bytes.
         reads: Each input's stage, and how many rows before its end the window begins.
     """
@@ -51,7 +51,7 @@ class Stage:
 
 @dataclass(frozen=True, eq=False)
 class StripSchedule:
-    """The schedule of a chain of layers that is computed in strips of `rows` rows.
+    """The schedule of a cascade of layers that is computed in strips of `rows` rows.
 
     `stages` run from the input, tensor `source`, to the result. With `total`, the last stage only
     adds its rows to sums at its `offset`. The result takes `extent` bytes, since the last strip is
@@ -67,7 +67,7 @@ class StripSchedule:
 
     @property
     def ticks(self) -> int:
-        """The number of time steps (ticks) that the chain takes to compute its whole result."""
+        """The number of time steps (ticks) that the cascade takes to compute its whole result."""
         last = self.stages[-1]
         return last.start + (self.count_strips(last) - 1) * last.period + 1
 
@@ -76,7 +76,7 @@ class StripSchedule:
         return -(-stage.height // self.rows)
 
     def output_buffer_bytes(self, *, in_place: bool) -> int:
-        """Return the size in bytes of the output buffer that the chain of layers needs."""
+        """Return the size in bytes of the output buffer that the cascade of layers needs."""
         source = self.stages[0]
         # In place, the buffer must also hold the input, which begins `lead` bytes into it.
         moved = self.lead + round_up(source.height * source.line, 4 if self.lead else 1)
@@ -86,7 +86,7 @@ class StripSchedule:
 def plan_strip_schedule(
     program: Program, windows: Mapping[int, Sequence[Window]], source: int, rows: int
 ) -> StripSchedule | None:
-    """Schedule a chain of steps to run in strips of `rows` rows.
+    """Schedule a cascade of steps to run in strips of `rows` rows.
 
     The steps are the keys of `windows`, and read only `source` and each other. Returns None if
     branches meet with different strides, or pad one tensor differently.
@@ -188,7 +188,7 @@ def _assign_scratch_offsets(stages: Sequence[Stage], rows: int, end: int) -> Non
 
 
 def _output_lead_bytes(source: Stage, result: Stage, rows: int) -> int:
-    """Return how many bytes a chain's output can get ahead of the input that it overwrites."""
+    """Return how many bytes a cascade's output can get ahead of the input that it overwrites."""
     # `copied` input strips have been read when the result's first strip is written, and
     # `strip_ratio` more for every further one. `early` result strips are written while input is
     # still unread.

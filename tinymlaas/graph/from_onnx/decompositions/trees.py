@@ -61,7 +61,7 @@ class _TreeTable:
             return self._row_of[node]
         left, right = self._row_index(node.left), self._row_index(node.right)
         bounds = [(-inf, node.threshold)]
-        # A test for membership in a set becomes a chain of rows, each of which tests one member.
+        # A test for membership in a set becomes a series of rows, each of which tests one member.
         # An empty set gets bounds that no value meets.
         if node.members is not None:
             bounds = [(member, member) for member in node.members] or [(inf, -inf)]
