@@ -74,7 +74,7 @@ class Position(NamedTuple):
 
     @property
     def cursor(self) -> str:
-        """The pagination cursor for this position in the job history, which `from_cursor` parses."""
+        """The pagination cursor for this position in the history, which `from_cursor` parses."""
         return f"{self.microseconds}.{self.job_id}"
 
     @property

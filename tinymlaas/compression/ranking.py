@@ -73,7 +73,7 @@ class _PruningErrorTracker:
         return np.bincount(self._column_channels[self._left], np.abs(weight / precision), count)
 
     def remove_channels(self, channels: Array) -> None:
-        """Prune the channels `channels`, passing their importance on to the channels that predict
+        """Prune `channels`, passing their importance on to the channels that predict
         them.
         """
         columns = np.flatnonzero(np.isin(self._column_channels, channels))

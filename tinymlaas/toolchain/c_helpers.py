@@ -33,7 +33,7 @@ static inline const char *{name}_class_name(int32_t i) {{
 """
 
 _CATEGORIES = """
-/* The categories of element {position} of input 0. Store one as a float, or NAN if it is missing. */
+/* The categories of element {index} of input 0. Store one as a float, or NAN if it is missing. */
 enum {tag} {{
 {members}
 }};
@@ -257,7 +257,7 @@ def category_code(name: str, columns: Sequence[InputColumn]) -> str:
         # As a factor, the flag adds the member once or not at all.
         members += [(UNKNOWN_CATEGORY, "unknown")] * column.takes_unknown
         code += _CATEGORIES.format(
-            position=column.place,
+            index=column.place,
             tag=word.lower(),
             members=",\n".join(
                 f"  {_claim_name(used_names, word, text, number)} = {number}"

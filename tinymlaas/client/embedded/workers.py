@@ -30,7 +30,7 @@ class Workers:
     """A `scheduler.ports.PoolSender` that runs the tasks of all pools locally, two at a time.
 
     `start_queued_tasks` starts the tasks that were sent: of those sent together, the one with the
-    lowest `position_of` goes first. Threads start with the first task.
+    lowest position goes first. Threads start with the first task.
     """
 
     def __init__(

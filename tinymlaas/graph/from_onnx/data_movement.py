@@ -204,7 +204,7 @@ def split(values: Values, node: Node) -> None:
 
 
 def gather_constant(values: Values, x: Tensor, positions: Array, axis: int) -> Tensor:
-    """Gather the constant, non-negative indices `positions` along the stored `axis` of `x`.
+    """Gather the constant, non-negative `positions` along the stored `axis` of `x`.
 
     Evenly spaced indices become a slice, and others a GATHER.
     """

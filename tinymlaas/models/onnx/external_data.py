@@ -155,7 +155,7 @@ class _DataInliner:
         return {pair[1]: pair[2]}
 
     def read_field(self, offset: int, end: int) -> tuple[int, int | None, int]:
-        """Parse the protobuf field at byte offset `offset`.
+        """Parse the protobuf field at `offset`.
 
         Return its number, the offset of its content if it is length-delimited, and the offset of
         the next field.

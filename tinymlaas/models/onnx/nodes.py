@@ -47,7 +47,7 @@ class Builder:
         return self.add("Constant", value=numpy_helper.from_array(np.array(value, dtype)))
 
     def dequantise(self, node: Any, positions: tuple[int, int, int], **attributes: Any) -> str:
-        """Add a DequantizeLinear of the value, scale and zero point at input indices `positions`."""
+        """Add a DequantizeLinear of the value, scale and zero point at input `positions`."""
         return self.add("DequantizeLinear", *present_inputs(node, positions), **attributes)
 
     def quantise(self, node: Any, value: str, positions: tuple[int, int]) -> None:

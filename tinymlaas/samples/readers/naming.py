@@ -71,7 +71,7 @@ def is_label(name: str) -> bool:
 
 
 def name_by_position(position: int) -> str:
-    """Return the name of the array for a model's input number `position`, whatever that is called."""
+    """Return the name of the array for a model's input at `position`, whatever that is called."""
     return f"input:{position}"
 
 

@@ -106,7 +106,7 @@ def _to_input_dtype(
 
 
 def _check_finite(rows: Array, spec: TensorSpec, file_indices: Array, name: str) -> None:
-    """Raise UsageError for the first sample with NaN or infinity, by its number in `file_indices`."""
+    """Raise UsageError for the first sample with NaN or infinity, by its index in the file."""
     if rows.dtype.kind != "f" or np.isfinite(rows).all():
         return
     index = next(i for i, sample in enumerate(rows) if not np.isfinite(sample).all())

@@ -167,7 +167,7 @@ def _wrap_os_errors(name: str) -> Iterator[None]:
 
 
 def _open_tcp(address: str) -> _DescriptorLink:
-    """Connect to `address`, which is an address such as ``tcp://host:port``."""
+    """Connect to an `address` such as ``tcp://host:port``."""
     host, _, port = address.partition("://")[2].rpartition(":")
     if host.startswith("[") and host.endswith("]"):  # an IPv6 address as in a URL
         host = host[1:-1]

@@ -106,8 +106,8 @@ def _parse_run_result(
         raise Failure(f"ssh to {destination} failed: {reason}")
     if done.returncode in (_NOT_EXECUTABLE, _ILLEGAL_INSTRUCTION):
         raise UsageError(
-            f"{destination} ({_last_line(uname)}) cannot run a module for {job.target.core} ({reason}): "
-            "compile it for that board"
+            f"{destination} ({_last_line(uname)}) cannot run a module for {job.target.core} "
+            f"({reason}): compile it for that board"
         )
     if done.returncode != 0:
         raise Failure(f"the module for {job.target.core} failed on {destination}: {reason}")

@@ -229,7 +229,7 @@ class _ArchivedModuleFiles:
 
 
 def _read_file(archive: Archive, path_of: Callable[[str], str]) -> bytes:
-    """Return the archive's file whose path the function `path_of` derives from the module's name."""
+    """Return the archive's file whose path `path_of` derives from the module's name."""
     path = path_of(archive.manifest.name)
     if path not in archive.members:
         raise VerificationError(f"the archive has no {path}: it cannot be run")
@@ -262,7 +262,7 @@ def replay_on_board(archive: Archive, address: str, patience: float) -> Verifica
     Whether `address` is a board, and no simulator, cannot be checked; the user says so.
 
     Raises:
-        UsageError: `address` is no device and no address.
+        UsageError: `address` is neither a device nor a TCP address.
         Failure: the board is silent for `patience` seconds, or reports a failure.
         VerificationError: it runs another module, or its outputs are beyond the tolerance.
     """

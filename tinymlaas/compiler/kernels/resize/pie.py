@@ -77,7 +77,7 @@ def _count_elements(scratch_bytes: int) -> int:
 
 
 def _normalise(neighbours: NDArray[np.int16]) -> NDArray[np.int16] | None:
-    """Return `neighbours` with weights from 0 to 1024; None unless each lies between two neighbours.
+    """Return `neighbours` with weights from 0 to 1024; None unless each pair is adjacent.
 
     At a border TFLite takes one pixel twice, with any weights.
     """

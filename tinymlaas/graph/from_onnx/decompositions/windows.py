@@ -249,7 +249,7 @@ def _window_taps(node: Node, rewriter: Rewriter, kernel: Sequence[int]) -> list[
 
 
 def _gather_or_zero(rewriter: Rewriter, x: str, axis: int, positions: Array) -> str:
-    """Add a Gather of the indices `positions` along `axis` of `x`; return the name of its result.
+    """Add a Gather of `positions` along `axis` of `x`; return the name of its result.
 
     An index that is negative or too large gives 0, like zero padding.
     """

@@ -129,8 +129,8 @@ class LogIndexer:
             if previous is not None and piece.first < covered_end:
                 if self._is_exact:
                     raise UsageError(
-                        f"{piece.row.location}: overlaps {previous.location.rpartition(', ')[2]} in "
-                        f"{self._log.name}: give each reading to one row"
+                        f"{piece.row.location}: overlaps {previous.location.rpartition(', ')[2]} "
+                        f"in {self._log.name}: give each reading to one row"
                     )
                 self._add_note("has labels that overlap, of which the earlier one counts")
             if piece.first > covered_end:

@@ -95,7 +95,8 @@ def _choose_clock(name: str, rows: Sequence[tuple[IndexRow, LogSpan]]) -> str:
         if not (common := [clock for clock in clocks if clock in own_clocks]):
             raise UsageError(
                 f"{row.location}: fits its log only if the times {_CLOCKS[own_clocks[0]]}, and "
-                f"{deciding_row.location} only if they {_CLOCKS[clocks[0]]}: correct one, or {_ADVICE}"
+                f"{deciding_row.location} only if they {_CLOCKS[clocks[0]]}: "
+                f"correct one, or {_ADVICE}"
             )
         deciding_row = deciding_row if common == clocks else row
         clocks = common
