@@ -178,7 +178,6 @@ class Timing(Model):
     wait_states: Annotated[int, Field(ge=0, le=100_000)] = 0
     # The size of one read from flash.
     line_bytes: Literal[4, 8, 16, 32] = 8
-    # The size of the cache for code.
     code_cache_bytes: Annotated[int, Field(ge=0, le=1 << 32)] = 0
     # The size of the cache for constants.
     data_cache_bytes: Annotated[int, Field(ge=0, le=1 << 32)] = 0

@@ -88,7 +88,6 @@ class WebhookDelivery(Model):
     event: WebhookType
     # The id of the job or rollout, if the token may read those.
     subject: str | None = None
-    # The number of this attempt.
     attempt: int
     # When it began.
     time: AwareDatetime
@@ -121,7 +120,6 @@ class EndedJob(Model):
     job_id: JobId
     # How it has ended.
     state: JobState
-    # The board's name.
     board: str | None = None
     # The winner's name.
     candidate: str | None = None
@@ -133,7 +131,6 @@ class EndedJob(Model):
     reasons: tuple[str, ...] = ()
     # Lines for the user.
     notes: tuple[str, ...] = ()
-    # The labels that the job was given.
     labels: dict[str, str] = omittable({})
 
 

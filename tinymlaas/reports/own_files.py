@@ -19,9 +19,7 @@ _Facts = list[tuple[str, str]]
 class ImageSummary(Model):
     """The header of an image. Only an image of weights has the `code_id` of its module."""
 
-    # The module's name.
     name: str
-    # The image's version.
     version: int
     # The processor's kind that it is for.
     core: str

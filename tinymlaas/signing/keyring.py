@@ -102,7 +102,6 @@ class KeyEntry(Model):
     status: KeyStatus = KeyStatus.ACTIVE
     # Until when the signatures of a retiring key are accepted.
     overlap_end: Moment | None = None
-    # When it was revoked.
     revoked_at: Moment | None = None
     # Why it was revoked.
     reason: _Reason | None = None

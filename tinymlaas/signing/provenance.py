@@ -88,7 +88,6 @@ class ExternalParameters(BuildOptions):
 
     # The SHA-256 of the model's file.
     model: _Sha256
-    # The module's name.
     name: str
     # What the module was compiled for.
     target: CapabilityClass
@@ -96,7 +95,6 @@ class ExternalParameters(BuildOptions):
     compiler: str
     # The shapes that the user has fixed, by the name of the input.
     shapes: dict[str, tuple[int, ...]] = {}
-    # The options for the compiler.
     options: dict[str, str] = {}
     # Which of the model's signatures was chosen.
     signature: str | None = omittable(None)

@@ -73,7 +73,6 @@ class ChipFamily(Model):
     is an assumption that is shown to the user.
     """
 
-    # The family's name.
     name: str
     # The key of its `PartNumbering` in the table.
     numbering: str

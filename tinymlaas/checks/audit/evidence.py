@@ -82,7 +82,6 @@ class Evidence(Model):
 
     # The version of the file's format.
     format: Literal[1] = 1
-    # The module's name.
     name: str
     # When the file was made.
     made: datetime

@@ -90,13 +90,11 @@ class DeviceFacts(Model):
     maker: str = ""
     # The product's model number; not a machine learning model.
     model: str = ""
-    # Its serial number.
     serial: str = ""
     # The version of its firmware.
     firmware: str = ""
     # The battery's level in percent.
     battery: int | None = None
-    # The name of its board.
     board: str = ""
     # Its processor's kind.
     core: str = ""

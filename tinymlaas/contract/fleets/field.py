@@ -30,7 +30,6 @@ class Counters(Model):
 
     # The module version that is counted.
     version: int = 0
-    # All inferences.
     inferences: int = 0
     # The inferences that returned an error.
     errors: int = 0
@@ -40,7 +39,6 @@ class Counters(Model):
     mean_us: int = 0
     # The longest time of an inference in microseconds.
     max_us: int = 0
-    # The device's resets.
     resets: int = 0
     # Those of the resets that a crash has caused.
     crashes: int = 0

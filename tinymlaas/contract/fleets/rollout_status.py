@@ -170,7 +170,6 @@ class RolloutSummary(Model):
     `reasons` counts devices by the reason why they failed or cannot go on.
     """
 
-    # Identifies the rollout.
     rollout_id: str
     # The name of what is rolled out.
     model: str

@@ -145,7 +145,6 @@ class CandidateStanding(Model):
     the progress of its task.
     """
 
-    # The candidate's name.
     name: str
     # How it has ended; None until then.
     status: CandidateStatus | None = None
@@ -210,15 +209,12 @@ class JobStanding(CodedModel):
     percent: int | None = None
     # The last line of its log.
     line: OptionalSentence = None
-    # The candidates that are finished.
     candidates_done: int | None = None
-    # All candidates.
     candidates_total: int | None = None
     # What has failed so far, or why the job was not accepted.
     reasons: Sentences = ()
     # The order and the candidates, if they were asked for.
     details: JobDetails | None = None
-    # The labels of the order.
     labels: Labels | None = omittable(None)
     # How a worker has read the recordings of a training.
     data_set: DataSetSummary | None = omittable(None)
@@ -265,7 +261,6 @@ class JobEnd(CodedModel):
     reasons: Sentences = ()
     # What `compile --json` prints.
     result: CompileResult | None = None
-    # The name of the board.
     board: str | None = None
     # The digest of a failed build's log.
     log: Sha256 | None = None

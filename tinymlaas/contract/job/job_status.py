@@ -64,13 +64,10 @@ class JobStatus(CodedModel):
     percent: int | None = None
     # The last line of its log.
     line: OptionalSentence = None
-    # The candidates that are finished.
     candidates_done: int | None = None
-    # All candidates.
     candidates_total: int | None = None
     # The candidates that have failed so far; at the end, why it has ended so.
     reasons: Sentences = ()
-    # The name of the board.
     board: str | None = None
     # The archive's key in the store.
     module: str | None = None
@@ -82,7 +79,6 @@ class JobStatus(CodedModel):
     chosen: int | None = None
     # How well the module was checked.
     verdict: str | None = omittable(None)
-    # The report of each candidate.
     candidates: tuple[CandidateReport, ...] = ()
     # Set if the job has quantised the model.
     quantisation: QuantisationReport | None = None
@@ -90,7 +86,6 @@ class JobStatus(CodedModel):
     log: Sha256 | None = None
     # Lines for the user, such as what was assumed.
     notes: Sentences = omittable(())
-    # The labels that the job was given.
     labels: dict[str, str] = omittable({})
     # How well a model does that the job has trained.
     training: TrainingReport | None = omittable(None)

@@ -134,7 +134,6 @@ class CandidateJob(Model):
     action_digest: Sha256
     # What the compiler is given.
     task: CompileTask
-    # The compiler's name.
     compiler: str
     # The SHA-256 of the given model file.
     source_digest: Sha256
@@ -180,13 +179,11 @@ class VariantEstimate(Model):
     Its sizes are given only if it has `extra_cycles`.
     """
 
-    # The variant's compiler options.
     options: dict[str, str]
     # Whether it would have the code of the built candidate.
     same_code: bool = False
     # A lower bound of its cycles for one inference.
     cycles_at_least: int = 0
-    # Whether it is too large to be run.
     too_large_to_run: bool = False
     # The cycles that its kernels take more than the built candidate's, without waits.
     extra_cycles: int = omittable(0)

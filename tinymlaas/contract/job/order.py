@@ -262,7 +262,6 @@ class CompileOrder(OrderOptions):
     budget: Budget | None = None
     # The input shapes to fix, by name.
     shapes: Annotated[dict[TensorName, Shape], Field(max_length=64)] = {}
-    # The compilers' options.
     options: Annotated[dict[OptionName, OptionValue], Field(max_length=32)] = {}
     # 9 goes first among the tenant's own jobs.
     priority: Priority = 4
@@ -280,7 +279,6 @@ class CompileOrder(OrderOptions):
     classes: Annotated[tuple[str, ...], AfterValidator(read_classes)] | None = omittable(None)
     # The new steps of time that a call of the module takes.
     stream: Annotated[Hop, WHOLE] | None = omittable(None)
-    # The input's axis of time.
     time_axis: Annotated[Axis, WHOLE] | None = omittable(None)
     # Maps inputs to the outputs with their next values; empty to have them recognised.
     state: StatePairs | None = omittable(None)

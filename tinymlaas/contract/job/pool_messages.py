@@ -387,9 +387,7 @@ class TaskEnd(CodedModel):
     task_id: TaskId
     # Identifies the result.
     action: Sha256
-    # The worker's pool.
     pool: PoolName
-    # The worker's name.
     worker: WorkerName
     # How the task has ended.
     status: TaskStatus
@@ -490,9 +488,7 @@ class TaskStanding(Model):
     task_id: TaskId
     # Identifies the result.
     action: Sha256
-    # The worker's pool.
     pool: PoolName
-    # The worker's name.
     worker: WorkerName
     # The number of this dispatch's delivery, from 1.
     attempt: Annotated[int, Field(ge=1)]
@@ -529,9 +525,7 @@ class WorkerStanding(Model):
     `missing_extras` are the pip extras for training and for Keras that a worker of `prepare` lacks.
     """
 
-    # The worker's pool.
     pool: PoolName
-    # The worker's name.
     worker: WorkerName
     # Its version of tinymlaas's build steps.
     service: str
@@ -645,7 +639,6 @@ class PoolDescription(Model):
     `heard_at` is a time at which a worker still had this compiler.
     """
 
-    # The pool's name.
     pool: PoolName
     # Its workers' version of tinymlaas's build steps.
     service: str

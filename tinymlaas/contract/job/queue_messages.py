@@ -64,7 +64,6 @@ class PoolQueue(Model):
     workers that take no tasks because of a fault of their machine; they are not among `workers`.
     """
 
-    # The pool's name.
     pool: PoolName
     # Its live workers, without the paused ones.
     workers: Count = 0
@@ -110,9 +109,7 @@ class JobLine(Model):
     job_id: JobId
     # How far it has come.
     state: JobState
-    # The module's name.
     name: str
-    # The board's name.
     board: str | None = None
     # The job's age.
     seconds: float
@@ -124,11 +121,8 @@ class JobLine(Model):
     stage: str | None = None
     # How far it has come, if that is known.
     percent: int | None = None
-    # The candidates that are finished.
     candidates_done: int | None = None
-    # All candidates.
     candidates_total: int | None = None
-    # The labels that the job was given.
     labels: dict[str, str] = omittable({})
     # Whether the job trains its model.
     is_training: bool = omittable(False)
@@ -162,9 +156,7 @@ class EndLine(Model):
     job_id: JobId
     # How it has ended.
     state: JobState
-    # The module's name.
     name: str
-    # The board's name.
     board: str | None = None
     # When it has ended.
     time: AwareDatetime

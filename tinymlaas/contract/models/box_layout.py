@@ -141,7 +141,6 @@ class DetectedBox(Model):
     bottom: float
     # From 0 to 1.
     score: float
-    # The number of its class.
     class_id: int
     # The name of that class; empty if the module has none.
     name: str = omittable("")

@@ -58,7 +58,6 @@ class GraphFacts(Model):
     image: tuple[int, int] | None = omittable(None)
     # Whether the model picks its best boxes itself, as with TopK.
     selects: bool = omittable(False)
-    # Whether it has TFLite's detection operator.
     has_detection_operator: bool = omittable(False)
     # Whether that operator gets a score for the background, which its class numbers do not count.
     skips_background: bool = omittable(False)

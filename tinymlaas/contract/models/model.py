@@ -116,7 +116,6 @@ class ModelSummary(Model):
 
     # The SHA-256 of the model.
     digest: str
-    # The format of its file.
     format: ModelFormat
     # The version of ONNX's operator set.
     opset: int | None

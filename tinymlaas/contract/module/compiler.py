@@ -121,11 +121,9 @@ class CompilerDescription(Model):
     interface: int = INTERFACE_VERSION
     # What --compiler takes.
     name: Annotated[str, Field(pattern=r"^[a-z][a-z0-9-]*$", max_length=32)]
-    # The compiler's version.
     version: str
     # Changes whenever the compiler may produce other bytes from the same task.
     build: str = ""
-    # The cores that it compiles for.
     cores: tuple[Core, ...]
     # The operators that it takes, by format and type.
     operators: tuple[OperatorSupport, ...]
@@ -276,7 +274,6 @@ class CompileTask(BuildOptions):
     name: CIdentifier
     # The model's file, whose dynamic dimensions are fixed.
     model: RelativePath
-    # The format of that file.
     format: ModelFormat
     # The model's tensors, operators and size.
     summary: ModelSummary
@@ -284,7 +281,6 @@ class CompileTask(BuildOptions):
     target: CapabilityClass
     # The kernel library to use.
     kernels: str = "generated"
-    # The compiler's options.
     options: dict[str, str] = {}
     # Whether to keep copies of the tensors between the layers; see `Tap`.
     tapped: bool = False
@@ -513,9 +509,7 @@ class Compiled(Model):
 
     # The version of the plugin interface.
     interface: int = INTERFACE_VERSION
-    # The compiler's name.
     compiler: str
-    # The compiler's version.
     version: str
     # The C function that runs one inference on the arena.
     entry: CIdentifier

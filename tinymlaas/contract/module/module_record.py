@@ -92,7 +92,6 @@ class UpdatableCode(Model):
     classes: tuple[str, ...] = omittable(())
     # The class index of a decision that is built into the model.
     decided_class: int | None = omittable(None)
-    # The threshold of that decision.
     decision_threshold: float | None = omittable(None)
     # Whether the code uses floating point.
     has_floats: bool = omittable(False)

@@ -228,7 +228,6 @@ class LayerProfile(Model):
 class ModuleProfile(Model):
     """The time and energy of one inference on `board`; `wait_cycles` are memory stalls."""
 
-    # The board's name.
     board: str
     # How the cycles were obtained.
     level: Level

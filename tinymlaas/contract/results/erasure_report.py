@@ -20,7 +20,6 @@ class ErasureReport(Model):
     objects, and `compacted` that SeaweedFS has removed their bytes from its files.
     """
 
-    # The store's name.
     store: str
     # Whose data it is.
     tenant: str
@@ -30,7 +29,6 @@ class ErasureReport(Model):
     parts: dict[str, ErasedPart]
     # The shared objects that stay, because other tenants use them.
     kept: ErasedPart
-    # The keys of the objects.
     keys: tuple[str, ...]
     # What the server still has of the deleted objects.
     remains: tuple[str, ...] = ()

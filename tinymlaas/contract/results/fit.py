@@ -38,7 +38,6 @@ class BoardFit(CodedModel):
 
     DEFAULT_CODE = "board-note"
 
-    # The board's name.
     board: str
     # Its microcontroller.
     mcu: str

@@ -20,7 +20,6 @@ class ImageReport(CodedModel):
 
     # The image's path.
     file: str
-    # The module's name.
     name: str
     # The image's version; a device takes only a higher one than it has run.
     version: int

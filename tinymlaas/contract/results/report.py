@@ -159,11 +159,9 @@ class CandidateReport(CodedModel):
 
     model_config = ConfigDict(json_schema_extra=_add_verdict_to_schema)
 
-    # The compiler's name.
     compiler: str
     # The kernel library.
     kernels: str
-    # The compiler's options.
     options: dict[str, str] = {}
     # How the build has ended.
     status: CandidateStatus
@@ -209,7 +207,6 @@ class CandidateReport(CodedModel):
     work: Work | None = omittable(None)
     # The same for the longest steps, if an inference can run in steps.
     long_steps: Annotated[tuple[Work, ...], Field(max_length=16)] = omittable(())
-    # The cycles of the longest step.
     longest_step_cycles: int | None = omittable(None)
     # The work for the samples, if the time depends on the input.
     sample_work: SampleWork | None = omittable(None)
@@ -476,7 +473,6 @@ class CompileResult(CodedModel):
     action_digest: str | None = None
     # The winner's index in `candidates`.
     chosen: int | None = None
-    # The report of each candidate.
     candidates: tuple[CandidateReport, ...] = ()
     # Set if the job has quantised the model, unless a compressed form was chosen.
     quantisation: QuantisationReport | None = None

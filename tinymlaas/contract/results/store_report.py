@@ -11,7 +11,6 @@ class StoreReport(Model):
     `keys` are the removed objects; `aborted_uploads` are multipart uploads of killed writers.
     """
 
-    # The store's name.
     store: str
     # Whether the objects were only listed.
     dry_run: bool

@@ -173,9 +173,7 @@ class Candidates(Model):
 
     # The status of each candidate.
     candidates: tuple[CandidateStanding, ...]
-    # The module's name.
     name: str | None = omittable(None)
-    # The board's name.
     board: str | None = omittable(None)
     # The board's profile, if the order had one.
     device: DeviceProfile | None = omittable(None)

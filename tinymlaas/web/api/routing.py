@@ -95,7 +95,6 @@ class RequestContext:
 
     # The token's tenant and scopes.
     grant: Grant
-    # The request's headers.
     headers: Mapping[str, str]
     # Whether the method is HEAD, which is routed as GET.
     head_only: bool

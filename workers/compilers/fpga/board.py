@@ -85,7 +85,6 @@ class FpgaChip(Model):
     oscillator_hz: _Hertz
     # The highest clock that an ECP5's PLL may generate.
     clock_hz: _Hertz | None = None
-    # The pin that the oscillator drives.
     oscillator_pin: _Name | int
     # The pin on which the FPGA's UART receives.
     rx_pin: _Name | int
