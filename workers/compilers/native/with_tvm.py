@@ -61,8 +61,8 @@ def generate(
     """Compile a model with our kernels, and TVM's for the rest; symbols begin with `name`.
 
     With the option ``integer-onnx`` off, ONNX's quantised operators are computed in float32.
-    `with_debug_copies` keeps copies of the tensors between its layers. With a `summary` of the model,
-    the module also has what that describes around the network, such as feature extraction.
+    `with_debug_copies` keeps copies of the tensors between its layers. With a `summary` of the
+    model, the module also has what that describes around the network, such as feature extraction.
 
     Raises:
         UnsupportedModel: it cannot be compiled; the reason names the operators.
