@@ -30,6 +30,12 @@ _BATCH = 1000
 T = TypeVar("T")
 
 
+def check_new_folder(folder: Path) -> None:
+    """Raise UsageError unless `folder` is missing or empty."""
+    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
+        raise UsageError(f"{folder} is not an empty folder: give each backup a new one")
+
+
 def back_up(
     store: ObjectStore, name: str, folder: Path, *, allow_empty: bool = False
 ) -> CopyReport:
@@ -41,8 +47,7 @@ def back_up(
         UsageError: `folder` is not empty, or the store is, without `allow_empty`.
         StoreError: the store cannot be read, or the folder cannot be written.
     """
-    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise UsageError(f"{folder} is not an empty folder: give each backup a new one")
+    check_new_folder(folder)
     if not allow_empty and next(iter(store.list()), None) is None:
         raise UsageError(
             f"the store {name} is empty, so there is nothing to back up: for a farm, start it and "

@@ -34,6 +34,7 @@ from deploy.engines import ContainerEngine
 from deploy.secrets import POOLS
 from tinymlaas.contract.errors import Failure, TinymlaasError, UsageError
 from tinymlaas.settings import valid_tenant
+from tinymlaas.storage.backup import check_new_folder
 from tinymlaas.system import files
 
 _STATE = FOLDER / "state"
@@ -104,12 +105,13 @@ def start_farm(
     restore_folder: Path | None,
 ) -> None:
     """Start or update the farm, wait until each pool has a worker, and print how to use it."""
-    with provisional_state(_STATE):
+    with provisional_state(_STATE, backup.SETTINGS_FILES if restore_folder else ()):
         if restore_folder:
             backup.restore_files(restore_folder, _STATE)
         write_programs(_STATE)
         _provide_images(compose.engine, compose.read_services())
         ownership.check_volumes(compose, _STATE)
+        ownership.check_containers(compose)
     _remove_leftovers(compose)
     state = write_state(_STATE, changes)
     switches.save_variables(FOLDER / ".env", variables)
@@ -132,7 +134,7 @@ def start_farm(
 
 def back_up_farm(compose: Compose, folder: Path) -> None:
     """Copy the farm into the new `folder`. None of its containers is started or replaced."""
-    backup.check_new_folder(folder)
+    check_new_folder(folder)
     if not read_own_keys(_STATE):
         raise UsageError(f"{display_path(_STATE)} has no keys: back up from the farm's own clone")
     write_programs(_STATE)

@@ -10,6 +10,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -25,13 +26,7 @@ from tinymlaas.system import files
 
 _STATE = "state"
 _STORE = "store"
-_SETTINGS = (".env", "compose.override.yaml")
-
-
-def check_new_folder(folder: Path) -> None:
-    """Raise UsageError unless `folder` is missing or empty."""
-    if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
-        raise UsageError(f"{folder} is not an empty folder: give each backup a new one")
+SETTINGS_FILES = (FOLDER / ".env", FOLDER / "compose.override.yaml")
 
 
 def back_up(compose: Compose, state_folder: Path, folder: Path) -> None:
@@ -44,9 +39,9 @@ def back_up(compose: Compose, state_folder: Path, folder: Path) -> None:
     files.make_private_folder(folder)
     for path in _list_originals(state_folder):
         _copy(state_folder / path, folder / _STATE / path)
-    for name in _SETTINGS:
-        if (FOLDER / name).exists():
-            _copy(FOLDER / name, folder / name)
+    for path in SETTINGS_FILES:
+        if path.exists():
+            _copy(path, folder / path.name)
     _run_store_command(compose, state_folder, "backup", "--allow-empty", str(folder / _STORE))
     print(f"The backup is in {display_path(folder)}. Keep it secret: it has the farm's keys.")
 
@@ -73,11 +68,10 @@ def restore_files(folder: Path, state_folder: Path) -> None:
             "in a new clone, or first move that folder away"
         )
     if not present_keys:
-        for path in _list_originals(folder / _STATE):
-            _copy(folder / _STATE / path, state_folder / path)
-    for name in _SETTINGS:
-        if (folder / name).exists() and not (FOLDER / name).exists():
-            _copy(folder / name, FOLDER / name)
+        _restore_originals(folder / _STATE, state_folder)
+    for path in SETTINGS_FILES:
+        if (folder / path.name).exists() and not path.exists():
+            _copy(folder / path.name, path)
 
 
 def restore_store(compose: Compose, state_folder: Path, folder: Path) -> None:
@@ -100,6 +94,20 @@ def _run_store_command(compose: Compose, state_folder: Path, *arguments: str) ->
         process = subprocess.run(command, env={**environment, **access.variables}, check=False)
     if process.returncode:
         raise Failure(f"'tinymlaas store {arguments[0]}' failed; its reason is above")
+
+
+def _restore_originals(source: Path, state_folder: Path) -> None:
+    """Fill a state that has no keys. They appear last and at once, so it can be tried again."""
+    scratch = state_folder / "restoring"
+    shutil.rmtree(scratch, ignore_errors=True)
+    for path in _list_originals(source):
+        _copy(source / path, scratch / path)
+    for name in ORIGINALS:
+        if (scratch / name).exists():
+            shutil.rmtree(state_folder / name, ignore_errors=True)
+            (scratch / name).replace(state_folder / name)
+            files.sync_folder(state_folder)
+    scratch.rmdir()
 
 
 def _list_originals(state_folder: Path) -> Iterator[Path]:

@@ -14,9 +14,15 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from deploy.compose import state as state_folder
 from deploy.compose.project import Compose, display_path
-from deploy.compose.state import FOLDER, OWNERS_SERVICE
+from deploy.compose.state import (
+    FOLDER,
+    OWNERS_SERVICE,
+    has_store_logins,
+    may_have_keys,
+    read_own_keys,
+    write_state,
+)
 from deploy.compose.store_access import LoginRefused, open_store
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job.pool_messages import PoolDescription
@@ -27,6 +33,10 @@ from tinymlaas.signing.pool_descriptions import is_signed_by_pool
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectStore, ObjectUnusable
 
+_SECOND_FARM_ADVICE = (
+    "to run a second farm, set COMPOSE_PROJECT_NAME and other ports in {}: "
+    "docs/compose.md#run-a-second-farm"
+)
 _MARK = ".tinymlaas-keys"
 # These scripts run in the service `volume-owners`, which mounts the data volumes below /volumes.
 # The first prints a line for each volume with data: a word, the volume's name, and its mark.
@@ -62,7 +72,7 @@ def check_volumes(compose: Compose, folder: Path) -> None:
         UsageError: they belong to other keys; the message says how to go on.
         Failure: they cannot be read.
     """
-    own_keys = state_folder.read_own_keys(folder)
+    own_keys = read_own_keys(folder)
     fingerprints = {key.fingerprint for key in own_keys}
     volumes = read_volumes(compose)
     marks = [volume.fingerprints for volume in volumes if volume.fingerprints]
@@ -71,6 +81,24 @@ def check_volumes(compose: Compose, folder: Path) -> None:
         is_ours = bool(own_keys) and _may_adopt(compose, folder, own_keys)
     if not is_ours:
         raise UsageError(*_describe_refusal(compose, folder, has_keys=bool(own_keys)))
+
+
+def check_containers(compose: Compose) -> None:
+    """Make sure that no other clone runs the farm.
+
+    A copy of a clone, or one that restores its backup, has the right keys for the volumes. A clone
+    that was moved leaves no keys behind.
+
+    Raises:
+        UsageError: the containers are those of another clone that still has its keys.
+    """
+    for other_folder in _list_other_folders(compose):
+        if may_have_keys(other_folder / "state"):
+            raise UsageError(
+                f"this farm runs from another clone, {other_folder}, and was left as it is",
+                _SECOND_FARM_ADVICE.format(display_path(FOLDER / ".env")),
+                f"to run it from here instead, first run in that clone: {compose.hint('down')}",
+            )
 
 
 def read_volumes(compose: Compose) -> list[Volume]:
@@ -82,7 +110,7 @@ def read_volumes(compose: Compose) -> list[Volume]:
 
 def mark_volumes(compose: Compose, folder: Path) -> None:
     """Mark the volumes with the present keys of the state in `folder`."""
-    fingerprints = sorted(key.fingerprint for key in state_folder.read_own_keys(folder))
+    fingerprints = sorted(key.fingerprint for key in read_own_keys(folder))
     compose.output("run", "--rm", "-T", OWNERS_SERVICE, _WRITE_MARKS, "sh", *fingerprints)
 
 
@@ -103,10 +131,16 @@ def has_signed_work(store: ObjectStore, own_keys: Sequence[PublicKey]) -> bool:
     return False
 
 
+def _list_other_folders(compose: Compose) -> list[Path]:
+    """Return the Compose folders of other clones from which the farm's containers were created."""
+    containers = (item for item in compose.containers() if item.folder and not item.is_temporary)
+    return sorted({Path(item.folder).resolve() for item in containers} - {FOLDER.resolve()})
+
+
 def _may_adopt(compose: Compose, folder: Path, own_keys: Sequence[PublicKey]) -> bool:
     print("The volumes have no mark: checking that these keys have signed their work", flush=True)
-    if not state_folder.has_store_logins(folder):
-        state_folder.write_state(folder)
+    if not has_store_logins(folder):
+        write_state(folder)
     try:
         with open_store(compose, folder) as access:
             is_empty = next(iter(access.store.list()), None) is None
@@ -119,12 +153,9 @@ def _describe_refusal(compose: Compose, folder: Path, *, has_keys: bool) -> Iter
     state = display_path(folder)
     problem = "has other keys" if has_keys else "has no keys"
     yield f"the volumes already hold a farm, and {state} {problem}; that farm was left as it is"
-    for other_folder in sorted({item.folder for item in compose.containers()} - {str(FOLDER), ""}):
+    for other_folder in _list_other_folders(compose):
         yield f"that farm was started from {other_folder}: to change it, use that clone"
-    yield (
-        "to run a second farm, set COMPOSE_PROJECT_NAME and other ports in "
-        f"{display_path(FOLDER / '.env')}: docs/compose.md#run-a-second-farm"
-    )
+    yield _SECOND_FARM_ADVICE.format(display_path(FOLDER / ".env"))
     yield (
         f"if that farm's state was lost, put it back as {state}, or take it from a backup: "
         "make compose RESTORE=FOLDER"

@@ -12,7 +12,7 @@ import json
 import os
 import secrets
 import shutil
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -45,8 +45,8 @@ S3_PORT = 8333
 FIRST_TENANT = "default"
 _SECRETS = "secrets"
 _GRAFANA_PASSWORD = "grafana-password"  # noqa: S105 - a file's name
-# All else in a state is derived from these.
-ORIGINALS = (_SECRETS, _GRAFANA_PASSWORD)
+# All else in a state is derived from these. The last one has the keys.
+ORIGINALS = (_GRAFANA_PASSWORD, _SECRETS)
 _BROKER_HOST = f"{BROKER_SERVICE}:{AMQP_PORT}"
 _MOUNTS = "./state/mounts/"
 # The files of deploy/ that are copied into each mounted folder. A checkout's own may be private.
@@ -143,6 +143,14 @@ def read_own_keys(folder: Path) -> list[PublicKey]:
     return [*([root] if root else []), *signing_keys]
 
 
+def may_have_keys(folder: Path) -> bool:
+    """Return whether the state in `folder` has keys, or is another user's, who may have some."""
+    try:
+        return any(_keys_folder(folder).iterdir())
+    except OSError as error:
+        return isinstance(error, PermissionError)
+
+
 def has_store_logins(folder: Path) -> bool:
     """Return whether SeaweedFS can start with the state in `folder`, and the operator log in."""
     paths = (
@@ -166,11 +174,11 @@ def store_variables(folder: Path, role: str, port: int) -> dict[str, str]:
 
 
 @contextlib.contextmanager
-def provisional_state(folder: Path) -> Iterator[None]:
-    """If the context fails, delete the files that it has added to the state in `folder`."""
+def provisional_state(folder: Path, other_files: Collection[Path] = ()) -> Iterator[None]:
+    """If the context fails, delete what it has added to the state in `folder` and `other_files`."""
 
     def list_paths() -> set[Path]:
-        return {folder, *folder.rglob("*")} if folder.is_dir() else set()
+        return {path for path in (folder, *folder.rglob("*"), *other_files) if path.exists()}
 
     former_paths = list_paths()
     try:

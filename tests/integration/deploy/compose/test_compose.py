@@ -115,7 +115,9 @@ def test_a_farm_lives_through_an_upgrade_a_reboot_and_a_restore(farm):
         remove_old_work_at_night,
         rotate_a_key,
         back_up,
+        refuse_a_restore_beside_the_farm,
         move_the_clone_and_lose_its_state,
+        restore_a_lost_state,
         restore_on_an_empty_machine,
     ):
         began = time.monotonic()
@@ -303,7 +305,7 @@ def remove_and_renew_tenants(farm: Clone) -> None:
     former_logins = {tenant: farm.read_variables(tenant) for tenant in ("acme", "lab")}
     connections = []
     for tenant, variables in former_logins.items():
-        assert find_open_doors(variables) == {"http", "amqp", "s3"}
+        assert find_accepted_logins(variables) == {"http", "amqp", "s3"}
         connections.append(connect(variables, heartbeat=0))
         connections[-1].channel().queue_declare(f"tenant.{tenant}.events", durable=True)
     start_times = farm.start_times()
@@ -311,11 +313,11 @@ def remove_and_renew_tenants(farm: Clone) -> None:
     farm.follow_manual("make compose RENEW=acme")
     assert farm.services_started_since(start_times) == {"scheduler"}
     for variables in former_logins.values():
-        assert find_open_doors(variables) == set()
+        assert find_accepted_logins(variables) == set()
     for connection in connections:
         with pytest.raises(pika.exceptions.AMQPConnectionError):
             connection.channel()
-    assert find_open_doors(farm.read_variables("acme")) == {"http", "amqp", "s3"}
+    assert find_accepted_logins(farm.read_variables("acme")) == {"http", "amqp", "s3"}
     assert not list(farm.state.glob("tenant-lab.*"))
     queues = farm.run_in("rabbitmq", "rabbitmqctl list_queues name")
     assert re.findall(r"tenant\.\S+", queues) == ["tenant.acme.events"]
@@ -328,17 +330,17 @@ def connect(variables: Mapping[str, str], heartbeat: int = 60) -> pika.BlockingC
     return pika.BlockingConnection(pika.URLParameters(url))
 
 
-def find_open_doors(variables: Mapping[str, str]) -> set[str]:
+def find_accepted_logins(variables: Mapping[str, str]) -> set[str]:
     """Return which of the farm's three entrances accept a tenant's credentials."""
-    doors = {"http", "amqp", "s3"}
+    entrances = {"http", "amqp", "s3"}
     try:
         get(f"{variables['TINYMLAAS_API_URL']}/v1/jobs", variables["TINYMLAAS_API_TOKEN"])
     except urllib.error.HTTPError:
-        doors.remove("http")
+        entrances.remove("http")
     try:
         connect(variables).close()
     except pika.exceptions.ProbableAuthenticationError:
-        doors.remove("amqp")
+        entrances.remove("amqp")
     store = boto3.client(
         "s3",
         endpoint_url=variables["TINYMLAAS_S3_ENDPOINT"],
@@ -349,7 +351,9 @@ def find_open_doors(variables: Mapping[str, str]) -> set[str]:
     key = f"jobs/{variables['TINYMLAAS_TENANT']}/no-such-job/result.json"
     with pytest.raises(ClientError) as answer:
         store.get_object(Bucket=variables["TINYMLAAS_S3_BUCKET"], Key=key)
-    return doors if answer.value.response["Error"]["Code"] == "NoSuchKey" else doors - {"s3"}
+    return (
+        entrances if answer.value.response["Error"]["Code"] == "NoSuchKey" else entrances - {"s3"}
+    )
 
 
 def remove_old_work_at_night(farm: Clone) -> None:
@@ -380,14 +384,40 @@ def back_up(farm: Clone) -> None:
     farm.shell("cd ../farm-backup/store && sha256sum --check --quiet SHA256SUMS")
 
 
+def refuse_a_restore_beside_the_farm(farm: Clone) -> None:
+    """The backup has the keys of the volumes, but its new clone must not take the farm over."""
+    other = Clone(farm.host, farm.host.folder / "drill")
+    other.check_out_this_version()
+    start_times = farm.start_times()
+    process = farm.host.run("make compose RESTORE=../farm-backup", other.folder)
+    assert process.returncode != 0
+    assert f"runs from another clone, {farm.home}" in process.stderr, process.stderr
+    assert farm.services_started_since(start_times) == set()
+    assert not [path for path in (other.state, other.home / ".env") if path.exists()]
+
+
 def move_the_clone_and_lose_its_state(farm: Clone) -> None:
-    farm.follow_manual("(cd deploy/compose && docker compose down --timeout 20)")
-    farm.folder = farm.folder.rename(farm.folder.with_name("moved clone"))
     lost_state = farm.state.rename(farm.host.folder / "lost state")
+    farm.follow_manual("(cd deploy/compose && docker compose down --timeout 20)")
+    assert farm.shell(f"{farm.host.name} ps --all --quiet") == ""
+    farm.folder = farm.folder.rename(farm.folder.with_name("moved clone"))
     assert "has no keys" in expect_refusal(farm)
     lost_state.rename(farm.state)
-    farm.follow_manual("make compose")
+    remove_marks = "docker compose run --rm volume-owners 'rm /volumes/*/.tinymlaas-keys'"
+    farm.follow_manual(f"(cd deploy/compose && {remove_marks})")
+    assert "The volumes have no mark" in farm.follow_manual("make compose")
     assert farm.verify("rotated", "native") == "verified"
+
+
+def restore_a_lost_state(farm: Clone) -> None:
+    """The farm still runs, and has a job that the backup lacks."""
+    logins = farm.read_variables("acme")
+    farm.client().submit(MODEL, BOARD, job_id="newer", name="newer", compiler="native")
+    assert farm.verify("newer", "native") == "verified"
+    shutil.rmtree(farm.state)
+    farm.follow_manual("make compose RESTORE=../farm-backup")
+    assert farm.read_variables("acme") == logins
+    assert farm.verify("newer", "native") == "verified"
 
 
 def restore_on_an_empty_machine(farm: Clone) -> None:
@@ -398,7 +428,7 @@ def restore_on_an_empty_machine(farm: Clone) -> None:
     restored = Clone(farm.host, farm.host.folder / "new clone")
     restored.check_out_this_version()
     restored.follow_manual("make compose RESTORE=../farm-backup")
-    assert find_open_doors(logins) == {"http", "amqp", "s3"}
+    assert find_accepted_logins(logins) == {"http", "amqp", "s3"}
     assert restored.verify("first", "native") == "verified"
     (module,) = (farm.host.folder / "first").glob("*.zip")
     assert (restored.folder / "fetched" / "first" / module.name).read_bytes() == module.read_bytes()
