@@ -21,6 +21,7 @@ from tinymlaas.signing import dsse, key_folder, own_keyring
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.system import files
 
 SERVICES = yaml.safe_load(state.COMPOSE_FILE.read_text())["services"]
 URL = "http://127.0.0.1:9100"
@@ -161,6 +162,25 @@ def test_a_restore_refuses_another_farms_state_and_an_unfinished_backup(backup_f
     (backup_folder / "store" / "SHA256SUMS").unlink()
     with pytest.raises(UsageError, match="not a complete backup"):
         backup.restore_files(backup_folder, tmp_path / "new")
+
+
+def test_a_restore_that_was_killed_while_copying_can_be_repeated(
+    first_state, backup_folder, tmp_path, monkeypatch
+):
+    real_replace = files.replace
+
+    def replace_until_a_key_is_written(target, data, scratch):
+        real_replace(target, data, scratch)
+        if target.suffix == ".key":
+            raise SystemExit
+
+    folder = tmp_path / "new"
+    with monkeypatch.context() as patch, pytest.raises(SystemExit):  # noqa: PT012
+        patch.setattr(files, "replace", replace_until_a_key_is_written)
+        backup.restore_files(backup_folder, folder)
+    backup.restore_files(backup_folder, folder)
+    assert write_state(folder).api_tokens == first_state.api_tokens
+    assert read_own_keys(folder) == read_own_keys(first_state.folder)
 
 
 @pytest.mark.parametrize(
