@@ -155,7 +155,7 @@ def no_request_fails(farm: Farm, *paths: str, store_restarts: bool = False) -> I
     asking.result()  # an error there would have ended the calls early
     failed = Counter(answer for answer in answers if answer[1] != 200)
     farm.say(f"{failed.total()} of {len(answers)} calls of the API failed meanwhile")
-    assert answers
+    assert failed.total() < len(answers)
     assert not [answer for answer in failed if not (store_restarts and answer[1] == 503)]
 
 
