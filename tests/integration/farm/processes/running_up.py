@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -20,6 +21,7 @@ import pika
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.support import compiler_defects, waiting
+from tests.support.processes import command_line
 from tests.support.project.project import ROOT
 from tinymlaas.contract.job.client_messages import CancelRequested, CompileRequested, JobName
 from tinymlaas.contract.job.order import CompileOrder
@@ -59,9 +61,14 @@ class Up:
         assert waiting.eventually(holds, SECONDS), self.said()
 
     def pids(self) -> dict[str, int]:
-        """Process ids by name, the latest that it has told."""
-        lines = [line.split(" pid ") for line in self.said().splitlines() if " pid " in line]
-        return {name.strip(): int(rest.split(",")[0]) for name, rest in lines}
+        """Present process ids by name. A restarted process has a new id, but keeps its port."""
+        names = re.findall(r"^(.+?) +pid \d+, \S+:(\d+)/metrics$", self.said(), re.MULTILINE)
+        return {
+            name: pid
+            for pid in _children(self.process.pid)
+            for name, port in names
+            if f"--http-port {port} " in command_line(pid)
+        }
 
     def drain(self) -> int:
         """SIGTERM; return the status it ends with."""
