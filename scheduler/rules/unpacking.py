@@ -38,8 +38,9 @@ def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
         if role == "recordings":
             fields |= {"sensor": Sensor.of(order, order.rate), "training": order.training}
         if role in ("recordings", "data") and (index := order.index):
-            fields["index"] = ModelFile(digest=index.digest, filename=index.filename)
-            fields["must_understand"] = ("index",)
+            field = "index" if role == "recordings" else "data_index"
+            fields[field] = ModelFile(digest=index.digest, filename=index.filename)
+            fields["must_understand"] = (field,)
         tasks.append(UnpackTask.model_validate(fields))
     return tasks
 

@@ -255,7 +255,7 @@ def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> 
         files.append(open_samples(options.data, DATA, True, options))
     if options.student is not None:
         files.append(load_job_model(options.student, options))
-    if index := _find_index_to_send(files[0], options):
+    if (index := _find_index_to_send(files[0], options)) is not None:
         if options.data is None and files[0].training is None:
             raise UsageError("--index describes the recordings of --data: give these too")
         files.append(_load_input_file(index, "index"))
@@ -299,7 +299,7 @@ def _build_order(
         fields["deadline"] = datetime.now(UTC) + options.deadline
     # The files are taken from the end; their order is that of `_collect_input_files`.
     fields["index"] = None
-    if _find_index_to_send(model, options):
+    if _find_index_to_send(model, options) is not None:
         index = samples.pop()
         fields["index"] = payload(index, _safe_name(index.name, "index.csv"))
     if options.student is not None:

@@ -70,6 +70,17 @@ def test_samples_named_zip_are_unpacked_before_any_build(name: str, first: str) 
     assert farm.list_kinds()[0] == first
 
 
+def test_the_index_of_samples_is_in_a_field_that_a_worker_of_0_6_refuses() -> None:
+    farm = UnpackingFarm()
+    index = Payload.of(b"file,class", "a", "takes.csv")
+    farm.submit(request("a", "1", data=Payload.of(b"zipped", "a", "logs.zip"), index=index))
+    farm.run()
+    tasks = (decode_task(task.work) for _, _, task in farm.started)
+    (task,) = (work for kind, work in tasks if kind is UNPACK and work.role == "data")
+    assert (task.index, task.data_index.digest) == (None, index.digest)
+    assert task.must_understand == ("data_index",)
+
+
 @pytest.mark.parametrize(("least", "is_met"), [(0.7, True), (0.9, False)])
 @pytest.mark.parametrize("kind", ["accuracy", "stream"])
 def test_a_training_is_held_to_its_minimum_accuracy(least: float, is_met: bool, kind: str) -> None:

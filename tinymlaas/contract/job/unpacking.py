@@ -27,6 +27,7 @@ class UnpackTask(Model):
         sensor: The columns and the rate of recordings.
         training: The training's settings, some of which say how to read recordings.
         index: The table that describes recordings.
+        data_index: The same for the role "data", for which a worker of 0.6 would ignore `index`.
         must_understand: The fields that an older worker may not ignore.
     """
 
@@ -38,6 +39,7 @@ class UnpackTask(Model):
     sensor: Sensor | None = None
     training: Training | None = None
     index: ModelFile | None = omittable(None)
+    data_index: ModelFile | None = omittable(None)
     must_understand: tuple[str, ...] = omittable(())
 
 

@@ -61,12 +61,13 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     if task.file.digest in tools.given:  # the client in this process has read it already
         return UnpackedFile()
     data = tools.store.get(keys.blob(task.file.digest))
-    is_indexed_log = task.index is not None and task.role == "data" and not is_zip(data)
+    index_file = task.index or task.data_index
+    is_indexed_log = task.data_index is not None and not is_zip(data)
     if not (is_indexed_log or needs_unpacking(data, task.role, task.file.filename)):
-        if task.index is not None:
+        if index_file is not None:
             raise UsageError("the index describes original files: send the recordings again")
         return UnpackedFile()
-    index = tools.store.get(keys.blob(task.index.digest)) if task.index else b""
+    index = tools.store.get(keys.blob(index_file.digest)) if index_file else b""
     step = "model" if task.role in _MODEL_ROLES else "samples"
     tools.progress.stage(step, "unpacking")
     content = sandbox.call(
@@ -158,7 +159,7 @@ def _read_samples(folder: Path, task: UnpackTask, index: bytes) -> _Content:
         read_all=task.whole or task.role == "data",
         classes=task.classes,
         pattern=task.file_pattern,
-        index=IndexFile(task.index.filename, index) if task.index else None,
+        index=IndexFile(task.data_index.filename, index) if task.data_index else None,
     )
     return _Content(packed.data or b"")
 
