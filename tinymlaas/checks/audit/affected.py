@@ -233,8 +233,9 @@ def _list_training_digests(path: Path, pattern: str | None, index: Path | None) 
         return sha256(pack_data_set(read_for_training(path, None, options, Training())))
 
     plain = ReadOptions(file_pattern=pattern)
-    digests = set() if index is None else {digest_reading(replace(plain, index=load_index(index)))}
-    for options in (plain, replace(plain, as_in_0_5=True)):
+    indexed = [] if index is None else [replace(plain, index=load_index(index))]
+    digests = set()
+    for options in (*indexed, plain, replace(plain, as_in_0_5=True)):
         with contextlib.suppress(UsageError):  # it holds no recordings
             digests.add(digest_reading(options))
     return digests
