@@ -118,7 +118,7 @@ class _ClipFeatures:
             HasPictures,
             choose_takes,
             list_data_set,
-            list_sounds,
+            to_wav_folder,
         )
         from tinymlaas.samples.readers.training_sets.recording_reader import RecordingReader
 
@@ -141,7 +141,7 @@ class _ClipFeatures:
         self._is_stated = features.samples is not None
         self.samples = features.samples or self._definition.window
         if files.is_audio and not self._is_stated:
-            seconds = [take.frames / take.rate for take in list_sounds(files).files]
+            seconds = [take.frames / take.rate for take in to_wav_folder(files).files]
             self.samples = _median_length(seconds, self._definition)
         if not self._definition.frames(self.samples):
             raise UsageError(

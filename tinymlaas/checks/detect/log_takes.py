@@ -12,7 +12,7 @@ from tinymlaas.checks.detect.sources import RecordingSource
 from tinymlaas.samples.readers import ModelTensors, Samples
 from tinymlaas.samples.readers.folder_samples import pack_folder
 from tinymlaas.samples.readers.formats.clips import CutSettings
-from tinymlaas.samples.readers.training_sets.file_listing import list_logs
+from tinymlaas.samples.readers.training_sets.file_listing import to_log_folder
 from tinymlaas.verify.replay.long_runs import Hop
 from tinymlaas.verify.replay.recordings import load_in_parts
 
@@ -64,7 +64,7 @@ def read_takes(
     data_set = batch[0].data_set
     assert data_set is not None  # noqa: S101 - other recordings are not in a batch
     files = [source.file for source in batch if source.file]
-    packed = pack_folder(list_logs(replace(data_set, files=files, notes=())))
+    packed = pack_folder(to_log_folder(replace(data_set, files=files, notes=())))
     cut = replace(cut, for_events=True)
     loaded, _ = next(load_in_parts(packed, replace(tensors, any_labels=True), cut))
     sources = {file.name: source for file, source in zip(files, batch, strict=True)}

@@ -19,8 +19,10 @@ from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.folders.data_sets import (
     FileNotes,
     UnusedFiles,
+    describe_left_out,
     find_splits,
     find_subfolder,
+    is_log,
     name_inside,
     walk,
 )
@@ -130,10 +132,12 @@ def find_recordings(
         )
     # Beside marked recordings, one without marks has no event, whatever its folder is called.
     marked = {x.path.parent for x in sources if x.marked_in and x.file is None}
-    return [
-        replace(recording, folder=None) if recording.path.parent in marked else recording
-        for recording in sources
-    ]
+    return [_without_label(x) if x.path.parent in marked else x for x in sources]
+
+
+def _without_label(source: RecordingSource) -> RecordingSource:
+    """Return `source` without the class that its path gives."""
+    return replace(source, folder=None, file=source.file and replace(source.file, label=None))
 
 
 def _find_recordings(
@@ -159,8 +163,6 @@ def _find_recordings(
         data_set = list_data_set(path, choice, []) if paths else None
     if not isinstance(data_set, FileList):
         raise UsageError(f"the folder {path} has no WAV files and no sensor's logs")
-    if data_set.doubts:
-        raise UsageError(*data_set.doubts)
     files = {file.name: file for file in data_set.files}
     is_chosen = choice.index is not None or choice.pattern is not None
     if not is_chosen:
@@ -169,6 +171,7 @@ def _find_recordings(
             DataFile(data_set.root / x.file, x.file) for x in data_set.unused if not x.location
         )
         files |= {file.name: file for file in unlisted if _is_playable(file.path)}
+        files = _list_other_logs(data_set, paths, remarks) | files
     remarks += (x for x in data_set.notes if is_chosen or not isinstance(x, UnusedFiles))
     splits = find_splits(path) if path.is_dir() else []
     sources = []
@@ -189,6 +192,29 @@ def _find_recordings(
         file = replace(file, path=file_path, rows=rows)
         sources.append(RecordingSource(file_path, folder=label, file=file, data_set=data_set))
     return sources
+
+
+def _list_other_logs(
+    data_set: FileList, paths: Sequence[Path], remarks: list[str]
+) -> dict[str, DataFile]:
+    """Return the ``.npy`` files among tables and the reverse, of which a training reads one kind.
+
+    Beside ``.npz`` files or a list of labels, a table is more likely to describe the recordings.
+    """
+    if data_set.is_audio:
+        return {}
+    names = {name_inside(data_set.root, path): path for path in paths}
+    has_npz = any(file_types.NPZ.has_suffix(file.name) for file in data_set.files)
+    if not has_npz and (caches := [*filter(file_types.NPZ.has_suffix, names)]):
+        remarks.append(describe_left_out(caches, "the other recordings are no such files"))
+    takes_tables = not has_npz and not any(file.rows for file in data_set.files)
+    unused = {row.file for row in data_set.unused}
+    logs = (
+        name
+        for name, path in names.items()
+        if file_types.NPY.has_suffix(path) or (takes_tables and is_log(path))
+    )
+    return {name: DataFile(names[name], name) for name in logs if name not in unused}
 
 
 def _is_playable(path: Path) -> bool:

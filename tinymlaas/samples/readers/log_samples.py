@@ -228,10 +228,20 @@ def _iter_logs(
             log = select_pieces(
                 log, reader.list_pieces(file, log, tells_gaps=not has_gaps), has_gaps=has_gaps
             )
+        if cut.for_events and log.rows.shape[1] != (axes := tensors.log_signal(cut).width or 1):
+            log = _unroll_windows(log, axes)
         if cut.for_events and log.labels is None:
             log = replace(log, labels=np.broadcast_to("", len(log.rows)))
         if len(log.rows):
             yield file, log
+
+
+def _unroll_windows(log: Log, axes: int) -> Log:
+    """Return a log whose rows are windows as one of readings, with a take for each window."""
+    readings = log.rows.reshape(-1, axes)
+    is_present = ~np.isnan(readings[:, 0])  # a short window may be padded with NaN
+    windows = np.arange(len(log.rows)).repeat(log.rows.shape[1] // axes)[is_present]
+    return replace(log.select(readings[is_present], windows), takes=windows)
 
 
 def _list_stream_parts(file: DataFile, log: Log, cut: CutSettings) -> list[tuple[int, int]]:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import unicodedata
+from collections.abc import Sequence
+from itertools import product
 from pathlib import Path
 
 import numpy as np
@@ -10,7 +12,8 @@ import pytest
 
 from tests.fuzz.data_sets.layouts import encode_wav
 from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
-from tinymlaas.checks.detect.sources import find_recordings
+from tinymlaas.checks.detect.log_takes import LogTake, read_takes
+from tinymlaas.checks.detect.sources import RecordingSource, find_recordings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Detector
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -19,8 +22,10 @@ from tinymlaas.features.training_files import write_features
 from tinymlaas.inputs.sample_files import read_samples_each_way
 from tinymlaas.samples.readers import LoadResult, ModelTensors, load
 from tinymlaas.samples.readers.folder_samples import open_samples
-from tinymlaas.samples.readers.folders.index_files import IndexFile
+from tinymlaas.samples.readers.folders.index_files import IndexFile, IndexRow
+from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.training_sets.given_recordings import name_classes
+from tinymlaas.samples.readers.training_sets.list_clocks import LogSpan, choose_clocks
 from tinymlaas.samples.user_files.excerpts import ExcerptReader
 
 CLASSES = ("run", "walk")
@@ -46,6 +51,12 @@ def read_for_model(path: Path, index: IndexFile | None = None, classes=CLASSES) 
     return load(ExcerptReader(file.whole()), file.name, tensors)
 
 
+def read_for_detector(sources: Sequence[RecordingSource]) -> list[LogTake]:
+    """Return what `detect` plays to a stream that takes one reading in each call."""
+    tensors = ModelTensors([TensorSpec(name="x", shape=(1, 3), dtype=DType.FLOAT32)])
+    return read_takes(sources, CutSettings(stream=True), tensors)[0]
+
+
 def write_listed_logs(folder: Path, first_stamp: float, heading: str, *times: str) -> Path:
     for seed, name in enumerate("ab"):
         write_log(folder / f"{name}.csv", seed, first_stamp)
@@ -60,6 +71,7 @@ def write_listed_logs(folder: Path, first_stamp: float, heading: str, *times: st
         (3, "start,end", ("5,7", "21,23"), (20, 180), "own time stamps"),
         (3, "start,end", ("5,7", "19,23"), (20, 160), "own time stamps"),
         (0.1, "start,end", ("5,7", "8,10"), (50, 80), "first reading"),
+        (3, "start,end", ("1,3", "17,20.4"), (10, 170), "first reading"),
         (3, "start_elapsed,end", ("5,7", "8,10"), (50, 80), "first reading"),
         (3, "Start stamp,End stamp", ("5,7", "8,10"), (20, 50), "own time stamps"),
         (3, "start_stamp_ms,end_ms", ("5000,7000", "8000,10000"), (20, 50), "own time stamps"),
@@ -83,6 +95,7 @@ def test_a_list_has_one_clock(tmp_path, first_stamp, heading, times, first_readi
     ("times", "reason"),
     [
         (("5,7", "8,10"), "fit two clocks, which differ by 3 seconds.*start_elapsed.*start_stamp"),
+        (("5,7", "17,20.4"), "fit two clocks, which differ by 3 seconds"),
         (
             ("1,3", "21,23"),
             "line 3: fits its log only if .* own time stamps, and labels.csv, line 2",
@@ -93,6 +106,13 @@ def test_a_list_whose_clock_is_unclear_is_refused(tmp_path, reader, times, reaso
     write_listed_logs(tmp_path, 3, "start,end", *times)
     with pytest.raises(UsageError, match=reason):
         reader(tmp_path)
+
+
+def test_points_in_time_need_no_heading_if_the_clocks_differ_by_one_reading():
+    point = IndexRow("a.csv", start=5, end=5, location="a.txt, line 1")
+    assert choose_clocks([(point, LogSpan(0.1, 20, 0.1))], []) == {"a.txt": "elapsed"}
+    with pytest.raises(UsageError, match="fit two clocks"):
+        choose_clocks([(point, LogSpan(3, 20, 0.1))], [])
 
 
 def test_label_tracks_have_one_clock_together(tmp_path):
@@ -108,7 +128,9 @@ def test_an_unused_row_is_left_out_of_a_used_one(tmp_path, whole):
     index = to_index(
         "file,first_row,last_row,class,used", f"a,{whole},walk,yes", "a,27,101,walk,no"
     )
-    assert list_lengths(read(tmp_path, index=index)) == [25, 100]
+    data = read(tmp_path, index=index)
+    assert list_lengths(data) == [25, 100]
+    assert any("has unused rows inside used ones" in note for note in data.notes)
     for path in (tmp_path, tmp_path / "a.csv"):
         windows = read_for_model(path, index).inputs[0].reshape(-1, 3)
         np.testing.assert_array_equal(windows, noise(0, 200)[np.r_[:20, 100:200]])
@@ -139,7 +161,8 @@ def test_a_row_that_cannot_be_followed_is_refused_with_its_line(tmp_path, reader
 def test_columns_by_number_read_a_used_log_with_other_headings(tmp_path):
     for seed, heading in enumerate(("x,y,z", "x,y,z", "z,y,x", "aX,aY,aZ")):
         write_log(tmp_path / CLASSES[seed % 2] / f"{seed}.csv", seed, heading=heading)
-    assert any("3.csv: has no column of numbers 'x'" in note for note in read(tmp_path).notes)
+    (note,) = (x for x in read(tmp_path).notes if "3.csv: has no column of numbers 'x'" in x)
+    assert "left out; to read it, mark it as used in an index, and give --columns" in note
     index = to_index("file", *"0123")
     takes = read(tmp_path, index=index, columns=("2", "3", "4")).recordings
     by_file = {Path(take.file).stem: take.readings for take in takes}
@@ -230,10 +253,80 @@ def test_an_index_may_number_its_classes(tmp_path, cells, classes):
 def test_a_pattern_chooses_one_sensor_for_a_detector(tmp_path):
     for seed, name in enumerate(("run/1_acc", "run/1_gyro", "walk/1_acc", "walk/1_gyro")):
         write_log(tmp_path / f"{name}.csv", seed)
-    with pytest.raises(UsageError, match="seem to come from different sensors"):
-        find_recordings([tmp_path], None, [], CLASSES)
     sources = find_recordings([tmp_path], None, [], CLASSES, pattern="*_acc")
     assert [(x.folder, x.path.stem) for x in sources] == [("run", "1_acc"), ("walk", "1_acc")]
+
+
+@pytest.mark.parametrize(
+    ("endings", "doubt"),
+    [(("acc", "gyro"), "from different sensors"), (("ch1", "ch2"), "channels of one recording")],
+)
+def test_twin_files_stop_a_training_but_not_the_test_of_a_model(tmp_path, endings, doubt):
+    for seed, (label, ending) in enumerate(product(CLASSES, endings)):
+        write_log(tmp_path / label / f"1_{ending}.csv", seed)
+    with pytest.raises(UsageError, match=doubt):
+        read(tmp_path)
+    tested = read_for_model(tmp_path)
+    assert sorted(tested.labels) == [0] * 40 + [1] * 40
+    remarks = list[str]()
+    assert len(find_recordings([tmp_path], None, remarks, CLASSES)) == 4
+    for notes in (tested.remarks, remarks):
+        (note,) = (x for x in notes if doubt in x)
+        assert str(tmp_path) not in note
+
+
+def test_a_log_without_marks_beside_marked_ones_has_no_event(tmp_path):
+    for seed, name in enumerate("ab"):
+        write_log(tmp_path / "walk" / f"{name}.csv", seed)
+    write(tmp_path / "walk" / "a.txt", "5\t7\twalk")
+    marked, unmarked = find_recordings([tmp_path], None, [], CLASSES)
+    assert len(marked.marks) == 1
+    (take,) = read_for_detector([unmarked])
+    assert (take.folder, take.periods) == (None, ())
+
+
+def test_a_detector_plays_arrays_among_tables_and_names_what_it_lacks(tmp_path):
+    for seed, name in enumerate(("run/1", "walk/1")):
+        write_log(tmp_path / f"{name}.csv", seed)
+    (tmp_path / "noise").mkdir()
+    np.save(tmp_path / "noise" / "room", noise(2, 50))
+    np.savez(tmp_path / "cache", np.ones(5))
+    remarks = list[str]()
+    takes = read_for_detector(find_recordings([tmp_path], None, remarks, CLASSES))
+    assert [(x.folder, len(x.hops)) for x in takes] == [("noise", 50), ("run", 200), ("walk", 200)]
+    assert any(note.startswith("left out cache.npz") for note in remarks)
+    write(tmp_path / "labels.csv", "file,start,end,label", "run/1,1,2,run", "gone.csv,1,2,run")
+    find_recordings([tmp_path], None, remarks, CLASSES)
+    assert any("there is no file 'gone.csv'" in note for note in remarks)
+
+
+@pytest.mark.parametrize("shape", [(4, 10, 3), (4, 30)])
+def test_arrays_of_a_few_windows_are_read_for_a_model(tmp_path, shape):
+    for seed, label in enumerate(CLASSES):
+        np.save(tmp_path / label, noise(seed, 40).reshape(shape))
+    expected = np.r_[noise(0, 40), noise(1, 40)]
+    np.testing.assert_array_equal(read_for_model(tmp_path).inputs[0].reshape(-1, 3), expected)
+    takes = read_for_detector(find_recordings([tmp_path], None, [], CLASSES))
+    assert [take.folder for take in takes] == ["run"] * 4 + ["walk"] * 4
+    hops = np.array([take.hops for take in takes])
+    np.testing.assert_array_equal(hops.reshape(-1, 3), expected)
+
+
+def test_a_few_npz_files_beside_other_samples_are_not_read(tmp_path):
+    for seed, label in enumerate(CLASSES):
+        write_log(tmp_path / "logs" / f"{label}.csv", seed)
+    for seed, name in enumerate("abc", 2):
+        np.savez(tmp_path / "logs" / f"cache_{name}", noise(seed, 20, 9))
+    tested = read_for_model(tmp_path / "logs")
+    assert tested.labels.tolist() == [0] * 20 + [1] * 20
+    assert any("--file-pattern '*.npz' reads these" in note for note in tested.remarks)
+    assert len(read(tmp_path / "logs", file_pattern="*.npz").recordings) == 3
+    (tmp_path / "arrays").mkdir()
+    np.save(tmp_path / "arrays" / "x_test", noise(0, 40).reshape(4, 10, 3))
+    np.save(tmp_path / "arrays" / "y_test", [0, 1, 1, 0])
+    np.savez(tmp_path / "arrays" / "scaler", np.ones(3))
+    packed = open_samples(tmp_path / "arrays", "data")
+    assert np.load(ExcerptReader(packed.whole())).files == ["x_test", "y_test"]
 
 
 def test_a_list_cuts_sound_for_a_model_and_marks_it_for_a_detector(tmp_path):

@@ -221,7 +221,8 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
         reason = f"there is no file {missing[0].file[:80]!r}"
         if padded_name:
             reason += f"; if it is {path_text(padded_name)}, write that name, with its zeros"
-        notes.append(describe_left_out([row.location for row in missing], reason))
+        # As a plain string, the note reaches `detect` too, which cannot play these files either.
+        notes.append(str(describe_left_out([row.location for row in missing], reason)))
     return present
 
 

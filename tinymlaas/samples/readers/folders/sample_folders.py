@@ -54,6 +54,8 @@ MAX_PICTURE_BYTES = 64 << 20
 """The limit of one picture's file, and of those in a batch."""
 MAX_LOGS = 1 << 20
 _MAX_ARRAY_BYTES = 1 << 30
+# Scripts leave caches as .npz files, so these must outnumber other samples by over this factor.
+_MIN_NPZ_MAJORITY = 3
 _MAX_NAMED = 5  # of the files that cannot be read
 
 
@@ -261,7 +263,7 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
     (kind, files) = list_split_files(split, choice.pattern)
     # An array of labels, such as y_test.npy, shows that the files are arrays of many samples.
     if any(file_types.NPY.has_suffix(x) and is_label(x.stem) for x in files):
-        return ArrayFolder(path, files, tuple(notes))
+        return ArrayFolder(path, [*filter(file_types.NPY.has_suffix, files)], tuple(notes))
     # Label the files by the user's pattern, or else by their folders and names.
     by_pattern = apply_pattern(path, files, choice.pattern, notes)
     label_notes = list[str]()
@@ -310,8 +312,10 @@ def list_split_files(
     # A few plots may lie among logs, and a few tables among pictures.
     tables = [file for file in split.select(list_logs(path)) if not pictures or is_log(file)]
     arrays = split.select(list_sample_files(path, file_types.ARRAY_SUFFIXES))
-    if arrays and pattern and not match_pattern(path, tables, pattern):
+    if arrays and pattern and not match_pattern(path, [*tables, *pictures], pattern):
         tables = []
+    elif len(arrays) <= _MIN_NPZ_MAJORITY * max(len(tables), len(pictures)):
+        arrays = [*filter(file_types.NPY.has_suffix, arrays)]
     if len(logs := max(tables, arrays, key=len)) > len(pictures):
         return LogFolder, logs
     return PictureFolder, without_masks(path, pictures)

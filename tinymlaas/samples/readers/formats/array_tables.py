@@ -58,10 +58,13 @@ def read_array_table(data: bytes, name: str, width: int | None, signal: ColumnSe
             f"{name}: has an array of shape {largest.shape}, but a file in a folder holds one take "
             "as (steps, axes): give such a file alone"
         )
-    steps = len(_to_rows(largest, width))
+    # Chosen columns show that a row is a reading. Otherwise it may be a window of several.
+    may_be_windows = width is not None and not signal.columns and not largest.shape[-1] % width
+    rows = _to_rows(largest, width, may_be_windows=may_be_windows)
+    steps = len(rows)
     # Further arrays with a value for each step, such as a second sensor's, are further columns.
     blocks = {
-        key: _to_rows(array, width if array is largest else array.size // steps)
+        key: rows if array is largest else _to_rows(array, array.size // steps)
         for key, array in numeric.items()
         if array is largest or steps in (array.shape[0], array.shape[-1])
     }
@@ -97,12 +100,14 @@ def _to_cells(array: Array | None, steps: int) -> Array | None:
     return np.broadcast_to(array.ravel() if array.dtype.kind in "iuf" else to_names(array), steps)
 
 
-def _to_rows(array: Array, width: int | None) -> Array:
+def _to_rows(array: Array, width: int | None, *, may_be_windows: bool = False) -> Array:
     """Reshape an array to one row per time step or window; one with time last is transposed."""
     if array.size == width:
         return array.reshape(1, -1)
     array = array[0] if array.ndim > 2 and len(array) == 1 else array
     rows = array.reshape(len(array), -1)
     # Time is last if the first axis has the expected width, or else is short beside a long second.
-    is_wide = len(rows) == width or len(rows) < MIN_ROW_WINDOW <= rows.shape[1]
+    is_wide = len(rows) == width or (
+        len(rows) < MIN_ROW_WINDOW <= rows.shape[1] and not may_be_windows
+    )
     return rows.T if array.ndim == 2 and is_wide and rows.shape[1] != width else rows

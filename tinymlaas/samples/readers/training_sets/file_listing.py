@@ -97,8 +97,6 @@ def open_folder(
     if not isinstance(folder, Folder | LogFolder):
         return folder
     files = _list_files(path, paths, [(split, folder)], LabelLists(notes=labels.notes), choice, [])
-    if files.doubts:
-        raise UsageError(*files.doubts)
     return replace(folder, notes=tuple(files.notes))
 
 
@@ -140,16 +138,14 @@ def choose_takes(files: FileList, split: Split, *, training: bool) -> FileList:
 
 def _to_folder(files: FileList, split: Split, choice: FolderChoice) -> Folder | LogFolder:
     """Return the `files` for packing."""
-    if files.doubts:
-        raise UsageError(*files.doubts)
     by_path = {file.path: file for file in files.files}
     paths = select_files([*by_path], choice.most, spread=choice.spread)
     root = split.folder if all(path.is_relative_to(split.folder) for path in paths) else files.root
     files = replace(files, root=root, files=[by_path[path] for path in paths])
-    return list_sounds(files) if files.is_audio else list_logs(files)
+    return to_wav_folder(files) if files.is_audio else to_log_folder(files)
 
 
-def list_logs(files: FileList) -> LogFolder:
+def to_log_folder(files: FileList) -> LogFolder:
     """Return logs for packing, with their rows."""
     logs = files.files
     # A worker of an earlier release reads only these arrays, which can hold rows of whole files.
@@ -167,7 +163,7 @@ def list_logs(files: FileList) -> LogFolder:
     )
 
 
-def list_sounds(files: FileList) -> Folder:
+def to_wav_folder(files: FileList) -> Folder:
     """Return WAV files for packing, with an entry for each used piece of them.
 
     Raises:
@@ -296,10 +292,12 @@ def _list_files(
         files = replace(files, notes=[*files.notes, *(() if labels.rows else labels.notes)])
         used_lists = set()
     files = listed_files or files
-    # A model's classes may be named like sensors, so with a model only twins are in doubt.
-    is_chosen = has_pattern or not choice.names_are_classes
-    doubts = find_sensor_doubts(files, has_pattern=is_chosen, as_in_0_5=choice.as_in_0_5)
-    files = replace(files, doubts=doubts)
+    if choice.names_are_classes:
+        doubts = find_sensor_doubts(files, has_pattern=has_pattern, as_in_0_5=choice.as_in_0_5)
+        files = replace(files, doubts=[path_text(f"{root}: {doubt}") for doubt in doubts])
+    else:
+        # A model may be meant for each sensor or channel, and its classes may be named like them.
+        files = replace(files, notes=[*find_sensor_doubts(files, has_pattern=True), *files.notes])
     files = replace(files, notes=[*_describe_other_kinds(files, paths), *files.notes])
     reason = "no list or track gives a class" if listed_files else None
     return data_set_files.name_unused_files(files, paths, used_lists, reason)
@@ -311,7 +309,10 @@ def _describe_other_kinds(files: FileList, paths: Mapping[str, Path]) -> list[st
         return [describe_left_out(other_sounds, "only WAV files are read, so convert them")]
     arrays = [name for name in paths if name.lower().endswith(file_types.ARRAY_SUFFIXES)]
     if arrays and not any(x.name.lower().endswith(file_types.ARRAY_SUFFIXES) for x in files.files):
-        return [describe_left_out(arrays, "most recordings are no arrays")]
+        pattern = f"--file-pattern '*{Path(arrays[0]).suffix}'"
+        return [
+            describe_left_out(arrays, f"the other recordings are no arrays; {pattern} reads these")
+        ]
     return []
 
 

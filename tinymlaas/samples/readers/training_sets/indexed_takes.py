@@ -118,6 +118,8 @@ class LogIndexer:
             changes = _find_changes(reasons, piece.first, piece.end) if unused[1:] else []
             if not piece.row.is_used:  # limits must not span two machines; see `_find_lines`
                 changes = sorted({*changes, *_find_changes(self._log.groups, *piece[:2])})
+            elif changes or reasons[piece.first]:
+                self._add_note("has unused rows inside used ones; their readings were left out")
             for first, end in pairwise([piece.first, *changes, piece.end]):
                 yield Piece(first, end, unused[reasons[first]] if reasons[first] else piece.row)
 

@@ -46,10 +46,15 @@ class LogSpan(NamedTuple):
         origin = self.find_origin(clock)
         return row.start is None or -self.period <= row.start - origin < self.length
 
-    def has_end(self, row: IndexRow, clock: str) -> bool:
-        """Return whether a `row` ends within the log by a `clock`."""
-        limit = self.length + max(END_TOLERANCE_SECONDS, self.period)
-        return row.end is None or 0 <= row.end - self.find_origin(clock) <= limit
+    def has_end(self, row: IndexRow, clock: str, rivals: Sequence[str]) -> bool:
+        """Return whether a `row` ends within the log by a `clock`, or may have been rounded up.
+
+        An end speaks for one of the `rivals` only if it is late by half of their difference.
+        """
+        origin = self.find_origin(clock)
+        shift = max(self.find_origin(rival) - origin for rival in rivals)
+        limit = self.length + max(END_TOLERANCE_SECONDS, self.period, shift / 2)
+        return row.end is None or 0 <= row.end - origin <= limit
 
 
 def choose_clocks(rows: Iterable[tuple[IndexRow, LogSpan]], notes: list[str]) -> dict[str, str]:
@@ -100,12 +105,16 @@ def _choose_clock(name: str, rows: Sequence[tuple[IndexRow, LogSpan]]) -> str:
             )
         deciding_row = deciding_row if common == clocks else row
         clocks = common
-    clocks = [x for x in clocks if all(span.has_end(row, x) for row, span in rows)] or clocks
+    clocks = [
+        x for x in clocks if all(span.has_end(row, x, clocks) for row, span in rows)
+    ] or clocks
     lengths = [(row.end or span.length) - (row.start or 0) for row, span in rows]
-    shortest = min((length for length in lengths if length > 0), default=rows[0][1].period)
+    # The marks of a detector may all be points in time, which have no length.
+    max_shift = min((_MAX_SHIFT_SHARE * x for x in lengths if x > 0), default=END_TOLERANCE_SECONDS)
     for clock, (row, span) in product(clocks[1:], rows):
         shift = abs(span.find_origin(clock) - span.find_origin(clocks[0]))
-        if shift > _MAX_SHIFT_SHARE * shortest and span.has_start(row, clock):
+        # Many loggers stamp their first reading with one period, and not with 0.
+        if shift > max_shift and round(shift / span.period) > 1 and span.has_start(row, clock):
             raise UsageError(
                 f"{name}: its times fit two clocks, which differ by {shift:.4g} seconds in "
                 f"{row.file}: {_ADVICE}"

@@ -46,17 +46,15 @@ def find_sensor_doubts(files: FileList, *, has_pattern: bool, as_in_0_5: bool = 
         }
         names = [*kinds.values()] if len(kinds) > 1 else names
     if not names:
-        return [] if as_in_0_5 else _find_channel_doubts(files.root, logs)
+        return [] if as_in_0_5 else _find_channel_doubts(logs)
     return [
-        path_text(
-            f"{files.root}: {names[0]} and {names[1]} seem to come from different sensors: choose "
-            "one, as in --file-pattern '*gyro*', or set used to no for the other in the table "
-            "that `inspect --index FILE` writes"
-        )
+        f"{names[0]} and {names[1]} seem to come from different sensors: choose one, as in "
+        "--file-pattern '*gyro*', or set used to no for the other in the table that "
+        "`inspect --index FILE` writes"
     ]
 
 
-def _find_channel_doubts(root: Path, logs: Sequence[DataFile]) -> list[str]:
+def _find_channel_doubts(logs: Sequence[DataFile]) -> list[str]:
     """Return the message for logs that differ only in a channel's name, if most logs have twins.
 
     They would become takes of their own, so one event would be on both sides of the test.
@@ -77,12 +75,10 @@ def _find_channel_doubts(root: Path, logs: Sequence[DataFile]) -> list[str]:
         return []  # the letter is then a direction, as in shake_x.csv
     pattern = f"*{first[channel.start() : channel.end() + 1]}*"
     return [
-        path_text(
-            f"{root}: {first} and {second} seem to be channels of one recording, and files are not "
-            "joined: put the channels into the columns of one file, or choose one, as in "
-            f"--file-pattern '{pattern}'; if they are separate takes, give --index the table that "
-            "`inspect --index FILE` writes"
-        )
+        f"{first} and {second} seem to be channels of one recording, and files are not joined: put "
+        "the channels into the columns of one file, or choose one, as in --file-pattern "
+        f"'{pattern}'; if they are separate takes, give --index the table that "
+        "`inspect --index FILE` writes"
     ]
 
 

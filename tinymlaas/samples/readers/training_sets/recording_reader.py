@@ -241,7 +241,7 @@ class RecordingReader:
                 try:
                     log = self._read_file(file, max_samples)
                 except UsageError as error:
-                    remark = f"{error.reasons[0]}, so the file was left out"
+                    remark = _describe_loss(error)
                     if self.is_exact:
                         raise file.refuse(error) from None
                     if self.is_foreign(file):
@@ -249,7 +249,6 @@ class RecordingReader:
                         continue
                     if isinstance(error, UnfitLog):
                         unfit.append(error)
-                        remark += "; to read it, also mark it as used in an index"
                         if 2 * len(unfit) >= len(self.files) and not is_draft:
                             raise unfit[0] from None
                     elif not is_draft:
@@ -402,6 +401,13 @@ class RecordingReader:
                     nearest = np.linspace(0, wav.frames - 1, len(samples), dtype=np.int32)
                     original = Original(wav.read_mono(0, wav.frames)[:, None], nearest)
         return _to_wav_log(file, samples[:, None], original)
+
+
+def _describe_loss(error: UsageError) -> str:
+    """Return the note on a file that is left out because of `error`."""
+    cause, option, advice = error.reasons[0].partition(": give --columns")
+    remedy = f"; to read it, mark it as used in an index, and give --columns{advice}"
+    return f"{cause}, so the file was left out{remedy if option else ''}"
 
 
 def _open_log(file: DataFile, table: Table | None = None) -> LogFile:
