@@ -16,6 +16,7 @@ from tinymlaas.contract.errors import Failure
 OPTIONS_FILE = "agent_options.h"
 KEYS_FILE = "keys.h"
 REGIONS_FILE = "tinymlaas_flash.ld"
+PARTITION_TABLES = ("examples/idf_mqtt/partitions.csv", "examples/ArduinoMqtt/partitions.csv")
 # Files of earlier releases, which have other names now.
 _RETIRED_FILES = (
     "comparing.h",
@@ -45,15 +46,7 @@ class FolderKind:
 
 
 PLAIN = FolderKind("", "updatable/", ("port.c", OPTIONS_FILE, REGIONS_FILE))
-ESP32 = FolderKind(
-    "src/tinymlaas/",
-    "src/",
-    (
-        f"src/tinymlaas/{OPTIONS_FILE}",
-        "examples/idf_mqtt/partitions.csv",
-        "examples/ArduinoMqtt/partitions.csv",
-    ),
-)
+ESP32 = FolderKind("src/tinymlaas/", "src/", (f"src/tinymlaas/{OPTIONS_FILE}", *PARTITION_TABLES))
 
 
 @dataclass(frozen=True)
@@ -98,7 +91,9 @@ class AgentFolder:
         Raises:
             Failure: a file cannot be read or written.
         """
-        outdated = [self.kind.sources + name for name in _RETIRED_FILES]
+        retired_files = (self.kind.sources + name for name in _RETIRED_FILES)
+        # The user may have a file of the same name.
+        outdated = [name for name in retired_files if "#ifndef TINYMLAAS_" in self.read_text(name)]
         if has_new_module:
             outdated += self._list_files(self.kind.module)
         names = sorted({*files, *outdated, *self.kind.kept_files, self.kind.sources + KEYS_FILE})

@@ -12,8 +12,22 @@ from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.devices.agent_folder import ESP32, KEYS_FILE, OPTIONS_FILE, REGIONS_FILE, AgentFolder
-from tinymlaas.devices.esp32_component import Component, Hardware, component_sources, make_component
+from tinymlaas.devices.agent_folder import (
+    ESP32,
+    KEYS_FILE,
+    OPTIONS_FILE,
+    PARTITION_TABLES,
+    REGIONS_FILE,
+    AgentFolder,
+)
+from tinymlaas.devices.esp32_component import (
+    ALLOCATED_ARENA,
+    MODEL_HEADER,
+    Component,
+    Hardware,
+    component_sources,
+    make_component,
+)
 from tinymlaas.devices.esp32_partitions import read_partitions
 from tinymlaas.devices.export import (
     check_slot_size,
@@ -58,12 +72,15 @@ def plan_plain_upgrade(
     new_port = _COMMENT.sub("", files["port.c"].decode())
     if board and port and not _is_same_board(port, new_port):
         raise _refuse(folder, "--board", f"port.c, which was not written for {board}")
-    if bin_safe and port and _list_flash_macros(port) != _list_flash_macros(new_port):
+    has_other_flash = bool(port) and _list_flash_macros(port) != _list_flash_macros(new_port)
+    if bin_safe and has_other_flash:
         raise _refuse(folder, "--bin-safe", "the journal's address in port.c")
     if board and not port and folder.read_bytes(REGIONS_FILE) not in (None, files[REGIONS_FILE]):
         raise _refuse(folder, "--board", REGIONS_FILE)
     # Without a board, port.c and the linker script would have addresses that are only examples.
     names = {*release_files(), *(folder.kind.kept_files if board else ())}
+    if has_other_flash:  # a new linker script would contradict the port
+        names.discard(REGIONS_FILE)
     names.update(name for name in files if name.startswith(folder.kind.module))
     slot_bytes = _HEXADECIMAL.fullmatch(_read_macros(port).get("SLOT_BYTES", ""))
     warnings = check_slot_size(int(slot_bytes[1], 16), module) if module and slot_bytes else []
@@ -84,10 +101,18 @@ def plan_component_upgrade(
                 f"{folder.path} keeps its module and its partitions: leave out --board, "
                 "--partitions and --flash-size, or give the module as --for MODULE.zip"
             )
+        if "TINYMLAAS_ESP_ARENA_BYTES" not in folder.read_text(MODEL_HEADER):
+            raise UsageError(
+                f"the module's files in {folder.path} are too old for today's agent: give the "
+                "module as --for MODULE.zip, so that they are written again"
+            )
         return component_sources(), ()
     component = _make_component_with_kept_table(folder, module, hardware)
-    options = component.files[ESP32.sources + OPTIONS_FILE].decode()
-    _require_macros(folder, list(_read_macros(options)))
+    name = ESP32.sources + OPTIONS_FILE
+    macros = _read_macros(component.files[name].decode())
+    _require_macros(folder, list(macros))
+    if ALLOCATED_ARENA in _read_options(folder).keys() - macros:
+        raise _refuse(folder, "--for", f"{name}, whose {ALLOCATED_ARENA} needs a module for PSRAM")
     return component.files, component.warnings
 
 
@@ -97,10 +122,14 @@ def plan_keys(
     """Return ``keys.h`` if it is missing or the options name keys, and any warnings.
 
     The trusted keys and the root each stay as they are, unless their own option is given.
+
+    Raises:
+        UsageError: a key that must stay cannot be read.
     """
     name = folder.kind.sources + KEYS_FILE
     text = folder.read_text(name)
-    old_keys, old_root, version = read_keys_header(_COMMENT.sub("", text))
+    source = _COMMENT.sub("", text)
+    old_keys, old_root, version = read_keys_header(source)
     if text and not keys and not root:
         if _are_present_keys(old_keys, old_root):
             return {}, []
@@ -108,6 +137,12 @@ def plan_keys(
             f"{folder.path / name} is kept, but does not have your present keys. If the firmware "
             "should trust those, delete that file and run this command again"
         ]
+    has_unread_root = old_root is None and ("tinymlaas_root" in source or not old_keys)
+    if text and ((not old_keys and not keys) or (has_unread_root and not root)):
+        raise UsageError(
+            f"cannot read the keys in {folder.path / name}, so they would be lost: give both "
+            "--key and --root, or edit that file yourself"
+        )
     keeps_root = old_root is not None and root is None
     new_keys, new_root, new_version = keys_for_firmware(keys, root, [] if keeps_root else remarks)
     if keeps_root:
@@ -130,7 +165,7 @@ def _are_present_keys(keys: Sequence[PublicKey], root: PublicKey | None) -> bool
 def _make_component_with_kept_table(
     folder: AgentFolder, module: Archive, hardware: Hardware
 ) -> Component:
-    tables = (folder.path / name for name in ESP32.kept_files if name.endswith(".csv"))
+    tables = (folder.path / name for name in PARTITION_TABLES)
     table = next((path for path in tables if path.is_file()), None)
     if table and hardware.partitions:
         old, new = read_partitions(table), read_partitions(hardware.partitions)
@@ -151,9 +186,13 @@ def _has_agents_partition(table: Path) -> bool:
         return False
 
 
+def _read_options(folder: AgentFolder) -> dict[str, str]:
+    return _read_macros(_COMMENT.sub("", folder.read_text(folder.kind.sources + OPTIONS_FILE)))
+
+
 def _require_macros(folder: AgentFolder, macros: Sequence[str]) -> None:
     name = folder.kind.sources + OPTIONS_FILE
-    defined_macros = _read_macros(_COMMENT.sub("", folder.read_text(name)))
+    defined_macros = _read_options(folder)
     if missing := [macro for macro in macros if macro not in defined_macros]:
         raise _refuse(folder, "--for", f"{name}, which does not define {' or '.join(missing)}")
 

@@ -19,6 +19,7 @@ from tinymlaas.contract.compiler_names import EXTERNAL_RAM
 from tinymlaas.contract.device import Core, DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.devices.agent_folder import PARTITION_TABLES
 from tinymlaas.devices.esp32_partitions import (
     FlashNeeds,
     PartitionTable,
@@ -46,11 +47,11 @@ from tinymlaas.targets.esp32_chips import Esp32Board, find_esp32_board
 
 PORT = Path(__file__).parent / "esp32"
 _AGENT_MACROS = ("TINYMLAAS_WITHOUT_LWM2M", "TINYMLAAS_ENCRYPTED_FLASH")
-_ALLOCATED_ARENA = "TINYMLAAS_ALLOCATED_ARENA"
+ALLOCATED_ARENA = "TINYMLAAS_ALLOCATED_ARENA"
+MODEL_HEADER = "src/tinymlaas/esp_model.h"
 # Arduino compiles every C file that it finds. slots.c includes the other slots_*.c.
 _AGENT_FILES = ("*.h", "module.c", "slots*.c", "updater.c")
 
-_TABLES = ("examples/idf_mqtt/partitions.csv", "examples/ArduinoMqtt/partitions.csv")
 _HOST_FLASH_BYTES = 16 << 20  # for ESP-IDF's linux target, and chips that we do not know
 _MIN_ARENA_ALIGNMENT = 16
 
@@ -60,7 +61,7 @@ _COMPONENT = BuildSystem(
         "README.md": "esp32-agent/README.md",
         "CMakeLists.txt": "esp32-agent/component.cmake",
         "library.properties": "esp32-agent/library.properties",
-        "src/tinymlaas/esp_model.h": "esp32-agent/esp_model.h",
+        MODEL_HEADER: "esp32-agent/esp_model.h",
         "examples/idf_mqtt/sdkconfig.defaults": "esp32-agent/sdkconfig.defaults",
     },
     install="",
@@ -149,9 +150,9 @@ def make_component(archive: Archive, hardware: Hardware) -> Component:
         "arena_alignment": max(linked.arena_alignment, _MIN_ARENA_ALIGNMENT),
     }
     files = make_files(archive, _COMPONENT, PackageMetadata(), facts)
-    files |= dict.fromkeys(_TABLES, table.text.encode())
+    files |= dict.fromkeys(PARTITION_TABLES, table.text.encode())
     has_psram = any(region.name == EXTERNAL_RAM for region in manifest.target.memory)
-    macros = [*list_agent_macros(archive), *[_ALLOCATED_ARENA] * has_psram]
+    macros = [*list_agent_macros(archive), *[ALLOCATED_ARENA] * has_psram]
     files |= {f"src/tinymlaas/{name}": text for name, text in code_sources(archive).items()}
     return Component(files | component_sources(macros), table, table_source, tuple(warnings))
 

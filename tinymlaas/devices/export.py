@@ -23,7 +23,7 @@ from tinymlaas.contract.device import (
 )
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.devices import flash_layout
-from tinymlaas.devices.agent_folder import REGIONS_FILE
+from tinymlaas.devices.agent_folder import KEYS_FILE, OPTIONS_FILE, REGIONS_FILE
 from tinymlaas.devices.linked_code import list_agent_macros, updatable_sources
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module.archive import Archive
@@ -100,7 +100,7 @@ def export_agent_sources(
             another core, or `folder` holds something.
     """
     files = make_agent_files(board, module, bin_safe=bin_safe)
-    files["keys.h"] = trusted_keys_header(trusted, root, keys_version).encode()
+    files[KEYS_FILE] = trusted_keys_header(trusted, root, keys_version).encode()
     write_to_new_folder(files, folder)
     return sorted(files)
 
@@ -137,7 +137,7 @@ def agent_sources(macros: Sequence[str] = ()) -> dict[str, bytes]:
     """Return the agent's C files and headers by name, with `macros` defined for all of them."""
     files = {path.name: path.read_bytes() for path in sorted(AGENT.glob("*.[ch]"))}
     lines = (f"#ifndef {macro}\n#define {macro}\n#endif\n" for macro in macros)
-    files["agent_options.h"] += "".join(lines).encode()
+    files[OPTIONS_FILE] += "".join(lines).encode()
     return files
 
 

@@ -17,7 +17,8 @@ from tests.support.optional import optional
 from tinymlaas.signing.keys import LocalSigner, PublicKey
 
 BOARD = ("--board", "nucleo-f446re")
-KEPT_FILES = ("port.c", "agent_options.h", "tinymlaas_flash.ld", "keys.h")
+REGIONS_FILE = "tinymlaas_flash.ld"
+KEPT_FILES = ("port.c", "agent_options.h", REGIONS_FILE, "keys.h")
 
 
 @pytest.fixture(scope="module")
@@ -126,6 +127,44 @@ def test_folder_that_is_not_an_agents_is_refused(user: Cli, tmp_path: Path) -> N
     assert read_folder(tmp_path) == before
 
 
+def test_users_file_with_the_name_of_a_retired_one_stays(user: Cli, tmp_path: Path) -> None:
+    write_agent(user, tmp_path)
+    (tmp_path / "journal.h").write_text('#include "agent.h"\nvoid log(struct tinymlaas_agent *);\n')
+    before = read_folder(tmp_path)
+    assert write_agent(user, tmp_path) == before
+
+
+@pytest.mark.parametrize("is_bin_safe", [False, True])
+def test_missing_linker_script_is_added_only_if_it_agrees_with_the_port(
+    user: Cli, tmp_path: Path, is_bin_safe: bool
+) -> None:
+    script = write_agent(user, tmp_path, *BOARD, *["--bin-safe"] * is_bin_safe)[REGIONS_FILE]
+    (tmp_path / REGIONS_FILE).unlink()
+    assert write_agent(user, tmp_path, *BOARD).get(REGIONS_FILE) == (
+        None if is_bin_safe else script
+    )
+
+
+@pytest.mark.parametrize(
+    ("array", "option"), [("tinymlaas_trusted[]", "--root"), ("tinymlaas_root[64]", "--key")]
+)
+def test_key_that_cannot_be_read_is_replaced_only_by_its_own_option(
+    user: Cli, tmp_path: Path, array: str, option: str
+) -> None:
+    folder = tmp_path / "agent"
+    key = tmp_path / "other.pub"
+    key.write_bytes(LocalSigner.generate().public_key.pem)
+    header = write_agent(user, folder)["keys.h"].decode()
+    (folder / "keys.h").write_text(header.replace(array, array.replace("[", " [")))
+    before = read_folder(folder)
+    ran = user("agent", folder, option, key)
+    assert "cannot read the keys" in ran.err
+    assert (ran.status != 0, read_folder(folder)) == (True, before)
+    root = tmp_path / "root.pub"
+    root.write_bytes(LocalSigner.generate().public_key.pem)
+    assert write_agent(user, folder, "--key", key, "--root", root)["keys.h"] != before["keys.h"]
+
+
 def test_keys_stay_unless_their_option_gives_others(user: Cli, tmp_path: Path) -> None:
     folder = tmp_path / "agent"
     keys = {name: LocalSigner.generate().public_key for name in ("key", "root", "next")}
@@ -162,6 +201,30 @@ def test_module_stays_unless_another_is_given(user: Cli, tmp_path: Path) -> None
     assert {name: after[name] for name in after if not name.startswith("backup")} == second
     assert after["backup-1/updatable/first_code.c.bak"] == first["updatable/first_code.c"]
     subprocess.run(["gcc", "-fsyntax-only", "-I.", "port.c"], cwd=folder, check=True)
+
+
+def test_esp32_component_of_the_first_release_needs_its_module(user: Cli, tmp_path: Path) -> None:
+    """That release's header for the module lacks a macro which today's port uses."""
+    today = write_agent(user, tmp_path, "--esp32", "--for", "first-host.zip")
+    header = "src/tinymlaas/esp_model.h"
+    (tmp_path / header).write_bytes(re.sub(rb".*_ESP_ARENA_BYTES.*", b"", today[header]))
+    before = read_folder(tmp_path)
+    ran = user("agent", tmp_path)
+    assert "give the module as --for" in ran.err
+    assert (ran.status != 0, read_folder(tmp_path)) == (True, before)
+    assert write_agent(user, tmp_path, "--for", "first-host.zip")[header] == today[header]
+
+
+def test_esp32_component_with_its_arena_in_psram_refuses_a_module_without(
+    user: Cli, tmp_path: Path
+) -> None:
+    write_agent(user, tmp_path, "--esp32", "--for", "first-host.zip")
+    with (tmp_path / "src/tinymlaas/agent_options.h").open("a") as options:
+        options.write("#define TINYMLAAS_ALLOCATED_ARENA\n")
+    before = read_folder(tmp_path)
+    ran = user("agent", tmp_path, "--for", "second-host.zip")
+    assert "TINYMLAAS_ALLOCATED_ARENA needs a module for PSRAM" in ran.err
+    assert (ran.status != 0, read_folder(tmp_path)) == (True, before)
 
 
 def test_esp32_component_keeps_its_options_and_partitions(user: Cli, tmp_path: Path) -> None:
