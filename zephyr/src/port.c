@@ -279,7 +279,8 @@ __weak void k_sys_fatal_error_handler(unsigned int reason, const struct arch_esf
     fault_mark = FAULT_MARK;
     (void)sys_cache_data_flush_range(&fault_mark, sizeof fault_mark);
     LOG_PANIC();
-    if (slots_phase(&tinymlaas_zephyr_agent) != 0) {
+    /* During a pause or suspension, the fault may be an assertion on tinymlaas_begin. A restart ends both. */
+    if (slots_phase(&tinymlaas_zephyr_agent) != 0 || tinymlaas_zephyr_agent.suspension != 0) {
         LOG_ERR("restarting, because a new model may have caused the fault");
         sys_reboot(SYS_REBOOT_COLD);
     }

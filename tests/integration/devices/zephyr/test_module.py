@@ -234,6 +234,16 @@ def test_faults_on_trial_restart_the_device_until_the_former_model_is_back(
     assert firmware.say("fault 0 0 0 0") == "halted"
 
 
+def test_fault_during_a_pause_restarts_the_device(start: Start, net: Image, tmp_path: Path) -> None:
+    """The firmware may have asserted that `tinymlaas_begin` succeeds."""
+    first = images.signed(net, SIGNER, 1)
+    (tmp_path / "flash").write_bytes((b"\xff" * SLOTS + first).ljust(device.FLASH_BYTES, b"\xff"))
+    for version in (1, 1, 1, 0, 1):
+        firmware = start("crashed")
+        assert firmware.number("26241/9") == version
+        assert firmware.say("fault 0 0 0 0") == "rebooted"
+
+
 @pytest.mark.parametrize(
     ("changed", "said"),
     [
