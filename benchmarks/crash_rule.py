@@ -2,9 +2,10 @@
 
     python benchmarks/crash_rule.py [--rounds 1000] [--devices 1] [--all]
 
-Each product is a routine of the firmware, a port, and a module on trial that may hang. It prints
-exact counts of lost answers, hangs, and erases or writes of flash: in sum, and for each product in
-which today's agent is worse than both others. It needs the history of this checkout.
+Each product is a routine of the firmware, a port, and a new module that may hang. It prints exact
+counts of lost answers, hangs, erases or writes of flash, and devices that end with the previous
+module: in sum, and for each product in which today's agent is worse than both others. It needs the
+history of this checkout.
 """
 
 from __future__ import annotations
@@ -35,31 +36,35 @@ PORTS = {
     "woke": {"knows_wakes": 1},
     "crashed, woke": {"knows_crashes": 1, "knows_wakes": 1},
 }
-SUBJECTS = {"update": 3, "only module": 2}  # with the version that is on trial
-COUNTS = ("lost answers", "hangs", "writes")
+SUBJECTS = {"untested update": 3, "update": 3, "only module": 2}  # with the new module's version
+COUNTS = ("lost answers", "hangs", "writes", "previous module")
 
 
-def make_device(product: Product, firmware: ctypes.CDLL, port: str, version: int) -> Device:
-    """Return a device that has `version` on trial: the factory's image, or an update of it."""
+def make_device(product: Product, firmware: ctypes.CDLL, port: str, subject: str) -> Device:
+    """Return a device that has the `subject` on trial, or an untested update before its test."""
+    version = SUBJECTS[subject]
     device = Device(firmware, list_chips()["nucleo-l4r5zi"], seconds=1, **PORTS[port])
     device.program(device.chip.slots[0], product.sign_image(2))
     device.start()
     while device.shared.version != version:
         if device.shared.is_settled:
             device.install(product.sign_image(version))
+            if subject == "untested update":
+                break
         device.act(Action.TURN, struct.pack("f", PRESSURE))
         device.act(Action.TICK)
     return device
 
 
-def play(device: Device, routine: str, flaw: str, rounds: int, seed: int) -> list[int]:
-    """Return the `COUNTS` of a device whose module on trial has the `flaw`."""
-    version = device.shared.version
-    operations = device.shared.operations
-    player = Player(device, ROUTINES[routine], random.Random(seed))
+def play(player: Player, version: int, flaw: str, rounds: int) -> list[int]:
+    """Return the `COUNTS` of a device whose module `version` has the `flaw`."""
+    shared = player.device.shared
+    operations = shared.operations
     for _ in range(rounds):
         player.play_round(version, HANG_SHARES[flaw])
-    return [player.requests - player.answers, device.hangs, device.shared.operations - operations]
+    writes = shared.operations - operations
+    has_previous_module = 0 < shared.version < version
+    return [player.requests - player.answers, player.device.hangs, writes, has_previous_module]
 
 
 def format_row(name: str, counts: np.ndarray) -> str:
@@ -90,8 +95,9 @@ def main() -> None:
             counts = np.zeros_like(total)
             for index, firmware in enumerate(firmwares):
                 for seed in range(arguments.devices):
-                    device = make_device(product, firmware, port, version)
-                    counts[index] += play(device, routine, flaw, arguments.rounds, seed)
+                    device = make_device(product, firmware, port, subject)
+                    player = Player(device, ROUTINES[routine], random.Random(seed))
+                    counts[index] += play(player, version, flaw, arguments.rounds)
             total += counts
             if arguments.all or (counts[-1] > counts[:-1].max(axis=0)).any():
                 print(format_row(f"  {routine}; port: {port}", counts))
