@@ -10,12 +10,17 @@ from functools import cache
 
 import pytest
 
-from tests.integration.devices.lives.dependent_firmware import ROUTINES, Player
+from tests.integration.devices.lives.dependent_firmware import (
+    MAX_RECORDED_CRASHES,
+    ROUTINES,
+    Player,
+)
 from tests.integration.devices.lives.device import NO_MODULE, Action, Cause, Device, list_chips
 from tests.integration.devices.lives.life import HOUR, MAX_RESETS, PRESSURE, Fault
 from tests.integration.devices.lives.product import Product
 from tests.integration.devices.lives.story import find_broken_properties
 from tests.support.optional import optional
+from tinymlaas.devices.tally import decode_counters
 
 Products = Callable[[str], Product]
 RELEASE_0_6 = "58d50336e"
@@ -33,6 +38,12 @@ def make_device(product: Product, firmware: ctypes.CDLL | None = None, **port: i
 
 def infer(device: Device) -> int:
     return device.act(Action.TURN, struct.pack("f", PRESSURE))
+
+
+def count_reported_crashes(device: Device) -> int:
+    counters = decode_counters(device.report().state.counters, {})
+    assert counters
+    return counters.crashes
 
 
 @cache
@@ -57,6 +68,8 @@ def test_only_module_that_keeps_crashing_stops_wearing_the_journal_and_may_recov
             player.play_round(VERSION, hang_share)
         operations.append(device.shared.operations)
     assert operations[0] == operations[1] < 1200
+    if knows_crashes:
+        assert not (device.shared.version and device.shared.is_settled)
     device.shared.seconds += HOUR
     answers = player.answers
     for _ in range(2):
@@ -92,9 +105,44 @@ def test_watchdog_that_answers_feed_outlasts_any_number_of_crashes(
     assert (device.shared.version, device.shared.is_settled) == (VERSION, True)
 
 
-@pytest.mark.parametrize("has_no_clock", [True, False], ids=["no clock", "a clock that reads 0"])
-@pytest.mark.parametrize(("errors", "ticks"), [(False, 30), (True, HOUR)], ids=["pause", "errors"])
-def test_without_a_clock_each_tick_counts_as_a_second(
+@pytest.mark.parametrize("fatal_pause", [3, 50, MAX_RECORDED_CRASHES - 1])
+def test_firmware_that_has_crashed_in_any_pause_gets_none_that_is_not_recorded(
+    products: Products, fatal_pause: int
+) -> None:
+    device = make_device(products("code"), knows_crashes=1, hanging_version=VERSION)
+    for crashes in range(1, MAX_RECORDED_CRASHES + 5):
+        infer(device)
+        assert (device.shared.version == 0) == (MAX_RESETS <= crashes < MAX_RECORDED_CRASHES)
+        device.start(Cause.CRASH if crashes == fatal_pause else Cause.POWER_ON)
+    device.start(Cause.CRASH)
+    player = Player(device, ROUTINES["assertion"], random.Random(0))
+    player.play_round()
+    assert (player.crashes, device.shared.version, device.shared.is_settled) == (0, VERSION, True)
+    assert count_reported_crashes(device) == MAX_RECORDED_CRASHES
+    device.start(Cause.CRASH)
+    assert count_reported_crashes(device) == MAX_RECORDED_CRASHES + 1
+
+
+def test_pause_outlasts_a_fast_loop_in_the_first_second_of_an_uptime(products: Products) -> None:
+    device = make_device(products("code"), knows_crashes=1, hanging_version=VERSION)
+    for _ in range(MAX_RESETS):
+        infer(device)
+    for seconds, version in ((0, 0), (1, 0), (29, 0), (31, VERSION)):
+        device.shared.seconds = seconds
+        for _ in range(5000):
+            device.act(Action.TICK)
+        assert device.shared.version == version
+
+
+@pytest.mark.parametrize(
+    ("has_no_clock", "errors", "ticks"),
+    [
+        pytest.param(True, False, 30, id="a pause"),
+        pytest.param(True, True, HOUR, id="a suspension"),
+        pytest.param(False, False, 30 * 256, id="a clock that always reads 0"),
+    ],
+)
+def test_without_a_clock_ticks_count_as_time(
     products: Products, has_no_clock: bool, errors: bool, ticks: int
 ) -> None:
     device = make_device(products("code"), knows_crashes=1, has_no_clock=has_no_clock)

@@ -248,13 +248,20 @@ _MUTATIONS = {
     "a reset in a pause counts": Mutation(
         "(latest.state & SUSPENDED_BITS) != 0", "false", "no further try", "code"
     ),
+    "only the last pause shows that a firmware needs answers": Mutation(
+        "agent->flags |= kept_flags;", "", "no further try", "code"
+    ),
+    "successes outlast crashes that are not recorded": Mutation(
+        "agent->counters.crashes < MAX_RECORDED_CRASHES) {", "true) {", "is confirmed", "code"
+    ),
+    "fast ticks end a pause": Mutation("elapsed / TICKS_A_SECOND", "elapsed", "no pause", "code"),
     "weights for other code are erased": Mutation(
         "!= TINYMLAAS_DAMAGED", "== 0", "has cost the module|has returned|not reported"
     ),
     "every reset counts": Mutation(
         "agent->knows_crashes ? crashed : (agent->flags & IDLE_ON_TRIAL) != 0",
         "true",
-        "is lost|too early|has returned|another module|wrongly",
+        "is lost|too early|has returned|another module",
     ),
     "the last module is erased": Mutation(
         "fault != TINYMLAAS_REVOKED",
@@ -279,7 +286,10 @@ _MUTATIONS = {
         "refused|replayed|another|returned|other keys",
     ),
     "a padded slot is not erased": Mutation(
-        "(void)erase_flash(port, page, page_bytes);", "", "ERASED_FLASH_ONLY|has returned"
+        "(void)erase_flash(port, page, page_bytes);", "", "other keys are in force"
+    ),
+    "a key list is copied over another": Mutation(
+        "(!is_erased(port, place, sizeof *copy))", "(false)", "ERASED_FLASH_ONLY"
     ),
 }
 

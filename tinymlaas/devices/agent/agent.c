@@ -90,7 +90,9 @@ uint32_t tinymlaas_agent_tick(struct tinymlaas_agent *agent)
         port->reboot(port->context);
         return 1;
     }
-    agent->now = now != 0 ? agent->now : 1; /* this clock is real, so ticks in its first second are no seconds */
+    if (now == 0) { /* LwM2M needs a real clock, so read_clock must not count these ticks as time */
+        agent->now = 1;
+    }
     slots_tick(agent);
     if (agent->exchange.kind != IDLE) {
         retransmit(agent, now);

@@ -159,8 +159,9 @@ NOINLINE static void start_after_reset(struct tinymlaas_agent *agent, bool crash
         agent->trial = latest.trial;
         agent->tries = latest.tries;
     }
-    if (was_paused) {
-        end_pause_at_reset(agent, crashed);
+    if (was_paused) { /* this reset does not count: a watchdog may have bitten for want of answers */
+        agent->flags |= crashed ? CRASHED_IN_PAUSE : 0;
+        (void)save_state(agent);
     } else if (agent->trial) { /* a test has ended with a reset, or never begun */
         count_reset_in_test(agent, crashed, latest.subject);
     } else if (agent->active != SLOT_NONE && !keeps_record) {
@@ -227,7 +228,7 @@ void slots_tick(struct tinymlaas_agent *agent)
         agent->checked_at = now;
         slots_check(agent);
     } else if (agent->suspension != 0 && agent->decision != TINYMLAAS_REJECTED) {
-        if (is_suspension_over(agent)) {
+        if (is_suspension_over(agent, now)) {
             resume_module(agent);
         }
     } else if ((agent->flags & ON_TRIAL) != 0) {

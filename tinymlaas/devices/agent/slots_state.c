@@ -25,7 +25,7 @@ NOINLINE const struct tinymlaas_image *slots_running(const struct tinymlaas_agen
 
 bool is_pause_recorded(const struct tinymlaas_agent *agent)
 {
-    return agent->suspension == TINYMLAAS_CRASHED && agent->counters.crashes < MAX_TRIAL_CRASHES;
+    return agent->counters.crashes < MAX_RECORDED_CRASHES && agent->suspension == TINYMLAAS_CRASHED;
 }
 
 bool save_state(struct tinymlaas_agent *agent)

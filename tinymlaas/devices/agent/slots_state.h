@@ -5,9 +5,9 @@
 #include "agent_part.h"
 #include "agent_state.h"
 
-/* A pause costs two records, so only a module's first crashes are recorded. Later ones all pause it, or none does
- * (CANNOT_PAUSE) if the firmware has crashed in the last recorded pause, and so may need answers to live. */
-enum { MAX_TRIAL_CRASHES = 100, CANNOT_PAUSE = UINT8_MAX };
+/* A pause costs two records, so only a module's first crashes are recorded. Later ones all pause it, unless the
+ * firmware has crashed in any recorded pause, and so may need answers to live. */
+enum { MAX_RECORDED_CRASHES = 100 };
 
 /* Whether the module is paused, and the journal must say so. */
 INTERNAL bool is_pause_recorded(const struct tinymlaas_agent *agent);

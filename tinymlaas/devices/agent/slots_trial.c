@@ -126,8 +126,10 @@ NOINLINE static bool has_fallback(const struct tinymlaas_agent *agent)
 NOINLINE static void suspend_module(struct tinymlaas_agent *agent, uint8_t fault)
 {
     const uint8_t resets = agent->counters.resets, crashes = agent->counters.crashes;
+    const uint8_t kept_flags = crashes > MAX_SUSPICIOUS_RESETS ? agent->flags : 0; /* for CRASHED_IN_PAUSE */
 
     switch_module(agent, agent->active, true);
+    agent->flags |= kept_flags;
     agent->suspension = fault;
     agent->suspended_at = agent->now;
     agent->counters.resets = resets;
@@ -138,14 +140,15 @@ NOINLINE static void suspend_module(struct tinymlaas_agent *agent, uint8_t fault
     }
 }
 
-bool is_suspension_over(const struct tinymlaas_agent *agent)
+bool is_suspension_over(const struct tinymlaas_agent *agent, uint32_t clock)
 {
     const uint32_t doublings = (uint32_t)agent->counters.crashes - MAX_SUSPICIOUS_RESETS;
     const bool is_short = agent->suspension == TINYMLAAS_CRASHED && doublings <= MAX_DOUBLINGS;
     const uint32_t seconds = is_short ? (uint32_t)FIRST_PAUSE_SECONDS << doublings : MAX_PAUSE_SECONDS;
+    const uint32_t elapsed = agent->now - agent->suspended_at; /* ticks, while the clock reads 0 */
 
     /* A rejection stands until the next start, since a firmware may judge only once. */
-    return agent->suspension != TINYMLAAS_REJECTED && agent->now - agent->suspended_at >= seconds;
+    return agent->suspension != TINYMLAAS_REJECTED && (clock != 0 ? elapsed : elapsed / TICKS_A_SECOND) >= seconds;
 }
 
 NOINLINE void resume_module(struct tinymlaas_agent *agent)
@@ -156,8 +159,6 @@ NOINLINE void resume_module(struct tinymlaas_agent *agent)
     agent->changed = true;
     if (is_recorded) {
         (void)save_state(agent);
-    } else {
-        agent->flags = ON_TRIAL; /* nor is the next good inference recorded */
     }
 }
 
@@ -209,7 +210,8 @@ void follow_trial(struct tinymlaas_agent *agent)
     }
     if (decision != agent->suspension) { /* both are 0 on trial */
         end_trial(agent, decision);
-    } else if (agent->has_succeeded && (agent->flags & IDLE_ON_TRIAL) != 0) { /* one record for each start */
+    } else if (agent->has_succeeded && (agent->flags & IDLE_ON_TRIAL) != 0 && /* one record for each start */
+               agent->counters.crashes < MAX_RECORDED_CRASHES) { /* or no crash would erase the successes in it */
         agent->flags &= ON_TRIAL | FORMER_ON_TRIAL;
         (void)save_state(agent);
     }
@@ -230,20 +232,12 @@ void count_reset_in_test(struct tinymlaas_agent *agent, bool crashed, uint32_t v
     report_fault_and_save(agent, TINYMLAAS_FAILED_SELFTEST, version);
 }
 
-void end_pause_at_reset(struct tinymlaas_agent *agent, bool crashed)
-{
-    if (crashed && agent->counters.crashes + 1 >= MAX_TRIAL_CRASHES) {
-        agent->counters.crashes = CANNOT_PAUSE;
-    }
-    (void)save_state(agent);
-}
-
 void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save)
 {
     struct tinymlaas_counters *counters = &agent->counters;
     const bool on_trial = (agent->flags & ON_TRIAL) != 0;
     const bool is_suspicious = agent->knows_crashes ? crashed : (agent->flags & IDLE_ON_TRIAL) != 0;
-    const bool is_counted = is_suspicious && counters->crashes < (on_trial ? MAX_TRIAL_CRASHES : UINT8_MAX);
+    const bool is_counted = is_suspicious && counters->crashes < (on_trial ? MAX_RECORDED_CRASHES : UINT8_MAX);
     /* After the trial a crash is only reported, and the server compares it with those of a control group. */
     const bool has_failed = on_trial && is_suspicious && counters->crashes + 1 >= MAX_SUSPICIOUS_RESETS;
 
@@ -251,17 +245,21 @@ void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save)
     must_save |= is_counted || counters->resets < UINT8_MAX || (on_trial && !is_suspicious && !agent->knows_crashes);
     counters->resets = (uint8_t)(counters->resets + (counters->resets < UINT8_MAX));
     counters->crashes = (uint8_t)(counters->crashes + is_counted);
-    agent->successes = is_counted && crashed ? 0 : agent->successes;
-    agent->flags |= on_trial ? IDLE_ON_TRIAL : 0;
+    if (crashed) {
+        agent->successes = 0;
+    }
+    if (on_trial) {
+        agent->flags |= IDLE_ON_TRIAL;
+    }
     /* The former module may be what crashes. One suspicious reset is usual: a device sleeps after the activation. */
-    if (counters->crashes > !agent->knows_crashes) {
+    if (counters->crashes > (agent->knows_crashes ? 0 : 1)) {
         stop_comparing(agent, TINYMLAAS_OBSTACLE_CRASH);
     }
     if (has_failed && has_fallback(agent)) {
         end_trial(agent, TINYMLAAS_CRASHED);
         return;
     }
-    if (has_failed && crashed && counters->crashes != CANNOT_PAUSE) {
+    if (has_failed && crashed && (counters->crashes < MAX_RECORDED_CRASHES || (agent->flags & CRASHED_IN_PAUSE) == 0)) {
         suspend_module(agent, TINYMLAAS_CRASHED);
     }
     if (must_save && !save_state(agent)) { /* neither crashes nor pauses would ever end without a record */

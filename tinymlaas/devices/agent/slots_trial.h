@@ -15,8 +15,8 @@ INTERNAL bool is_check_due(const struct tinymlaas_agent *agent, uint32_t now);
 /* Makes the module that has passed its test the active one: in the journal first, or a reset would undo it. */
 INTERNAL void activate(struct tinymlaas_agent *agent);
 
-/* Whether the suspended module has waited long enough. */
-INTERNAL bool is_suspension_over(const struct tinymlaas_agent *agent);
+/* Whether the suspended module has waited long enough. `clock` is what the port's clock has just read. */
+INTERNAL bool is_suspension_over(const struct tinymlaas_agent *agent, uint32_t clock);
 
 /* Lets the suspended module run again. */
 INTERNAL void resume_module(struct tinymlaas_agent *agent);
@@ -29,9 +29,6 @@ INTERNAL void follow_trial(struct tinymlaas_agent *agent);
 
 /* Counts the reset that a self-test has been through. */
 INTERNAL void count_reset_in_test(struct tinymlaas_agent *agent, bool crashed, uint32_t version);
-
-/* Records that a reset has ended a pause. It does not count: a watchdog may have bitten for want of answers. */
-INTERNAL void end_pause_at_reset(struct tinymlaas_agent *agent, bool crashed);
 
 /* Counts the reset that the active module has just been through. `must_save`: even if nothing is counted. */
 INTERNAL void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save);

@@ -29,6 +29,7 @@ enum { UNTESTED, TESTING, PASSED, FAILED };
 
 /* The agent's flags, as the journal has them. IDLE: no inference has succeeded on trial since the last start. */
 enum { ON_TRIAL = 0x20, FORMER_ON_TRIAL = 0x40, IDLE_ON_TRIAL = 0x80 };
+enum { CRASHED_IN_PAUSE = FORMER_ON_TRIAL }; /* that bit is free, since a module that was paused has no former one */
 /* A decision on the module on trial is this, or the fault for which it is given up. */
 enum { CONFIRMED = 0xff };
 

@@ -13,6 +13,8 @@ from tests.integration.devices.lives.life import MAX_RESETS, NONE, PRESSURE, Lif
 ROUNDS = 120
 SLEEP_SECONDS = 60
 TURNS_A_SECOND = 10
+MAX_RECORDED_CRASHES = 100
+MAX_RECORDED_RESETS = 255
 
 
 @dataclass(frozen=True)
@@ -58,6 +60,7 @@ class Player:
         refusals: The calls of `tinymlaas_begin` that returned false.
         hangs_on_trial: Those of `device.hangs` that a trial has met.
         crashes: Hangs, and the firmware's own crashes for want of an answer.
+        longest_streak: The most answers that a module on trial has given without a crash.
     """
 
     def __init__(self, device: Device, routine: Routine, chance: random.Random) -> None:
@@ -68,6 +71,8 @@ class Player:
         self.refusals = 0
         self.hangs_on_trial = 0
         self.crashes = 0
+        self.longest_streak = 0
+        self._streak = 0
         self._chance = chance
         self._refusals_in_a_row = 0
 
@@ -84,6 +89,7 @@ class Player:
             self.device.act(Action.TICK)
         if not all(self._survives_inference() for _ in range(turns)):
             self.crashes += 1
+            self._streak = 0
             self._refusals_in_a_row = 0
             return
         if routine.ticks_after:
@@ -96,6 +102,8 @@ class Player:
         is_on_trial = not self.device.shared.is_settled
         status = self.device.act(Action.TURN, struct.pack("f", PRESSURE))
         self.answers += status == 0
+        self._streak += status == 0 and is_on_trial
+        self.longest_streak = max(self.longest_streak, self._streak)
         self.refusals += status == NO_MODULE
         self.hangs_on_trial += status == HANG and is_on_trial
         self._refusals_in_a_row = self._refusals_in_a_row + 1 if status == NO_MODULE else 0
@@ -114,19 +122,31 @@ def try_module(life: Life) -> None:
 
 def try_factory_image(life: Life) -> None:
     """Begin with the factory's image, and one of the routines."""
+    _write_factory_image(life)
+    _play_trial(life, life.newest)
+
+
+def try_factory_image_for_days(life: Life) -> None:
+    """Begin with an only module that has hung more often than the journal records."""
+    _write_factory_image(life)
+    _play_trial(life, life.newest, is_long=life.running == NONE and bool(life.shared.knows_crashes))
+
+
+def _write_factory_image(life: Life) -> None:
     firmware_events.build_in_keys(life, life.keyring)
     firmware_events.write_firmware(life)
     firmware_events.write_factory_image(life, life.sign_next_image())
     life.device.start()
-    _play_trial(life, life.newest)
 
 
-def _play_trial(life: Life, version: int) -> None:
+def _play_trial(life: Life, version: int, *, is_long: bool = False) -> None:
     shared = life.shared
     routine = life.random.choice(list(ROUTINES))
-    flaw = life.random.choice(list(HANG_SHARES))
+    flaw = "hangs now and then" if is_long else life.random.choice(list(HANG_SHARES))
     life.note(f"{routine}, with a module that is {flaw}")
     player = Player(life.device, ROUTINES[routine], life.random)
+    if is_long:
+        _crash_for_days(life, player, version)
     for _ in range(ROUNDS):
         player.play_round(version, HANG_SHARES[flaw])
     shared.hanging_version = 0
@@ -140,6 +160,33 @@ def _play_trial(life: Life, version: int) -> None:
     else:
         life.former = NONE
     life.begin_event(cut=0)
+
+
+def _crash_for_days(life: Life, player: Player, version: int) -> None:
+    """Have the only module hang until the journal records neither crashes nor resets."""
+    life.note("it has crashed for days")
+    device = life.device
+    needs_answers = player.routine.max_refusals is not None
+    life.shared.hanging_version = version
+    for hangs in range(1, MAX_RECORDED_RESETS + 1):
+        seconds, life.shared.seconds = life.shared.seconds, 0  # as an uptime after the reset
+        device.act(Action.TURN, struct.pack("f", PRESSURE))
+        player.hangs_on_trial += 1
+        for _ in range(life.random.choice((0, 0, 0, 100))):
+            device.act(Action.TICK)
+        life.shared.seconds = seconds
+        if hangs < MAX_RESETS or (hangs >= MAX_RECORDED_CRASHES and needs_answers):
+            continue
+        require(life.is_paused, "a bad module has no pause")
+        player.refusals += 1
+        if life.random.randrange(2):
+            device.start(Cause.POWER_ON)
+        elif needs_answers:
+            device.start(Cause.CRASH)
+        elif player.routine.sleeps:
+            life.sleep()
+        else:
+            life.wait_an_hour()
 
 
 def _check_module_with_fallback(life: Life, player: Player, version: int) -> None:
@@ -167,6 +214,9 @@ def _check_only_module(life: Life, player: Player, version: int) -> None:
         require(player.refusals or player.routine.inference_share < 1, "a bad module has no pause")
     elif not shared.knows_crashes or player.hangs_on_trial < MAX_RESETS:
         require(not player.refusals, "a module is paused too early")
+    if shared.knows_crashes and shared.version == version and shared.is_settled:
+        trial_length = shared.trial_inferences or update_events.USUAL_TRIAL_INFERENCES
+        require(player.longest_streak >= trial_length, "a module that keeps crashing is confirmed")
     if not player.routine.sleeps and player.routine.max_refusals is None:
         life.wait_an_hour()
     for _ in range(2):  # the first may end in a crash that ends the pause

@@ -204,7 +204,8 @@ class Life:
         status = self.device.act(Action.TURN, struct.pack("f", reading))
         version = self.shared.answering_version
         require(not version or version in self.allowed, "a rejected or older module has returned")
-        if self.running == NONE:  # an only module gets any number of tries
+        # An only module gets any number of tries, but with `crashed` a pause follows each.
+        if self.running == NONE and (self.is_paused or not self.shared.knows_crashes):
             self._hang_limit = max(self._hang_limit, self.device.hangs)
         other_resets = self.device.starts - self.device.hangs
         hang_limit = self._hang_limit + HANGS_A_RESET * other_resets

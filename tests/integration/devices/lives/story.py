@@ -191,4 +191,5 @@ _BEGINNINGS = {
     find_image_that_hangs: 1,
     find_wrong_images: 0.5,
     dependent_firmware.try_factory_image: 2,
+    dependent_firmware.try_factory_image_for_days: 2,
 }
