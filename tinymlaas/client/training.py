@@ -101,7 +101,7 @@ class TrainingJob:
 
 @python_interface
 @sandbox_choice.takes_choice
-def train(
+def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named it here
     recordings: Any,
     board: str | Path | None = None,
     directory: Path | str = ".",
@@ -112,6 +112,7 @@ def train(
     background: Sequence[str | int] | str | int | None = None,
     table: bool = False,
     regression: str | int | bool | None = None,
+    index: Path | str | None = None,
     effort: float = 1.0,
     seed: int = 0,
     for_module: CompiledModel | Path | str | None = None,
@@ -137,6 +138,7 @@ def train(
         background: With `stream`, the classes that are no events.
         table: Each row is a sample, and not a reading of a signal.
         regression: The column whose values the model predicts; True for those of `y`.
+        index: A CSV file that describes the takes; `inspect_data` writes one.
         effort: Multiplies the work of the search.
         seed: Another one gives another split and model.
         for_module: A trained module whose architecture is kept. If it is updatable,
@@ -147,7 +149,6 @@ def train(
         sandbox: See `farm`.
         keywords: `groups`, the person, machine or session of each row of `x`; `rate`, the readings
             a second; `stream`, True or a hop, for a detector of events in a live signal;
-            `index`, a CSV file that describes the takes, as `inspect_data` writes one;
             and those options of `compile` that are not about a given model.
 
     Raises:
@@ -155,7 +156,7 @@ def train(
         Failure: something broke on this machine or on the farm.
     """
     compilation.check_argument_types(directory, farm, progress)
-    options = Options(None, None, **unalias(keywords))
+    options = Options(None, None, index=index, **unalias(keywords))
     client = compilation.open_farm_client(farm, token)
     earlier = for_module.path if isinstance(for_module, CompiledModel) else for_module
     training_fields: dict[str, Any] = {
