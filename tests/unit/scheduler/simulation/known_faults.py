@@ -4,6 +4,7 @@
 
 The source is changed only in memory, as it is imported.
 Each gets other seeds. The seed that finds it must pass without the fault.
+The exit status is 1 if a fault is missed that `EXPECTED_MISSES` does not explain.
 """
 
 from __future__ import annotations
@@ -16,7 +17,6 @@ from typing import NamedTuple
 from unittest.mock import patch
 
 _SEEDS = 300
-_MIN_FOUND = 15
 
 
 class Change(NamedTuple):
@@ -103,6 +103,24 @@ KNOWN_FAULTS: dict[str, list[Change]] = {
     ],
 }
 
+# Why the search does not find these faults.
+EXPECTED_MISSES = {
+    "old-heartbeat-confirms-pool": (
+        "no client sees it, since the upgraded pool refuses the job's next task as stale"
+    ),
+    "unreadable-folder-keeps-lead": (
+        "too few seeds deny just the folder actions/ to just the active scheduler; "
+        "test_cases.py has that schedule"
+    ),
+}
+
+
+def apply_changes(source: str, changes: list[Change]) -> str:
+    for module, old, new in changes:
+        assert source.count(old) == 1, f"{module} has changed at {old!r}"
+        source = source.replace(old, new)
+    return source
+
 
 def search_with(name: str) -> list[int]:
     """Return the seed that finds a known fault, if any. The product must not be imported yet."""
@@ -112,10 +130,7 @@ def search_with(name: str) -> list[int]:
         changes = [c for c in KNOWN_FAULTS[name] if imported == f"tinymlaas.{c.module}"]
         if not changes:
             return get_code(loader, imported)
-        source = loader.get_source(imported)
-        for module, old, new in changes:
-            assert source.count(old) == 1, f"{name}: {module} has changed at {old!r}"
-            source = source.replace(old, new)
+        source = apply_changes(loader.get_source(imported), changes)
         return loader.source_to_code(source, loader.path)
 
     with patch.object(SourceFileLoader, "get_code", get_faulty_code):
@@ -129,14 +144,16 @@ def search_with(name: str) -> list[int]:
 def main() -> int:
     from tests.unit.scheduler.simulation.__main__ import search
 
-    found = 0
+    missed_names = []
     names = sys.argv[1:] or list(KNOWN_FAULTS)
     with multiprocessing.get_context("spawn").Pool(1, maxtasksperchild=1) as pool:
-        for seeds in pool.imap(search_with, names):
-            for seed in seeds:
-                found += not search(range(seed, seed + 1), max_failures=1)
-    print(f"found {found} of {len(names)} within {_SEEDS} seeds")
-    return int(found < min(_MIN_FOUND, len(names)))
+        for name, seeds in zip(names, pool.imap(search_with, names), strict=True):
+            if not seeds or search(range(seeds[0], seeds[0] + 1), max_failures=1):
+                missed_names.append(name)
+    print(f"found {len(names) - len(missed_names)} of {len(names)} within {_SEEDS} seeds")
+    for name in missed_names:
+        print(f"missed {name}: {EXPECTED_MISSES.get(name, 'the search should have found it')}")
+    return int(not EXPECTED_MISSES.keys() >= set(missed_names))
 
 
 if __name__ == "__main__":

@@ -220,8 +220,10 @@ def upgrade_while_asleep(rng: random.Random, schedule: Schedule) -> Schedule:
     upgraded_at = round(rng.uniform(12, 20), 2)
     later = replace(first, at=upgraded_at + round(rng.uniform(8, 15), 2), job_id="later")
     later = replace(later, cancel_at=rng.choice((None, later.at + 2)))
+    # A wake-up call for a cancelled job must go, even if no worker comes to take it.
+    sleep_seconds = 200.0 if later.cancel_at else rng.choice((5.0, 40.0))
     faults = (
-        Fault(10.0, rng.choice((5.0, 40.0)), Kind.SLEEP, rng.choice(("cc", EVERYBODY))),
+        Fault(10.0, sleep_seconds, Kind.SLEEP, rng.choice(("cc", EVERYBODY))),
         Fault(upgraded_at, 1.0, Kind.UPGRADE, EVERYBODY),
     )
     return replace(schedule, jobs=(first, later), faults=faults)

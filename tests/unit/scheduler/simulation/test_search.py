@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import inspect
 import os
 import subprocess
 import sys
 from dataclasses import replace
+from importlib import import_module
 
 import pytest
 
 from tests.support.scheduler.simulation.faulty_world import FaultyWorld
 from tests.support.scheduler.simulation.schedule import Kind, make_schedule
 from tests.unit.scheduler.simulation import scenarios
+from tests.unit.scheduler.simulation.known_faults import KNOWN_FAULTS, apply_changes
 from tests.unit.scheduler.simulation.scenarios import make_scenario
 from tinymlaas.scheduler.core import Core
 
@@ -66,3 +69,10 @@ def test_a_seed_replays_exactly_in_another_process() -> None:
     command = [sys.executable, "-m", __package__, "--only", "2"]
     printed = subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "7"}, text=True)
     assert printed.splitlines()[len(world.clients) :] == world.trace
+
+
+@pytest.mark.parametrize("name", KNOWN_FAULTS)
+def test_a_known_fault_can_still_be_planted(name: str) -> None:
+    for change in KNOWN_FAULTS[name]:
+        source = inspect.getsource(import_module(f"tinymlaas.{change.module}"))
+        compile(apply_changes(source, [change]), change.module, "exec")
