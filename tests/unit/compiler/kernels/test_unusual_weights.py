@@ -63,8 +63,12 @@ def _check(board, makers, rounds, folder, runner=None, optimise="-O2"):
     for number, layer in enumerate(layers):
         most = 3000 if board == "m0plus" else 20_000
         allowed = ScratchBudget(most, most, long_tiles=bool(rng.integers(2)))
-        kernel = fast_kernel(layer, f"k{number}", KernelContext(target, budget=allowed))
-        assert kernel is not None, number
+        context = KernelContext(target, budget=allowed)
+        kernel = fast_kernel(layer, f"k{number}", context)
+        if kernel is None:  # by chance, a tiny layer can have too many weights of -128
+            assert context.reasons == ["a quarter or more of its weights are -128"], number
+            assert (layer.weights == -128).mean() >= 1 / 4
+            continue
         given = random_layers.inputs(rng, layer)
         in_place = kernel.in_place and bool(rng.integers(2))
         cases.append(firmware.Case(kernel, given, reference.evaluate(layer, *given), in_place))
