@@ -23,6 +23,7 @@ from tinymlaas.models.tflite.int4_weights import widen_int4_weights
 from tinymlaas.models.tflite.loop_shapes import has_open_loop, set_shapes_by_running
 from tinymlaas.models.tflite.loop_steps import check_loops
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, TfliteTensor, read_tflite
+from tinymlaas.models.tflite.rescaling_relu6 import split_rescaling_relu6
 from tinymlaas.models.tflite.shape_folding import (
     SHAPED_BY_VALUES,
     constant_tensor_indices,
@@ -68,7 +69,7 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     elif resized or find_foldable(graph) or _has_stale_shape(data, graph, resolved):
         data = _propagate_and_fold(data, graph, resolved, resized=resized)
     check_loops(data)  # again, for steps that follow from the shapes
-    return StaticModel(split_batch_padding(fuse_dilated_convs(data)), notes)
+    return StaticModel(split_rescaling_relu6(split_batch_padding(fuse_dilated_convs(data))), notes)
 
 
 def _has_stale_shape(data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[int, ...]]) -> bool:
