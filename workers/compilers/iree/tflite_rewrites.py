@@ -8,6 +8,8 @@ from typing import Any
 import numpy as np
 from ai_edge_litert import schema_py_generated as schema
 
+from tinymlaas.graph import from_tflite
+from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
@@ -39,9 +41,25 @@ def rewrite_for_tosa(data: bytes, *, for_riscv: bool) -> bytes:
     graph = rewriter.appender.graph
     operators = list(graph.operators or ())
     graph.operators = []
+    saturation_limits = _find_saturation_limits(data)
     for operator, declared in zip(operators, read_tflite(data).graphs[0].operators, strict=True):
-        rules.get(declared.name, rewriter.appender.insert)(operator)
+        append = rules.get(declared.name, rewriter.appender.insert)
+        if limits := declared.outputs and saturation_limits.get(declared.outputs[0]):
+            rewriter.clamp_result(operator, append, limits)
+        else:
+            append(operator)
     return pack(rewriter.appender.tree)
+
+
+def _find_saturation_limits(data: bytes) -> dict[int | None, tuple[float, float]]:
+    """Return the limits of the float tensors that TFLite stops short of infinity, by number."""
+    graph = from_tflite.read(data)
+    mark_saturating_operators(graph)
+    return {
+        operator.outputs[0].number: limits
+        for operator in graph.operators
+        if (limits := operator.option(SATURATES))
+    }
 
 
 class _Rewriter:
@@ -50,7 +68,8 @@ class _Rewriter:
     def __init__(self, data: bytes, for_riscv: bool) -> None:
         tree = unpack(data)
         self.appender = Appender(tree, tree.subgraphs[0], prefix="tosa")
-        self._tensors = read_tflite(data).graphs[0].tensors  # those of the original model
+        # The original model's tensors, by number.
+        self._tensors = dict(enumerate(read_tflite(data).graphs[0].tensors))
         self._for_riscv = for_riscv
 
     def clamp_before_quantising(self, operator: Any) -> None:
@@ -65,20 +84,29 @@ class _Rewriter:
             self._add_clamp(source, limits, operator.inputs[0])
         self.appender.insert(operator)
 
+    def clamp_result(
+        self, operator: Any, append: Callable[[Any], None], limits: Sequence[float]
+    ) -> None:
+        """Call `append` on an operator, and then keep its result within the real `limits`."""
+        result = operator.outputs[0]
+        unclamped = self.appender.add_like(result)
+        # A rule may look up the result that it is given, so the new tensor must be known too.
+        self._tensors[unclamped] = self._tensors[result]
+        operator.outputs = [unclamped]
+        append(operator)
+        self._add_clamp(unclamped, self._to_stored_values(limits, result), result)
+
     def separate_activation(
         self, operator: Any, append: Callable[[Any], None] | None = None
     ) -> None:
         """Give a fused activation, which the converter ignores here, operators of its own."""
+        append = append or self.appender.insert
         options = operator.builtinOptions
-        limits = _ACTIVATIONS.get(getattr(options, "fusedActivationFunction", 0))
-        unclamped = result = operator.outputs[0]
-        if limits:
-            unclamped = self.appender.add_like(result)
-            operator.outputs = [unclamped]
+        if limits := _ACTIVATIONS.get(getattr(options, "fusedActivationFunction", 0)):
             options.fusedActivationFunction = 0
-        (append or self.appender.insert)(operator)
-        if limits:
-            self._add_clamp(unclamped, self._to_stored_values(limits, result), result)
+            self.clamp_result(operator, append, limits)
+        else:
+            append(operator)
 
     def rewrite_max_pool(self, operator: Any) -> None:
         """Separate its activation. With one row or column of results, it is a reduction."""

@@ -86,6 +86,18 @@ def exact_gelu() -> bytes:
     return build([Tensor((1, 500))] * 2, [Op("GELU", [0], [1], "GeluOptions")], [0], [1])
 
 
+def zero_over_zero() -> bytes:
+    """Return x + (x − x) × (1 / (x − x)), which is x only if the quotient stays finite."""
+    tensors = [*[Tensor((1, 8))] * 5, Tensor((1,), data=np.float32([1]))]
+    operators = [
+        Op("SUB", [0, 0], [1], "SubOptions"),
+        Op("DIV", [5, 1], [2], "DivOptions"),
+        Op("MUL", [1, 2], [3], "MulOptions"),
+        Op("ADD", [0, 3], [4], "AddOptions"),
+    ]
+    return build(tensors, operators, [0], [4])
+
+
 def constant_node() -> bytes:
     """As bytecode, its MLIR would be a small file with a resource that must be aligned."""
     text = """
@@ -115,6 +127,7 @@ REWRITTEN = {
     "float pool within 1": lambda: pool("AVERAGE_POOL_2D", lambda *s: Tensor(s), 2, activation=2),
     "global maximum": lambda: pool("MAX_POOL_2D", int8, 4, activation=1),
     "backward slice": backward_slice,
+    "zero over zero": zero_over_zero,
     "beta in float": lambda: softmax(Tensor((3, 8)), Tensor((3, 8))),
     "beta in int8": lambda: softmax(int8(3, 8), Tensor((3, 8), "int8", None, 1 / 256, -128)),
 }
