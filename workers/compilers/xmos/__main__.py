@@ -20,6 +20,8 @@ MIRROR_PAD MUL PACK PAD PADV2 PRELU QUANTIZE REDUCE_MAX RELU RELU6 RESHAPE RESIZ
 RESIZE_NEAREST_NEIGHBOR RSQRT SLICE SOFTMAX SPACE_TO_BATCH_ND SPACE_TO_DEPTH SPLIT SPLIT_V
 SQUARED_DIFFERENCE SQUEEZE STRIDED_SLICE SUB SUM TANH TRANSPOSE TRANSPOSE_CONV UNPACK
 """
+# A model that was converted from ONNX wraps its negative indices with these.
+INDEX_OPERATORS = ["ADD", "MAXIMUM", "MINIMUM", "MUL"]
 
 
 def describe() -> CompilerDescription:
@@ -33,6 +35,7 @@ def describe() -> CompilerDescription:
             "accelerators": [XCORE_VPU],
             "operators": [
                 {"format": "tflite", "dtype": "int8", "operators": OPERATORS.split()},
+                {"format": "tflite", "dtype": "int32", "operators": INDEX_OPERATORS},
                 {"format": "tflite", "dtype": "float32", "operators": ["QUANTIZE"]},
             ],
             "options": {"threads": ["1", "2", "3", "4", "5"]},
