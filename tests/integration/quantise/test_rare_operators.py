@@ -9,6 +9,7 @@ import pytest
 from tests.integration.workers.compilers.tvm.node_cases import collect
 from tests.support.quantisation_errors import signal_to_noise_db
 from tests.support.samples.readers.files import npz
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
@@ -63,6 +64,12 @@ def report_of(result, nodes, activations=Activations.INT8):
 @pytest.mark.parametrize("case", CASES)
 def test_rare_operators_quantise_with_computed_indices_and_values(case, activations):
     assert report_of(*CASES[case], activations).errors[0].sqnr_db > 30
+
+
+def test_gather_is_refused_if_the_samples_give_it_a_negative_index():
+    """TFLite's GATHER does not count from the end, so it would read another row."""
+    with pytest.raises(UnsupportedModel, match="gather index out of bounds"):
+        report_of("float[2,2,1,1,4]", "y = Gather<axis=1>(x, k)")
 
 
 def test_class_index_output_uses_a_type_supported_on_microcontrollers():
