@@ -58,6 +58,7 @@ def run_tool(command: Sequence[str], folder: Path, **variables: str) -> str:
 
     Raises:
         ToolFailed: it has failed.
+        SystemExit: it has crashed.
     """
     tool, *arguments = command
     # YoWASP's programs are scripts, which need not be in PATH.
@@ -76,6 +77,8 @@ def run_tool(command: Sequence[str], folder: Path, **variables: str) -> str:
     pass_on_outside_signal(ended.returncode)
     if ended.returncode:
         print(*output.splitlines()[-_SHOWN_LINES:], sep="\n", file=sys.stderr)
+        if ended.returncode < 0:  # a crash of the tool, which is no bug of ours
+            sys.exit(f"{tool} crashed with signal {-ended.returncode}")
         raise ToolFailed(tool, output)
     return output
 

@@ -3,23 +3,30 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.workers.compilers.plugin_program import report_vendor_crash
 
 _MIN_OPSET = 17  # IREE's manual advises it: the importer lacks older forms of many operators
 
 
 def from_onnx(model: Path, mlir: Path) -> None:
     """Convert an ONNX model to the text of MLIR, using IREE's copy of torch-mlir's importer."""
+    from tinymlaas.workers.compilers.iree.onnx_rewrites import rewrite_for_iree
+
+    proto = rewrite_for_iree(model.read_bytes())
+    proto.graph.name = "main"  # it becomes part of symbols
+    with report_vendor_crash("IREE"):
+        _run_onnx_importer(proto, mlir)
+
+
+def _run_onnx_importer(proto: Any, mlir: Path) -> None:
     import onnx
     from iree.compiler.extras import onnx_importer
     from iree.compiler.ir import Context, MLIRError
     from iree.compiler.passmanager import PassManager
 
-    from tinymlaas.workers.compilers.iree.onnx_rewrites import rewrite_for_iree
-
-    proto = rewrite_for_iree(model.read_bytes())
-    proto.graph.name = "main"  # it becomes part of symbols
     try:
         if any(opset.version < _MIN_OPSET for opset in proto.opset_import if not opset.domain):
             proto = onnx.version_converter.convert_version(proto, _MIN_OPSET)
@@ -44,9 +51,10 @@ def from_tflite(model: Path, mlir: Path, *, for_riscv: bool) -> None:
 
     rewritten = mlir.with_suffix(".tflite")
     rewritten.write_bytes(rewrite_for_tosa(model.read_bytes(), for_riscv=for_riscv))
-    try:
-        tosa.tflite_flatbuffer_to_tosa_mlir(
-            str(rewritten), str(mlir), tosa.TosaConverterOutputFormat.Bytecode
-        )
-    except RuntimeError as error:
-        raise UnsupportedModel(f"it cannot be converted to TOSA: {error}") from None
+    with report_vendor_crash("Arm's TOSA converter"):
+        try:
+            tosa.tflite_flatbuffer_to_tosa_mlir(
+                str(rewritten), str(mlir), tosa.TosaConverterOutputFormat.Bytecode
+            )
+        except RuntimeError as error:
+            raise UnsupportedModel(f"it cannot be converted to TOSA: {error}") from None

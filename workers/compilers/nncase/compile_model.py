@@ -97,7 +97,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     name = task.name
     kmodel = kmodel_name(task.name)
     print_progress("quantising and compiling with nncase")
-    call_nncase(lambda: _write_kmodel(task, model, out / kmodel), "compile")
+    _write_kmodel(task, model, out / kmodel)
     # The arena, aligned to 16 bytes, holds only the inputs and outputs.
     arena = Arena(16)
     inputs = arena.place(task.summary.inputs)
@@ -139,28 +139,39 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
 
 def _write_kmodel(task: CompileTask, model: Path, kmodel: Path) -> None:
     """Quantise `model` on the task's calibration samples, and compile it to the file `kmodel`."""
-    import nncase
-
     if task.calibration is None:
         raise UnsupportedModel("it needs calibration samples")
-    options = nncase.CompileOptions()
-    options.target = "k230"
-    options.dump_ir = False
-    options.dump_asm = False
-    compiler = nncase.Compiler(options)
-    if task.format is ModelFormat.ONNX:
-        compiler.import_onnx(model.read_bytes(), nncase.ImportOptions())
-    else:
+    # Our own code runs first, since any exception under `call_nncase` counts as nncase's refusal.
+    content = model.read_bytes()
+    if task.format is ModelFormat.TFLITE:
         from tinymlaas.workers.compilers.nncase.float_weights import dequantise_weights
 
-        compiler.import_tflite(dequantise_weights(model.read_bytes()), nncase.ImportOptions())
+        content = dequantise_weights(content)
     samples = [*read_samples(model.with_name(task.calibration.file), task.summary.inputs)]
-    quantising = nncase.PTQTensorOptions()
-    quantising.samples_count = len(samples)
-    quantising.calibrate_method = _CALIBRATION_METHODS[task.options["ranges"]]
-    quantising.quant_type = task.options["quant-type"]
     # nncase wants one list for each input, with that input of every sample.
-    quantising.set_tensor_data([list(tensors) for tensors in zip(*samples, strict=True)])
-    compiler.use_ptq(quantising)
-    compiler.compile()
-    kmodel.write_bytes(compiler.gencode_tobytes())
+    samples_by_input = [list(tensors) for tensors in zip(*samples, strict=True)]
+    calibration_method = _CALIBRATION_METHODS[task.options["ranges"]]
+    quantised_type = task.options["quant-type"]
+
+    def run_nncase() -> None:
+        import nncase
+
+        options = nncase.CompileOptions()
+        options.target = "k230"
+        options.dump_ir = False
+        options.dump_asm = False
+        compiler = nncase.Compiler(options)
+        if task.format is ModelFormat.ONNX:
+            compiler.import_onnx(content, nncase.ImportOptions())
+        else:
+            compiler.import_tflite(content, nncase.ImportOptions())
+        quantising = nncase.PTQTensorOptions()
+        quantising.samples_count = len(samples)
+        quantising.calibrate_method = calibration_method
+        quantising.quant_type = quantised_type
+        quantising.set_tensor_data(samples_by_input)
+        compiler.use_ptq(quantising)
+        compiler.compile()
+        kmodel.write_bytes(compiler.gencode_tobytes())
+
+    call_nncase(run_nncase, "compile")
