@@ -117,7 +117,7 @@ ADAPTERS = {
     "iree": Adapter("iree"),
     "emx": Adapter("emx", formats=("onnx", "onnx", "onnx", "tflite")),
     "cmsis-nn/source": Adapter("cmsis-nn", "source", integers=True),
-    "tflm/source": Adapter("tflm", "source", formats=("tflite",)),
+    "tflm/source": Adapter("tflm", "source", formats=("tflite", "tflite", "tflite", "onnx")),
 }
 
 
@@ -191,7 +191,7 @@ def judge(case: Case) -> Verdict:
             cache_folder = from_environment().toolchain_cache
             stages = Stages(job, compiler, MemoryStore(), cache_folder, Silent(), LOCAL_POOL)
             output = stages._compile(files.static)
-            outputs = _run(job, files, output, graph.samples())
+            outputs = _run(job, output, graph.samples())
         except Rejection as error:
             return _judge_refusal(case, error)
         except Exception as error:
@@ -241,14 +241,16 @@ def _make_job(case: Case, files: ModelFiles) -> CandidateJob:
     return make_job(candidate, inspection, name="net", target=target, shapes={}, service="graphs")
 
 
-def _run(job: CandidateJob, files: ModelFiles, output: CompilerOutput, samples):
+def _run(job: CandidateJob, output: CompilerOutput, samples):
     """Return a module's outputs: on its core, or on this machine if it stays source code."""
     compiled = output.compiled
     target = job.task.target
     if compiled.unlinked and not compiled.unlinked.stand_ins:
-        # Only the user can compile this C++, so TFLM runs the model in the arena that it states.
-        arena = compiled.unlinked.arena
-        return tflm_host.run_samples(files.static, samples, len(compiled.outputs), arena)
+        # Only the user can compile this C++. So TFLM runs the model that it embeds, in the arena
+        # that it states; the C++ itself is not run.
+        (numbers,) = re.findall(rb"kModel\[\d+\] = \{([^}]*)", output.files["model.cc"])
+        model = bytes(map(int, re.findall(rb"\d+", numbers)))
+        return tflm_host.run_samples(model, samples, len(compiled.outputs), compiled.unlinked.arena)
     if compiled.unlinked:
         compiled = link_stand_ins(compiled)
         target = HOST
@@ -262,15 +264,16 @@ def _judge_refusal(case: Case, error: Rejection | Failure) -> Verdict:
     patterns = list_refusals(compiler)
     if compiler in _WITH_OUR_KERNELS:
         patterns += (re.compile(re.escape(text)) for text in _list_own_refusals(case))
-    if "Vela cannot compile it" in str(error) and _is_taken_by_plain_vela(case):
-        return Verdict(UNEXPLAINED, f"Vela takes the user's own file, but: {error}")
+    if "Vela cannot compile it" in str(error) and _is_our_file_refused(case):
+        return Verdict(UNEXPLAINED, f"Vela refuses a file that we have written: {error}")
     unlisted = [text for text in error.reasons if not any(p.search(text) for p in patterns)]
     return Verdict(UNEXPLAINED if unlisted else REFUSED, "; ".join(unlisted or error.reasons))
 
 
-def _is_taken_by_plain_vela(case: Case) -> bool:
-    if hasattr(case.graph, "opset"):  # Vela reads no ONNX
-        return False
+def _is_our_file_refused(case: Case) -> bool:
+    """Return whether Vela's refusal is of what we have made of the user's file."""
+    if hasattr(case.graph, "opset"):  # Vela reads no ONNX, so its file is wholly ours
+        return True
     try:
         vela.optimise(case.graph.file(), case.accelerator, room=1 << 20)
     except UnsupportedModel:

@@ -370,14 +370,16 @@ def _simulated(task: CompileTask, compiled: Compiled, folder: Path, samples):
 
 def unlike_tflm(graph: TfliteGraph, got) -> str:
     """Integer kernels promise the bits of TFLM, and so of the interpreter that stands in for it."""
+    # TFLM computes the user's own file wrongly if a RELU6 changes its scale.
+    static_model = inspect(graph.file(), "model").model
     wanted = {}
     with suppress(RuntimeError):  # it lacks an operator
-        oracle = Oracle(graph.file())
+        oracle = Oracle(static_model)
         wanted["TensorFlow Lite Micro"] = [
             oracle.run(x, len(graph.outputs)) for x in graph.samples()
         ]
     with suppress(UnsupportedModel):
-        stand_in = IntegerReference(inspect(graph.file(), "model").model)
+        stand_in = IntegerReference(static_model)
         wanted[stand_in.name] = [stand_in.run(x) for x in graph.samples()]
     for reference, outputs in wanted.items():
         for number, pair in enumerate(zip(got, outputs, strict=True)):

@@ -9,6 +9,7 @@ import pytest
 from tests.fuzz.graphs import adapters, cases
 from tests.fuzz.graphs.adapters import ADAPTERS, draw_case, judge
 from tests.fuzz.graphs.cases import FAULTS, RIGHT, UNEXPLAINED, WRONG
+from tests.fuzz.graphs.single_graphs import tflite
 from tests.support.optional import optional
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
@@ -40,7 +41,35 @@ def test_random_graphs_get_a_right_module_or_a_listed_refusal(name: str, count: 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ADAPTERS)
 def test_converted_keras_models_get_a_right_module_or_a_listed_refusal(name: str) -> None:
-    check_cases(name, range(cases.FIRST_CONVERTED, cases.FIRST_CONVERTED + _CONVERTED))
+    verdicts = check_cases(name, range(cases.FIRST_CONVERTED, cases.FIRST_CONVERTED + _CONVERTED))
+    assert RIGHT in {verdict.kind for verdict in verdicts}, verdicts
+
+
+@pytest.mark.wide("tflm/source")
+@pytest.mark.parametrize("name", [name for name in ADAPTERS if name != "emx"])
+def test_relu6_that_changes_its_scale_gets_a_right_module(name: str) -> None:
+    if name not in adapters.list_installed():
+        pytest.skip(optional(f"the compiler of {name} is not installed"))
+    grower = tflite(quantised=True)
+    sums = grower(
+        "FULLY_CONNECTED",
+        grower.input([1, 8]),
+        4 * grower.weights(16, 8),
+        "",
+        table="FullyConnected",
+    )
+    grower.graph.outputs = [result := grower("RELU6", sums)]
+    assert grower.graph.steps[result] != grower.graph.steps[sums]
+    adapter = ADAPTERS[name]
+    case = cases.Case(
+        grower.graph,
+        target=adapter.boards[0],
+        verified=True,
+        adapter=name,
+        accelerator=adapter.accelerators[0],
+    )
+    verdict = judge(case)
+    assert verdict.kind == RIGHT, verdict.why
 
 
 def test_refusal_that_the_manual_does_not_list_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:

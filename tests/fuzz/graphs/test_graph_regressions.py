@@ -146,3 +146,10 @@ def test_int8_weights_find_the_inputs_offsets_in_a_bias_that_is_a_constant_node(
     assert case.int8_weights
     assert case.graph.as_nodes
     assert verdict(case).kind in (RIGHT, WARNED)
+
+
+def test_int8_relu6_may_change_its_scale():
+    n = tflite(quantised=True)
+    result = n("RELU6", x := n.input([1, 32]))
+    assert n.graph.steps[result] != n.graph.steps[x]
+    assert_right(n, result, verified=True)

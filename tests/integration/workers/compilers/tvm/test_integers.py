@@ -18,6 +18,7 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise
+from tinymlaas.models.tflite import tflm_host
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.tvm import elf_object
 from tinymlaas.workers.compilers.tvm.fixed_point import to_int32
@@ -223,6 +224,7 @@ def test_mlperf_models_are_exact_and_small(name, tmp_path):
     summary = summarise(model, ModelFormat.TFLITE)
     io_bytes = sum(spec.nbytes for spec in (*summary.inputs, *summary.outputs))
     assert built.arena_bytes <= max(summary.estimated_ram_bytes, io_bytes)
+    assert built.arena_bytes < tflm_host.smallest_arena(model)
 
 
 @pytest.mark.parametrize(
