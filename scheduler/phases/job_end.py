@@ -158,6 +158,7 @@ def end_event(
         log=log or (sha256(last_words) if last_words else None),
         order=order,
         data_set=job.plan.data_set if job.plan else None,
+        unpacked=job.plan.unpacked if job.plan else {},
     )
     return JobEnded(
         id=digest_of([job.tenant, job.job_id, "end"])[:32],

@@ -69,6 +69,8 @@ class UnpackFiles(JobPhase):
             _fail_job(self, end)
             return
         self.plan.order = with_unpacked_file(self.plan.order, role, file)
+        if file.digest is not None:
+            self.plan.unpacked[role] = file.digest
         self.plan.notes += file.notes
         self.plan.data_set = file.data_set or self.plan.data_set
 

@@ -213,6 +213,7 @@ class Plan:
         order: the job's order; after unpacking or training, the order for the new files.
         unpacks: whether workers first unpack the order's files.
         data_set: how a worker has read the recordings of a training.
+        unpacked: see `JobEnd`.
         notes: remarks for the user.
         table: the candidates, in the order of the result.
         rows_by_build: the candidates that are not held back, by the action that builds each.
@@ -229,6 +230,7 @@ class Plan:
     order: CompileOrder
     unpacks: bool = False
     data_set: DataSetSummary | None = None
+    unpacked: dict[str, str] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
     model: PreparedModel = field(default_factory=PreparedModel)
     failures: Failures = field(default_factory=Failures)

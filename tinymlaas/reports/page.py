@@ -62,13 +62,14 @@ def render_report(
     typed: Mapping[str, Any] | None = None,
     layer_names: Mapping[str, str] | None = None,
     archive: Archive | None = None,
+    unpacked: Mapping[str, str] | None = None,
 ) -> bytes:
     """Render a compile job's HTML report. Anything that `store` has lost is shown as missing.
 
     `pool` is the group of workers that has measured the accuracy; by default the chosen compiler's.
     `typed` has the arguments as the user gave them, for the command that repeats the compile.
     `layer_names` has the names to show for layers (see `rename_layers`). The module's `archive` is
-    by default the store's.
+    by default the store's. For `unpacked`, see `JobEnd`.
 
     Raises:
         StoreError: the store cannot be read.
@@ -80,6 +81,7 @@ def render_report(
     )
     names: Sequence[str] = order.classes or ()
     outputs: Sequence[TensorSpec] = ()
+    samples = _find_sample_digests(order, unpacked or {})
     if winner is not None and (digest := winner.module_digest) is not None:
         pools = (pool,) if pool else pools_of(winner.compiler)
         with contextlib.suppress(ObjectNotFound):
@@ -92,7 +94,9 @@ def render_report(
             record = read_record(archive)
             names = class_names_of(record) or names
             if record.box_layout is not None:
-                facts["picture"] = _find_picture(winner.built_digest or digest, order, store, pools)
+                facts["picture"] = _find_picture(
+                    winner.built_digest or digest, [*samples.values()], store, pools
+                )
             if record.training is not None:
                 training = result.training or record.training  # only a result has the preview
                 facts["training"] = {
@@ -115,7 +119,7 @@ def render_report(
             stored_accuracies = (
                 read_stored_accuracy(
                     module=winner.built_digest or digest,
-                    data=order.data.digest,
+                    data=samples["data"],
                     store=store,
                     service=service,
                     pool=worker_pool,
@@ -155,12 +159,18 @@ def render_report(
     )
 
 
+def _find_sample_digests(order: CompileOrder, unpacked: Mapping[str, str]) -> dict[str, str]:
+    """Return the digests of the sample files that the workers have used, by their role."""
+    payloads = {"data": order.data, "calibration": order.calibration and order.calibration.samples}
+    return {
+        role: unpacked.get(role, payload.digest) for role, payload in payloads.items() if payload
+    }
+
+
 def _find_picture(
-    module: str, order: CompileOrder, store: ObjectStore, pools: Sequence[str]
+    module: str, files: Sequence[str], store: ObjectStore, pools: Sequence[str]
 ) -> BoxPicture | None:
     """Return the sample with a detector's boxes that one of `pools` has stored, if any has."""
-    payloads = (order.data, order.calibration.samples if order.calibration else None)
-    files = [payload.digest for payload in payloads if payload is not None]
     picture_keys = (box_picture_key(module, files, service_digest(), pool) for pool in pools)
     pictures = (read_finished(store, key, BoxPicture) for key in picture_keys if files)
     return next(filter(None, pictures), None)

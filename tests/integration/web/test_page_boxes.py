@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import zipfile
+
 import numpy as np
 import pytest
+from PIL import Image
 
 from tests.integration.web.keyboard import (
     activate,
@@ -21,18 +24,23 @@ from tests.support.detectors import colour_detector
 pytestmark = pytest.mark.slow
 
 
-def test_the_page_draws_the_boxes_of_the_sample_with_most_objects(page, tmp_path):  # noqa: F811
+@pytest.mark.parametrize("samples", ["squares.npz", "squares.zip"])
+def test_the_page_draws_the_boxes_of_the_sample_with_most_objects(page, tmp_path, samples):  # noqa: F811
     pictures = np.zeros((2, 3, 64, 64), np.float32)
     pictures[1, 0, 8:24, 4:20] = 1
     pictures[1, 1, 36:52, 40:56] = 1
     np.savez(tmp_path / "squares.npz", x=pictures)
+    with zipfile.ZipFile(tmp_path / "squares.zip", "w") as folder:  # a worker unpacks this
+        for index, picture in enumerate(pictures):
+            with folder.open(f"{index}.png", "w") as file:
+                Image.fromarray(np.uint8(255 * picture.transpose(1, 2, 0))).save(file, "PNG")
     (tmp_path / "colours.onnx").write_bytes(colour_detector())
 
     choose(page, "Choose files", tmp_path / "colours.onnx")
     type_into(page, "board-search", "nucleo-f446re")
     activate(page, "summary Samples")
     tab_to(page, "button Choose files")  # of the calibration samples
-    choose(page, "Choose files", tmp_path / "squares.npz")
+    choose(page, "Choose files", tmp_path / samples)
     activate(page, "button Compile")
     await_result(page)
 

@@ -249,6 +249,7 @@ class JobEnd(CodedModel):
     Its `module` is the module's key in the store. `log` is the digest of the log of a failed build.
     `order` is the order with references to all files, so that it can be sent again.
     `data_set` says how a worker has read the recordings of a training.
+    `unpacked` has the digests of the files that workers have made of uploads such as ZIP files.
     """
 
     # Who has sent the job.
@@ -268,6 +269,8 @@ class JobEnd(CodedModel):
     order: CompileOrder | None = None
     # How a worker has read the recordings of a training.
     data_set: DataSetSummary | None = omittable(None)
+    # The digests of the files that replaced uploads, by their role, such as `data`.
+    unpacked: dict[str, Sha256] = omittable({})
 
     @property
     def labels(self) -> dict[str, str]:
@@ -307,6 +310,7 @@ class JobEnded(ExtendedEvent):
         },
         "codes": True,
         "data_set": True,
+        "unpacked": True,
     }
     type: Literal["tinymlaas.job.result.v1"] = "tinymlaas.job.result.v1"
     # The job's result.

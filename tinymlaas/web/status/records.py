@@ -235,7 +235,7 @@ class Records:
             return None
         result = end.result.model_copy(update={"notes": record.user_notes})
         with self._acquire_read_slot():
-            page = render_report(result, end.order, self._store)
+            page = render_report(result, end.order, self._store, unpacked=end.unpacked)
         return HttpResponse(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": POLICY})
 
     def list_compilers(self, queue: QueueReport) -> FarmCompilers:
