@@ -70,6 +70,7 @@ class DetectorOutputs:
     operators: tuple = ()
     meanings: dict = field(default_factory=dict)
     place: ChannelPlace = ChannelPlace.LAST
+    yolov8_classes: int = 0  # as the metadata of YOLOv8 counts them
 
     def transposed(self):
         """Return the export with the channels of each output first, and not last."""
@@ -88,6 +89,8 @@ class DetectorOutputs:
             image=(WIDTH, HEIGHT),
             selects=bool(self.operators),
             has_detection_operator=DETECTION_OPERATOR in self.operators,
+            class_count=self.yolov8_classes,
+            lacks_objectness=self.yolov8_classes > 0,
         )
 
     def decide(self, dtype="float32", names=0, words=None, meanings=None) -> LayoutDecision:

@@ -17,12 +17,14 @@ from tinymlaas.contract.models.detectors import COORDINATES
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.graph_facts import ColumnKind
 from tinymlaas.evaluate.box_clues import ANCHORS_PER_CELL, LOW_SCORE, Doubt, LayoutClues
-from tinymlaas.evaluate.meanings import Array
+from tinymlaas.evaluate.meanings import Array, class_axis
 from tinymlaas.evaluate.objects import read_channels
 from tinymlaas.evaluate.score_columns import (
     Reading,
     ScoreColumnChooser,
     begins_with_background,
+    question_first_name,
+    question_first_score,
     refuse_names,
 )
 
@@ -87,7 +89,7 @@ class ScoreFinder:
         """Return the scores of a map, whose cells have these `channels` and no others."""
         stated_kind = self._clues.stated.scores
         names = self._clues.class_names
-        is_softmax = self._find_kind(channels) is ColumnKind.SOFTMAX
+        is_softmax = self._clues.list_runs(channels)[0].is_whole_softmax
         has_background = channels.count > 1 and (
             stated_kind is ScoreKind.BACKGROUND
             if stated_kind
@@ -97,6 +99,8 @@ class ScoreFinder:
         doubts = [] if self._are_scores(channels) else [_LOGITS]
         if len(names) not in (0, channels.count, scores.count):
             doubts.append(refuse_names(names, scores.count))
+        if not (has_background or stated_kind) and self._is_hidden_softmax(channels):
+            doubts.append(question_first_score(ScoreKind.BACKGROUND))
         first_class = int(has_background and len(names) == channels.count)
         layout = self._layout(scores, has_background=has_background, first_class=first_class)
         return layout, tuple(doubts)
@@ -117,7 +121,9 @@ class ScoreFinder:
         first = rest.part(0, 1)
         second = rest.part(1, 1)
         box_kinds = {run.kind for run in self._clues.list_runs(row.part(0, COORDINATES))}
-        if not box_kinds.isdisjoint((*_POSITIONS, ColumnKind.SOFTMAX)):
+        # CenterNet computes all four coordinates from the index of a peak.
+        is_from_index = box_kinds == {ColumnKind.INDEX}
+        if not (is_from_index or box_kinds.isdisjoint((*_POSITIONS, ColumnKind.SOFTMAX))):
             self._doubts.append(_OTHER_ORDER)
         if rest.count > 1 and words.scores in (None, ScoreKind.NUMBERED):
             if self._find_kind(first) is ColumnKind.CLASS:
@@ -157,7 +163,7 @@ class ScoreFinder:
         reading, doubt = chooser.choose()
         scores = channels.part(reading.skipped, reading.class_count)
         if doubt is not None and not self._are_scores(scores):
-            scores = scores.part(0, 1)  # the guess has gone too far, which shows no raw head
+            scores = scores.part(0, 1)  # other numbers in a guess must not suggest a raw head
         if doubt := doubt or self._contradict(channels, reading, in_row=in_row):
             self._doubts.append(doubt)
         return self._layout(
@@ -192,6 +198,8 @@ class ScoreFinder:
         # Beside a single score, another list may be its class.
         lists = [x for x in singles if x != scores and self._find_meaning(x) is not Meaning.SCORE]
         lists = [part for part in lists if self._clues.meanings.get(part.output) is None]
+        if self._clues.stated.scores is not ScoreKind.NUMBERED:
+            lists = list(filter(self._are_class_numbers, lists))  # an angle cannot be a class
         if classes is None and scores.count == 1 and lists and not runners_up:
             classes = lists[0]
             if self._clues.stated.scores is ScoreKind.CLASSES:
@@ -259,9 +267,7 @@ class ScoreFinder:
             reason = f"--labels has too few names, since the detector gives the class {highest:,}"
             self._doubts.append(Doubt(reason, refuses_names=True))
         elif names_background and not is_stated and (graph.skips_background or not class_count):
-            question = f"whether its class 0 is {names[0][:60]!r}"
-            advice = "--labels with only the names of its classes"
-            self._doubts.append(Doubt(question, (ScoreKind.NUMBERED,), advice))
+            self._doubts.append(question_first_name(names, ScoreKind.NUMBERED))
         return 0
 
     # Values, which may contradict the facts
@@ -274,6 +280,12 @@ class ScoreFinder:
         values = self._read(channels)
         margin = max(_SCORE_MARGIN, self._clues.find_step(channels) / 2)
         return bool(values.min() >= -margin and values.max() <= 1 + margin)
+
+    def _is_hidden_softmax(self, channels: OutputChannels) -> bool:
+        """Return whether `channels` add up to 1, although the graph shows no score in them."""
+        if channels.count == 1 or self._find_kind(channels).is_score:
+            return False
+        return class_axis(self._read(channels)) == 2  # the channels are axis 2
 
     def _are_class_numbers(self, channel: OutputChannels) -> bool:
         """Return whether `channel` has only whole numbers, from -1 to the highest class number."""
@@ -301,17 +313,20 @@ class ScoreFinder:
             is_named = len(names) == reading.class_count or begins_with_background(names)
             is_last = np.median(scores[..., -1]) > 0.5  # as in DETR
             is_plausible = first > 0.5 or (is_named and not is_last)
+        elif reading.kind is ScoreKind.CLASSES and self._is_hidden_softmax(channels.part(0, count)):
+            return question_first_score(ScoreKind.BACKGROUND)
         elif reading.kind is ScoreKind.CLASSES:
             # Behind an objectness, an empty candidate has a class too, since nothing trains it.
             is_like_rest = rest_sum < LOW_SCORE or 3 * first > rest_sum / (count - 1)
             is_counted = bool(names) or self._clues.graph.class_count == count
             is_plausible = max(first, rest_max) < LOW_SCORE and is_like_rest
-            if is_counted:  # one name may be too many, unless the classes have their own layer
+            # With one name too many, an objectness would pass for the first class. It cannot if
+            # the classes have a layer of their own.
+            if is_counted:
                 first_run = self._clues.list_runs(channels)[0]
                 has_own_layer = first_run.kind.is_score and not first_run.shares_box_layer
                 has_class = first < LOW_SCORE and rest_max > 2 * LOW_SCORE
                 is_plausible = has_own_layer or not (in_row and has_class)
         else:
             is_plausible = True
-        question = f"whether its first score is that of a class or the {other_kind}"
-        return None if is_plausible else Doubt(question, (ScoreKind.CLASSES, other_kind))
+        return None if is_plausible else question_first_score(other_kind)

@@ -21,6 +21,7 @@ from itertools import chain
 import numpy as np
 
 from tinymlaas.contract.models.box_layout import BoxLayout
+from tinymlaas.contract.models.box_words import StatedLayout
 from tinymlaas.contract.models.evaluation import (
     Evaluation,
     Meaning,
@@ -161,7 +162,11 @@ class _Case:
         layout = _find_recorded_layout(self)
         if layout is not None and layout.grid is None:
             return LayoutGuess(layout)
-        clues = LayoutClues(tuple(self.context.classes), self.context.graph_facts or GraphFacts())
+        clues = LayoutClues(
+            class_names=tuple(self.context.classes),
+            graph=self.context.graph_facts or GraphFacts(),
+            stated=StatedLayout.parse(self.context.box_words),
+        )
         return guess_box_layout(self.original_outputs or self.module_outputs, self.position, clues)
 
     @property

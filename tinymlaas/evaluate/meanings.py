@@ -75,6 +75,7 @@ class Context:
         original_threshold: The original's anomaly threshold, if other samples have set it.
         box_layout: The layout that a detector's module has recorded.
         graph_facts: What the file of a detector without such a layout says.
+        box_words: The ``--box-layout`` that such a detector was compiled with.
     """
 
     outputs: Sequence[str]
@@ -91,6 +92,7 @@ class Context:
     original_threshold: float | None = None
     box_layout: BoxLayout | None = None
     graph_facts: GraphFacts | None = None
+    box_words: str | None = None
 
     @cached_property
     def dependence(self) -> Dependence:

@@ -17,7 +17,7 @@ from tinymlaas.contract.codes import Code, Message
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.models.box_layout import BoxLayout, BoxUnit
-from tinymlaas.contract.models.box_words import BoxOrder, StatedLayout
+from tinymlaas.contract.models.box_words import BoxOrder, ExtraColumns, StatedLayout
 from tinymlaas.contract.models.classes import TFLITE_DETECTION_OPERATOR, check_names_match_scores
 from tinymlaas.contract.models.detectors import (
     COORDINATES,
@@ -125,6 +125,11 @@ class DetectorFacts:
             sentence += (
                 f"; the first name, {self.class_names[0][:60]!r}, stands for the background, so "
                 "the classes of its boxes count from 1"
+            )
+        if _assumes_class_count(layout, clues):
+            sentence += (
+                f"; all {layout.scores.count:,} are assumed to be classes: if the last are not, "
+                f"give --labels and {_write_option(clues.stated, ExtraColumns.EXTRAS)}"
             )
         if guess.coordinates is not None and guess.coordinates.assumes_order:
             other_orders = (BoxOrder.CORNERS_Y_FIRST, BoxOrder.CENTRE_AND_SIZE)
@@ -330,6 +335,14 @@ class DetectorFacts:
                 offset[axis] = span.first - span.border * zoom
         mapping = {"scale": tuple(scale.tolist()), "offset": tuple(offset.tolist()), "unit": unit}
         return layout.model_copy(update=mapping)
+
+
+def _assumes_class_count(layout: BoxLayout, clues: LayoutClues) -> bool:
+    """Return whether no fact says that the last scores of `layout` are still those of classes."""
+    if clues.class_names or clues.graph.class_count or layout.grid or layout.scores.count == 1:
+        return False
+    first_run, *later_runs = clues.list_runs(layout.scores)
+    return bool(later_runs) or first_run.shares_box_layer or not first_run.kind.is_score
 
 
 def _is_real(spec: TensorSpec) -> bool:

@@ -59,8 +59,21 @@ def refuse_names(names: Sequence[str], class_count: int, advice: str = "") -> Do
     if len(names) == class_count:
         advice = f"{names[0][:60]!r} stands for the background, which is no class"
     elif len(names) == class_count + 1:
-        advice = f"if {names[0][:60]!r} stands for the background, leave it out"
+        leave_out = f"if {names[0][:60]!r} stands for the background, leave it out"
+        advice = f"{leave_out}; {advice}" if advice else leave_out
     return Doubt(f"{reason}; {advice}" if advice else reason, refuses_names=True)
+
+
+def question_first_score(other_kind: ScoreKind) -> Doubt:
+    """Return the doubt about a first score that may be of `other_kind`, and not of a class."""
+    question = f"whether its first score is that of a class or the {other_kind}"
+    return Doubt(question, (ScoreKind.CLASSES, other_kind))
+
+
+def question_first_name(names: Sequence[str], kind: ScoreKind) -> Doubt:
+    """Return the doubt about a class 0 that is named like the background; `kind` confirms it."""
+    advice = "--labels with only the names of its classes"
+    return Doubt(f"whether its class 0 is {names[0][:60]!r}", (kind,), advice)
 
 
 class ScoreColumnChooser:
@@ -97,21 +110,38 @@ class ScoreColumnChooser:
                 match for x in readings if (match := self._match_names(x, is_shown=is_shown))
             ]
             if len(matches) == 1:
-                return ScoreColumns(matches[0])
+                return ScoreColumns(matches[0], self._question_match(matches[0], readings))
             if not matches and (is_shown or len(self._names) > self._score_count):
                 return ScoreColumns(readings[-1], self._refuse_names(readings[-1]))
         elif is_shown and len(readings) == 1:
             return ScoreColumns(readings[0])
         return self._leave_open()
 
+    def _question_match(self, match: Reading, readings: Sequence[Reading]) -> Doubt | None:
+        """Return a doubt if the class names suit `match` although they may mean something else."""
+        if match.kind is ScoreKind.BACKGROUND and readings[0].kind is ScoreKind.CLASSES:
+            # Only the first name says so, and a real class may be called "void" or "dummy".
+            return question_first_score(ScoreKind.BACKGROUND)
+        if match.kind is ScoreKind.CLASSES and len(readings) > 1:
+            # A single name would suit any YOLOX, whose objectness would pass for that class.
+            return question_first_score(ScoreKind.OBJECTNESS)
+        is_counted = self._clues.graph.class_count == len(self._names)
+        if begins_with_background(self._names) and not (match.first_class or is_counted):
+            # If it is no class, then the last score is none either.
+            return question_first_name(self._names, match.kind)
+        return None
+
     def _list_readings(self) -> list[Reading]:
         """Return all readings that the file allows, or none if it does not limit the scores."""
         first = self._runs[0]
         if self._column_count == 1:
             return [Reading(ScoreKind.CLASSES, 1)]
+        graph = self._clues.graph
+        if graph.lacks_objectness and first.count < graph.class_count <= self._score_count:
+            return [Reading(ScoreKind.CLASSES, graph.class_count)]  # several layers compute them
         if first.count == 1 and (first.kind.is_score or first.kind is ColumnKind.ONES):
             return self._read_single_score(first, self._runs[1:])
-        if first.kind is ColumnKind.SOFTMAX:  # as in SSD
+        if first.is_whole_softmax:  # as in SSD
             return [Reading(ScoreKind.BACKGROUND, first.count - 1)]
         if first.kind.is_score and not (first.shares_box_layer and self._in_row):
             return [Reading(ScoreKind.CLASSES, first.count)]  # a branch of their own, as in YOLOv8
@@ -154,7 +184,9 @@ class ScoreColumnChooser:
         if surplus or (names_background and (reading.kind is ScoreKind.BACKGROUND or not is_shown)):
             return None
         if names_background and (self._clues.stated.scores or reading.kind) is ScoreKind.CLASSES:
-            is_class = self._clues.stated.scores is not None
+            graph = self._clues.graph
+            is_counted = graph.lacks_objectness and graph.class_count == len(self._names)
+            is_class = is_counted or self._clues.stated.scores is not None
             return reading if is_class else Reading(ScoreKind.BACKGROUND, len(self._names) - 1, 1)
         return reading
 
@@ -193,6 +225,8 @@ class ScoreColumnChooser:
         if len(self._names) == reading.class_count - 1 and reading.kind is ScoreKind.CLASSES:
             other_kind = self._other_kind()
             advice = f"if its first score is the {other_kind}, give --box-layout {other_kind}"
+        if len(self._names) == self._score_count > reading.skipped + reading.class_count:
+            advice = f"if all its scores are of classes, give --box-layout {ScoreKind.CLASSES}"
         return refuse_names(self._names, reading.class_count, advice)
 
     def _other_kind(self) -> ScoreKind:
@@ -206,8 +240,7 @@ class ScoreColumnChooser:
             # One more column than names is usually an objectness.
             is_first_other = name_count == self._score_count - 1
             reading = Reading(words[is_first_other], min(name_count, self._score_count))
-            question = f"whether its first score is that of a class or the {words[1]}"
-            return ScoreColumns(reading, Doubt(question, words))
+            return ScoreColumns(reading, question_first_score(words[1]))
         guess = Reading(ScoreKind.CLASSES, self._score_count)
         if self._has_anchors and self._score_count > 1:
             guess = Reading(ScoreKind.OBJECTNESS, self._score_count - 1)

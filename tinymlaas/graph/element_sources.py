@@ -38,7 +38,7 @@ SOURCE = np.dtype(
     [
         ("kind", np.uint8),
         ("layer", np.int32),  # the number, from 1, of the operator at which the trace has ended
-        ("class_count", np.int32),  # of a class number, if it is known
+        ("class_count", np.int32),  # of a class number or a softmax, if it is known
         ("step", np.float32),  # the coarsest quantisation step since it was computed
         ("constant", np.float32),  # its value, or NaN if that depends on the input
     ]
@@ -237,6 +237,12 @@ def _make_rule_of_kind(kind: Kind) -> Rule:
     return lambda _, operands: _with_kind(_merge(operands), kind)
 
 
+def _softmax(_: Operator, operands: Sequence[Array]) -> Array:
+    results = _with_kind(operands[0], Kind.SOFTMAX)
+    results["class_count"] = results.shape[-1]
+    return results
+
+
 # Operators that select by the input's values
 
 
@@ -357,7 +363,7 @@ _RULES: dict[str, Rule] = {
     **dict.fromkeys(("MAXIMUM", "MINIMUM", "SELECT", "SELECT_V2"), _choose),
     **dict.fromkeys(("CLIP", "RELU", "RELU6", "RELU_0_TO_1", "SQRT"), _clamp),
     **dict.fromkeys(("LOGISTIC", "HARD_SIGMOID"), _make_rule_of_kind(Kind.SIGMOID)),
-    "SOFTMAX": _make_rule_of_kind(Kind.SOFTMAX),
+    "SOFTMAX": _softmax,
     **dict.fromkeys(_COMPARISONS, _make_rule_of_kind(Kind.ONES)),
     "REDUCE_MAX": lambda operator, operands: join(operands[0], _read_axes(operator, 1)),
     "ARG_MAX": _find_class,

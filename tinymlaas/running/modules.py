@@ -555,6 +555,7 @@ def run_samples(
             threshold=record.anomaly_threshold,
             box_layout=record.box_layout,
             graph_facts=record.graph_facts,
+            box_words=record.box_words,
         )
         accuracy_metric = get_accuracy_metric(evaluation)
         remarks += _evaluation_warnings(evaluation)

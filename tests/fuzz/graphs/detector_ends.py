@@ -238,7 +238,11 @@ class _Head:
         self.kind = "background"
         self.is_evident = "unit" not in self.extras
         scores = self.n.softmax(self._logits_with_background())
-        return [self.branch(self.box_columns()), scores, *self.extra_branches()]
+        outputs = [self.branch(self.box_columns()), scores, *self.extra_branches()]
+        if self.rng.random() < 0.3:
+            self.kind = "classes"
+            outputs[1] = self.n.drop_first_column(scores)
+        return outputs
 
     def _select(self) -> tuple[str, str, list[str]]:
         """Return the boxes, the scores and the extras as floats, for a model that selects."""

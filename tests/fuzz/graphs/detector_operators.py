@@ -62,6 +62,9 @@ class OnnxOperators:
     def softmax(self, x: str) -> str:
         return self.n.real("Softmax", x, axis=-1)
 
+    def drop_first_column(self, x: str) -> str:
+        return self.n.moved("Slice", x, [1], [self.n.shape(x)[2]], [2])
+
     def multiply(self, x: str, constant: np.ndarray) -> str:
         return self.n.real("Mul", x, self.n.operand(constant.astype("f4")))
 
@@ -160,6 +163,9 @@ class TfliteOperators:
 
     def softmax(self, x: str) -> str:
         return self.n("SOFTMAX", x, table="Softmax", beta=1.0)
+
+    def drop_first_column(self, x: str) -> str:
+        return self.n("SLICE", x, [0, 0, 1], [-1, -1, -1])
 
     def multiply(self, x: str, constant: np.ndarray) -> str:
         return self.n("MUL", x, constant.astype("f4"), table="Mul")

@@ -27,6 +27,7 @@ from tinymlaas.workers.build.verification.reference_outputs import make_referenc
 RIGHT = "right boxes"
 ASKED = "no function, and a question"
 REFUSED = "names refused"
+WARNED = "further columns taken for classes, as the note says"
 _MAX_PIXELS_OFF = 2.5
 
 
@@ -57,7 +58,7 @@ class _Trial:
         self._outputs = open_reference(inspected.model, summary.format).run([detector.picture])
 
     def run(self, names: Sequence[str], words: str | None = None) -> str:
-        """Return `RIGHT`, `ASKED`, `REFUSED`, or a fault."""
+        """Return `RIGHT`, `ASKED`, `REFUSED`, `WARNED`, or a fault."""
         summary = self._files.summary
         meanings = {EVERY_OUTPUT: Meaning.BOXES} if words else {}
         if words and self._detector.score_output is not None:
@@ -74,6 +75,8 @@ class _Trial:
             return ASKED if note and Code.BOX_LAYOUT_OPEN.matches(note) else f"no function: {note}"
         boxes = BoxDecoder(layout, summary.outputs, names).decode(self._outputs, BoxLimits())
         fault = find_wrong_box(self._detector, boxes, named=bool(names))
+        if layout.scores.count > self._detector.class_count and "assumed to be classes" in note:
+            return WARNED
         return f"{fault}, since {note}" if fault else RIGHT
 
 
@@ -87,8 +90,11 @@ def judge(detector: Detector) -> tuple[list[str], list[str]]:
         (names, detector.words, {RIGHT}),
         (("__background__", *names), detector.words, {RIGHT}),
     ]
-    if not detector.needs_names:
-        command_lines.append(((), None, allowed - {REFUSED}))
+    without_names = {WARNED} if detector.needs_names else allowed - {REFUSED}
+    command_lines.append(((), None, without_names))
+    command_lines.append(((), detector.words.removesuffix(",extras"), {RIGHT, WARNED}))
+    if len(names) > 1:  # one name must not pass for a detector of one class
+        command_lines.append((names[:1], None, {ASKED, REFUSED}))
     if detector.is_evident:
         command_lines.append(((*names, "black", "white"), None, {REFUSED}))
     if detector.is_evident and len(names) > 2:

@@ -20,10 +20,16 @@ from tests.fuzz.graphs.detectors import find_wrong_box
 from tests.support.detectors import colour_detector
 from tests.support.docs.pages import blocks, read_page
 from tinymlaas.checks.audit import affected, recheck
-from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.progress import Silent
+from tinymlaas.models.summary import inspect
 from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.workers.build.updates.new_weights import _check_box_layout
+from tinymlaas.workers.build.verification.detector_boxes import describe_detector, list_real_outputs
+from tinymlaas.workers.build.verification.reference_outputs import make_reference
 
 pytestmark = pytest.mark.slow
 
@@ -177,6 +183,22 @@ def test_new_weights_must_keep_the_layout_of_the_header(cli, frame):
     assert "class names do not suit" in cli(*update, "--labels", "???,red,green,blue").err
     (cli.home / "new.onnx").write_bytes(colour_detector(unit=1))
     assert "does not suit the module's header" in cli(*update).err
+
+
+def test_a_header_with_an_earlier_releases_guess_still_takes_new_weights():
+    model = colour_detector()
+    inspected = inspect(model, "cam.onnx")
+    files = ModelFiles(inspected.summary, inspected.model, model)
+    golden = make_reference(files).golden
+    facts = describe_detector(files, COLOURS, {}, None)
+    outputs = list_real_outputs(facts, golden)
+    layout = facts.decide(outputs).layout
+    guess = {"objectness": layout.scores.part(0, 1), "scores": layout.scores.part(1, 2)}
+    record = ModuleRecord(classes=COLOURS, box_layout=layout.model_copy(update=guess))
+    assert facts.find_contradiction(record.box_layout, outputs)
+    _check_box_layout(record, COLOURS, files, golden)
+    with pytest.raises(UnsupportedModel, match="class names do not suit"):
+        _check_box_layout(record, ("a", "b", "c"), files, golden)
 
 
 def find_detector(*phrases):

@@ -223,6 +223,58 @@ def test_a_first_name_for_the_background_gets_no_box_and_is_mentioned(kind, name
     assert f"{name!r}, stands for the background" in note
 
 
+def test_a_real_class_is_not_dropped_for_a_name_that_suggests_the_background():
+    export = make_export("yolov8")
+    names = ("void", "crack", "scratch")
+    assert "--box-layout classes or --box-layout background" in export.decide(names=names).note
+    by_metadata = replace(export, yolov8_classes=3).decide(names=names)
+    for layout, _, _ in (by_metadata, export.decide(names=names, words="classes")):
+        assert (layout.scores.first, layout.scores.count, layout.first_class) == (4, 3, 0)
+    layout = export.decide(names=names, words="background").layout
+    assert (layout.scores.first, layout.scores.count, layout.first_class) == (5, 2, 1)
+
+
+def test_a_single_name_does_not_turn_the_objectness_of_yolox_into_its_only_class():
+    yolox = replace(make_export("yolov5"), columns=("other:4 sigmoid:1 sigmoid:3",))
+    yolox.outputs = [yolox.outputs[0][:, ::3]]
+    assert yolox.decide(names=3).layout.scores.count == 3
+    assert "--box-layout classes or --box-layout objectness" in yolox.decide(names=1).note
+    with pytest.raises(UsageError, match="has 1 name, but the detector has 3 classes"):
+        yolox.decide(names=1, words="objectness")
+
+
+def test_classes_from_two_layers_are_counted_by_the_metadata_or_by_the_user():
+    export = replace(make_export("yolov8"), columns=("other:4 sigmoid:2 sigmoid:1",))
+    for names in (0, 3):
+        assert replace(export, yolov8_classes=3).decide(names=names).layout.scores.count == 3
+    with pytest.raises(UsageError, match="give --box-layout classes"):
+        export.decide(names=3)
+    assert export.decide(names=3, words="classes").layout.scores.count == 3
+
+
+@pytest.mark.parametrize(
+    ("kind", "columns"), [("fomo", ("other:4",)), ("ssd", ("other:4", "other:4"))]
+)
+def test_a_softmax_that_the_graph_does_not_show_is_asked_about(kind, columns):
+    export = replace(make_export(kind), columns=columns)
+    names = ("empty", "a", "b", "c")
+    assert "--box-layout classes or --box-layout background" in export.decide(names=names).note
+    layout = export.decide(names=names, words="background").layout
+    assert (layout.has_background, layout.scores.count, layout.first_class) == (True, 3, 1)
+
+
+def test_coordinates_may_come_from_the_index_of_a_peak():
+    centernet = replace(make_export("numbered"), columns=("index:4 sigmoid:1 class:1",))
+    assert centernet.decide().layout == make_export("numbered").decide().layout
+
+
+def test_the_note_says_if_nothing_has_counted_the_classes():
+    assumption = "all 3 are assumed to be classes"
+    assert assumption in make_export("yolov5").decide().note
+    assert assumption not in make_export("yolov5").decide(names=3).note
+    assert assumption not in make_export("yolov8").decide().note
+
+
 def test_a_background_after_the_classes_is_not_taken_for_the_first_class():
     export = make_export("ssd")
     export.outputs[1] = export.outputs[1][..., ::-1]
@@ -327,13 +379,13 @@ def test_metrics_state_the_doubt_about_a_layout_unless_facts_settle_it():
     export = make_export("yolov5")
     export.outputs[0][:, 0, 4] = 1
 
-    def measure(facts):
-        context = Context(["y0"], BOXES, graph_facts=facts)
+    def measure(facts, words=None):
+        context = Context(["y0"], BOXES, graph_facts=facts, box_words=words)
         evaluation = evaluate(export.outputs, export.outputs, context)
         assert evaluation.task_metrics[0].module.value == 1
         return describe_assumed_meanings(evaluation)
 
-    assert measure(export.graph_facts()) is None
+    assert measure(export.graph_facts()) is measure(None, "xywh,objectness") is None
     assert "the mAP of output 'y0' rests on a guess of its layout" in measure(None)
 
 

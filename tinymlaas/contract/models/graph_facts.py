@@ -43,10 +43,15 @@ class ColumnRun(Model):
     count: int
     # Whether the layer that computes them also computes one of the output's first four columns.
     shares_box_layer: bool = omittable(False)
-    # For class numbers: how many classes there are, or 0 if the graph does not show it.
+    # For class numbers and a softmax: how many classes there are, or 0 if that is not shown.
     class_count: int = omittable(0)
     # The coarsest quantisation step that they have passed through since they were computed.
     step: float = omittable(0.0)
+
+    @property
+    def is_whole_softmax(self) -> bool:
+        """Whether these are all results of a softmax; an export may have cut its background off."""
+        return self.kind is ColumnKind.SOFTMAX and self.class_count <= self.count
 
 
 class GraphFacts(Model):

@@ -95,6 +95,7 @@ def measure_archive_accuracy(
             threshold=threshold,
             box_layout=record.box_layout,
             graph_facts=record.graph_facts,
+            box_words=record.box_words,
         )
         measured_fields: dict[str, object] = {
             "samples": evaluation.samples,

@@ -49,12 +49,13 @@ def evaluate_outputs(
     threshold: AnomalyThreshold | None = None,
     box_layout: BoxLayout | None = None,
     graph_facts: GraphFacts | None = None,
+    box_words: str | None = None,
 ) -> Evaluation:
     """Return the evaluation of a module's `outputs`, as it stores them, on the `loaded` samples.
 
     Of clips only one call is evaluated: see `find_peak_hops`, or else the last. `original` has an
     array of real numbers for each output, with a row for each call of the module. `threshold` and
-    `box_layout` are those in its header, and `graph_facts` those in its record.
+    `box_layout` are those in its header, and `graph_facts` and `box_words` those in its record.
 
     Raises:
         UsageError: one of the stated `meanings` does not suit the module's outputs.
@@ -82,6 +83,7 @@ def evaluate_outputs(
         header_threshold=threshold.value if threshold else None,
         box_layout=box_layout,
         graph_facts=graph_facts,
+        box_words=box_words,
     )
 
     def evaluated(arrays: Sequence[Array]) -> list[Array]:

@@ -133,6 +133,7 @@ def _measure_task_loss(
         threshold=record.anomaly_threshold,
         box_layout=record.box_layout,
         graph_facts=record.graph_facts,
+        box_words=record.box_words,
     )
     loss = judging.summarise_loss(evaluation)
     return SampleCheck(
