@@ -118,8 +118,8 @@ def _copy_output(
 ) -> tuple[Program, int]:
     """Append a step that copies the output at `position`; return the program and the copy's offset.
 
-    Small C libraries' memmove copies byte by byte, so it serves only where a copy that overlaps the
-    original saves RAM beyond `max_bytes`.
+    Small C libraries' memmove copies byte by byte. So the copy overlaps the original only if that
+    saves RAM which the arena would otherwise need beyond `max_bytes`.
     """
     original = program.outputs[position]
     nbytes = program.values[original].nbytes

@@ -51,7 +51,7 @@ class Code(Enum):
         "miss a faster or smaller module; please report it, with the model if you can"
     )
     ADAPTER_DEFECT = (
-        "our adapter for another compiler has a bug, or has let through one of that compiler: "
+        "our adapter for another compiler has a bug, or that compiler has one: "
         "{candidates} did not build or gave wrong numbers, so you may miss a faster or smaller "
         "module; please report it, with the model if you can"
     )
@@ -66,8 +66,8 @@ class Code(Enum):
     WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
     INTERPRETERS_DISAGREE = (
         "the model's own scales make {first} and {second} disagree, by up to {share} of the "
-        "output's range, so no module can be checked: quantise the float model again, with "
-        "samples of its real inputs"
+        "output's range, so this module cannot be checked: quantise the float model again, "
+        "with samples of its real inputs"
     )
     BOX_LAYOUT = "the header's _boxes function gives corners in {unit}: {layout}"
     BOX_LAYOUT_OPEN = (

@@ -33,7 +33,7 @@ class Abilities(Model):
 
     `emulates_integers` says that it may compute the layers of a quantised model in float. Such a
     module is only chosen if no integer kernels are usable; `Compiled.emulated` can say that a
-    module is none.
+    module computes only in integers.
 
     `spare_kernels` maps a kernel library to another one, and is built only if that refuses the
     model. `source_kernels` give source code that cannot be linked or measured here, so a race

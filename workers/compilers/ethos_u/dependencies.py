@@ -46,7 +46,7 @@ def link_npu_operators(optimised: VelaOutput) -> LinkedGraph:
     """
     graph = optimised.graph
     offsets = dict(optimised.offsets)
-    numbers = optimised.count_unused_numbers()
+    numbers = optimised.iterate_free_numbers()
     writers_left = Counter(x for operator in optimised.npu_operators for x in operator.outputs)
     unfinished: dict[Tensor, Tensor] = {}
     links: list[Tensor] = []

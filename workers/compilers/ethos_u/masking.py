@@ -74,7 +74,7 @@ def unmask_operators(optimised: VelaOutput, original: Graph) -> VelaOutput:
     writers_by_name = {name: original.writers[x] for x, name in _name_results(original).items()}
     original_tensors = dict(zip(graph.inputs, original.inputs, strict=True))  # by Vela's tensor
     offsets = dict(optimised.offsets)
-    numbers = optimised.count_unused_numbers()
+    numbers = optimised.iterate_free_numbers()
     operators = [operator for operator in original.operators if operator.name == _SETUP]
 
     def restore_shape(x: Tensor, original_input: Tensor) -> Tensor:

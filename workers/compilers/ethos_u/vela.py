@@ -41,7 +41,7 @@ class VelaOutput:
         """The operators that run on the NPU."""
         return [operator for operator in self.graph.operators if operator.name == NPU_OPERATOR]
 
-    def count_unused_numbers(self) -> Iterator[int]:
+    def iterate_free_numbers(self) -> Iterator[int]:
         """Return numbers for further tensors."""
         return count(max(*self.offsets, *(x.number or 0 for x in self.graph.tensors())) + 1)
 
