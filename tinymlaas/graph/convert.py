@@ -13,6 +13,7 @@ from tinymlaas.graph import Graph, Operator, Tensor, from_tflite, substitutes, t
 from tinymlaas.graph.dequantise import to_float
 from tinymlaas.graph.fusion import fuse_operators
 from tinymlaas.graph.loops import unroll_loops
+from tinymlaas.graph.saturation import mark_saturating_operators
 from tinymlaas.graph.simplify import copy_aliased_outputs, fold_constants
 from tinymlaas.graph.while_loops import whiles_to_loops
 from tinymlaas.models.arrays import Array
@@ -96,6 +97,8 @@ def _read_graph(model: bytes, format: ModelFormat) -> Graph:
     rules = substitutes.BEFORE_FUSION | {"DIV": _divide_by_constant}
     graph = fuse_operators(substitutes.substitute_operators(fold_constants(graph), rules))
     copy_aliased_outputs(graph)
+    if format is ModelFormat.TFLITE:
+        mark_saturating_operators(graph)
     return graph
 
 

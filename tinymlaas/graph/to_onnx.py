@@ -17,6 +17,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, Operator, Tensor
 from tinymlaas.graph.loops import unroll_loops
 from tinymlaas.graph.operators import ACTIVATION, FUSED, OPERATORS, SAME, WEIGHTED
+from tinymlaas.graph.saturation import SATURATES
 
 _OPSET = 17
 _IR_VERSION = 8
@@ -263,6 +264,8 @@ def write(graph: Graph, names: Sequence[str]) -> bytes:
             name, nchw = _WRITERS[op.name](w, op)
         except LookupError:
             raise UnsupportedModel(f"{op.origin}, has no translation to ONNX") from None
+        if limits := op.options.get(SATURATES):  # ONNX would go on to infinity
+            name = w.node("Clip", name, *(w.constant(limit, np.float32) for limit in limits))
         result = w.add_activation(name, op.options.get(FUSED, 0))
         w.written[op.outputs[0], nchw] = w.add_fake_quantisation(op.outputs[0], result)
     results = [w.name_of(x) for x in graph.outputs]

@@ -7,6 +7,7 @@ import pytest
 
 from tests.fuzz.graphs import onnx_moves, tflite_moves
 from tests.fuzz.graphs.comparison import difference
+from tests.fuzz.graphs.single_graphs import tflite
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.graph.convert import convert_and_check
 from tinymlaas.models.reference import open_reference
@@ -34,3 +35,13 @@ def test_a_converted_graph_computes_the_same_or_is_refused_beforehand(moves):
         assert difference(graph, [other.run(sample) for sample in graph.samples()]) == "", seed
         taken += 1
     assert taken >= GRAPHS // 3
+
+
+def test_a_quotient_still_stops_at_the_largest_float_in_onnx():
+    n = tflite()
+    x = n.input([1, 4])
+    n.graph.outputs = [n("MUL", x, n("DIV", [1.0], x, table="Div"), table="Mul")]
+    inspected = inspect(n.graph.file(), "graph")
+    data, summary = convert_and_check(inspected.model, inspected.summary)
+    (product,) = open_reference(data, summary.format).run([np.float32([[0, 1, -2, 0]])])
+    assert product.tolist() == [[0, 1, 1, 0]]
