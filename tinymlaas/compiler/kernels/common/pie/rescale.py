@@ -120,7 +120,7 @@ def _rescale_pixels(*, signed: bool) -> list[str]:
     down = "ee.srcmb.s16.qacc"
     store = old_pixel("ee.vst.l.64.xp q3, a5, a8")
     # The sign is found from the low digit in q0, so there the 1 waits for the register of `store`.
-    one = "q3" if signed else "q0"
+    register_of_ones = "q3" if signed else "q0"
     sign = [  # turns the 1 into −1 for sums below 1
         "ee.vcmp.lt.s16 q0, q0, q3",
         "ee.vadds.s16 q0, q0, q1",
@@ -158,10 +158,10 @@ def _rescale_pixels(*, signed: bool) -> list[str]:
         new_pixel(f"{down} q2, a9, 0"),
         new_pixel(f"{load} q2, a4, -16, q1, q6"),
         *([store] if signed else []),
-        new_pixel(f"{load} {one}, a4, 16, q0, q7"),
+        new_pixel(f"{load} {register_of_ones}, a4, 16, q0, q7"),
         new_pixel(f"{load} q2, a3, -32, q2, q4"),  # the second rounding, and the zero point
         *(map(new_pixel, sign) if signed else [store]),
-        new_pixel(f"{load} q2, a3, 16, q2, {one}"),  # the first rounding
+        new_pixel(f"{load} q2, a3, 16, q2, {register_of_ones}"),  # the first rounding
     ]
     return repeat_pipelined("a6", turn)
 
