@@ -17,7 +17,7 @@ from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, EndLine, summarise
-from tinymlaas.contract.results.defects import has_own_defect
+from tinymlaas.contract.results.defects import has_own_defect, own_defect_notes
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -36,7 +36,7 @@ from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.rules.box_notes import box_notes
-from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes, own_defect_notes
+from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
 from tinymlaas.scheduler.rules.nearest_miss import (
     report_loss_or_nearest_miss,
     suggest_int8_weights,

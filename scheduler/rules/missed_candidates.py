@@ -10,8 +10,6 @@ from collections.abc import Iterator
 
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler_names import NATIVE
-from tinymlaas.contract.results.defects import list_own_defects
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -22,15 +20,6 @@ from tinymlaas.scheduler.rules.plan import Plan
 from tinymlaas.targets.unused_npus import find_unused_npu
 
 _MAX_REASON_CHARS = 300  # the candidate's report has all of it
-
-
-def own_defect_notes(result: CompileResult | None) -> Iterator[str]:
-    """Yield a note each for the defects of our own compiler, and for those of our adapters."""
-    defects = list_own_defects(result)
-    if names := dict.fromkeys(name_of(report) for report in defects if report.compiler == NATIVE):
-        yield Code.OWN_COMPILER_DEFECT(candidates=" and ".join(names))
-    if names := dict.fromkeys(name_of(report) for report in defects if report.compiler != NATIVE):
-        yield Code.ADAPTER_DEFECT(candidates=" and ".join(names))
 
 
 def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:

@@ -7,10 +7,17 @@ those of `native`, our own compiler, and of our adapters for other compilers.
 
 from __future__ import annotations
 
-from tinymlaas.contract.codes import fields_of, with_text
+from collections.abc import Iterator
+
+from tinymlaas.contract.codes import Code, fields_of, with_text
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, CompileResult
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    name_of,
+)
 
 
 def mark_defect(error: TinymlaasError, *, built_in: bool = False) -> tuple[str, ...]:
@@ -37,3 +44,12 @@ def has_own_defect(report: CandidateReport) -> bool:
 def list_own_defects(result: CompileResult | None) -> list[CandidateReport]:
     """Return the candidates of a job's `result` in which our own code has a defect."""
     return list(filter(has_own_defect, result.candidates)) if result else []
+
+
+def own_defect_notes(result: CompileResult | None) -> Iterator[str]:
+    """Yield a note each for the defects of our own compiler, and for those of our adapters."""
+    defects = list_own_defects(result)
+    if names := dict.fromkeys(name_of(report) for report in defects if report.compiler == NATIVE):
+        yield Code.OWN_COMPILER_DEFECT(candidates=" and ".join(names))
+    if names := dict.fromkeys(name_of(report) for report in defects if report.compiler != NATIVE):
+        yield Code.ADAPTER_DEFECT(candidates=" and ".join(names))
