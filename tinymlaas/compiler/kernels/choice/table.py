@@ -330,12 +330,12 @@ def _compact_part(
     return next((code for code in kernels if code.scratch_bytes <= max_bytes), None)
 
 
-_INT16_ACTIVATIONS = [
+_INT16_ACTIVATION_LINKS = [
     Kernel(VECTOR_UNIT, chains.vector_kernel, when=[is_int16_link]),
     Kernel(FAST, chains.vector_kernel, when=[is_int16_link, has_helium]),
     Kernel(FAST, chains.scalar_kernel, when=[is_int16_link]),
-    Kernel(GENERIC, from_template("activation/activation_s16.c.j2", in_place=True)),
 ]
+_INT16_ACTIVATION = Kernel(GENERIC, from_template("activation/activation_s16.c.j2", in_place=True))
 KERNELS: dict[type[Layer], list[Kernel]] = {
     # Layers of int8.
     layers.ConvLayer: [
@@ -490,12 +490,13 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(FAST, pooling_fast.pool),
         Kernel(GENERIC, pooling_generic.pool_s16),
     ],
-    layers.ReluS16Layer: _INT16_ACTIVATIONS,
+    layers.ReluS16Layer: [*_INT16_ACTIVATION_LINKS, _INT16_ACTIVATION],
     layers.SigmoidS16Layer: [
+        *_INT16_ACTIVATION_LINKS,
         Kernel(
             FAST, masked(chains.helium_curve), when=[has_helium, is_updatable_with_bulky_kernels]
         ),
-        *_INT16_ACTIVATIONS,
+        _INT16_ACTIVATION,
     ],
     layers.SoftmaxS16Layer: [Kernel(GENERIC, softmax_generic.softmax_s16)],
     # Layers of uint8.
