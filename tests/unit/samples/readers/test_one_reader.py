@@ -162,7 +162,7 @@ def test_columns_by_number_read_a_used_log_with_other_headings(tmp_path):
     for seed, heading in enumerate(("x,y,z", "x,y,z", "z,y,x", "aX,aY,aZ")):
         write_log(tmp_path / CLASSES[seed % 2] / f"{seed}.csv", seed, heading=heading)
     (note,) = (x for x in read(tmp_path).notes if "3.csv: has no column of numbers 'x'" in x)
-    assert "left out; to read it, mark it as used in an index, and give --columns" in note
+    assert "numbers from 1, and mark the file as used in an index; it was left out" in note
     index = to_index("file", *"0123")
     takes = read(tmp_path, index=index, columns=("2", "3", "4")).recordings
     by_file = {Path(take.file).stem: take.readings for take in takes}

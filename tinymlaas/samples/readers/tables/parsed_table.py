@@ -97,6 +97,10 @@ class UnfitLog(UsageError):
     """A sensor's CSV log does not match the columns or the rate that the model takes."""
 
 
+class OtherLayout(UnfitLog):
+    """A log has other columns than expected. Its reason says how --columns can choose them."""
+
+
 @dataclass(frozen=True)
 class ColumnSelection:
     """Says which columns to read from a table, and how.

@@ -24,7 +24,12 @@ from tinymlaas.samples.readers.folders.sample_folders import FolderChoice, WavEn
 from tinymlaas.samples.readers.formats.file_formats import Original
 from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
 from tinymlaas.samples.readers.groups import is_constant, to_names
-from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
+from tinymlaas.samples.readers.tables.parsed_table import (
+    ColumnSelection,
+    OtherLayout,
+    Table,
+    UnfitLog,
+)
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
 from tinymlaas.samples.readers.training_sets.indexed_takes import LogIndexer, Piece
 from tinymlaas.samples.readers.training_sets.list_clocks import choose_clocks
@@ -405,9 +410,9 @@ class RecordingReader:
 
 def _describe_loss(error: UsageError) -> str:
     """Return the note on a file that is left out because of `error`."""
-    cause, option, advice = error.reasons[0].partition(": give --columns")
-    remedy = f"; to read it, mark it as used in an index, and give --columns{advice}"
-    return f"{cause}, so the file was left out{remedy if option else ''}"
+    if isinstance(error, OtherLayout):
+        return f"{error.reasons[0]}, and mark the file as used in an index; it was left out"
+    return f"{error.reasons[0]}, so the file was left out"
 
 
 def _open_log(file: DataFile, table: Table | None = None) -> LogFile:
