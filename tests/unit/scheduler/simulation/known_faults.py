@@ -148,8 +148,11 @@ def main() -> int:
     names = sys.argv[1:] or list(KNOWN_FAULTS)
     with multiprocessing.get_context("spawn").Pool(1, maxtasksperchild=1) as pool:
         for name, seeds in zip(names, pool.imap(search_with, names), strict=True):
-            if not seeds or search(range(seeds[0], seeds[0] + 1), max_failures=1):
+            if not seeds:
                 missed_names.append(name)
+            elif search(range(seeds[0], seeds[0] + 1), max_failures=1):
+                print(f"seed {seeds[0]} fails without the fault {name} too")
+                return 1
     print(f"found {len(names) - len(missed_names)} of {len(names)} within {_SEEDS} seeds")
     for name in missed_names:
         print(f"missed {name}: {EXPECTED_MISSES.get(name, 'the search should have found it')}")
