@@ -165,6 +165,9 @@ def affected(
         output.notices(
             (f"{unknown}; an earlier tinymlaas made them, and they may be affected too",)
         )
+    if findings.index_mismatch:
+        warning = "the list lacks modules that were trained with --index, which does not fit"
+        output.notices((f"{warning}: {findings.index_mismatch}",))
     output.reasons("error", (f"cannot read module {digest}" for digest in findings.unreadable))
     if findings.unreadable:
         raise typer.Exit(1)

@@ -142,7 +142,9 @@ def test_a_folder_is_found_as_it_was_packed_with_a_modules_classes(
     assert ([each.digest for each in found.modules], found.sources_unknown) == ([sha256(new)], 1)
 
 
-def test_a_trained_module_is_found_by_its_recordings(tmp_path: Path) -> None:
+def test_a_trained_module_is_found_by_its_recordings(
+    tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
+) -> None:
     for name in ("up", "down"):
         rows = (f"{at * 20},{at * at % 17 / 4},{at % len(name)}\n" for at in range(40))
         (tmp_path / f"{name}.csv").write_text("time_ms,u,v\n" + "".join(rows))
@@ -151,7 +153,15 @@ def test_a_trained_module_is_found_by_its_recordings(tmp_path: Path) -> None:
     trained = pack(modules.manifest(), modules.MEMBERS | encode_record(record))
     store = MemoryStore()
     store.put(keys.module_archive(sha256(trained)), trained)
-    assert len(keep_made_from(search(store, "", "", "", ""), tmp_path).modules) == 1
+    stored = search(store, "", "", "", "")
+    found = keep_made_from(stored, tmp_path)
+    assert (len(found.modules), found.index_mismatch) == (1, "")
+
+    index = tmp_path_factory.mktemp("index") / "index.csv"
+    index.write_text("file,class,used\nlost.csv,up,yes\n")
+    found = keep_made_from(stored, tmp_path, index=index)
+    assert len(found.modules) == 1
+    assert "lost.csv" in found.index_mismatch
 
 
 def test_an_unsigned_module_is_written_without_a_provenance_file(tmp_path: Path) -> None:

@@ -84,7 +84,8 @@ class Affected(Model):
 
     `compilers` lists every compiler that built one of the `searched` modules. Nothing is known
     about the `unreadable` modules. With ``--from``, `sources_unknown` counts the modules that are
-    not listed but have no record of their sources.
+    not listed but have no record of their sources, and `index_mismatch` says why ``--index`` does
+    not fit the recordings.
     """
 
     store: str
@@ -93,6 +94,7 @@ class Affected(Model):
     compilers: tuple[str, ...]
     unreadable: tuple[str, ...]
     sources_unknown: int = omittable(0)
+    index_mismatch: str = omittable("")
 
 
 def parse_version_range(text: str) -> Callable[[str], bool]:
@@ -222,8 +224,13 @@ def _list_digests_of(
     return digests
 
 
-def _list_training_digests(path: Path, pattern: str | None, index: Path | None) -> set[str]:
-    """Return the digests of the recordings at `path` as `train` packs them, or did in 0.5."""
+def _list_training_digests(
+    path: Path, pattern: str | None, index: Path | None
+) -> tuple[set[str], str]:
+    """Return the digests of the recordings at `path` as `train` packs them, or did in 0.5.
+
+    Also return the reason if they cannot be read with the `index`.
+    """
     from tinymlaas.contract.job.training import Training
     from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
     from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
@@ -233,12 +240,16 @@ def _list_training_digests(path: Path, pattern: str | None, index: Path | None) 
         return sha256(pack_data_set(read_for_training(path, None, options, Training())))
 
     plain = ReadOptions(file_pattern=pattern)
-    indexed = [] if index is None else [replace(plain, index=load_index(index))]
     digests = set()
-    for options in (*indexed, plain, replace(plain, as_in_0_5=True)):
+    for options in (plain, replace(plain, as_in_0_5=True)):
         with contextlib.suppress(UsageError):  # it holds no recordings
             digests.add(digest_reading(options))
-    return digests
+    if index_file := load_index(index):
+        try:
+            digests.add(digest_reading(replace(plain, index=index_file)))
+        except UsageError as error:
+            return digests, error.reasons[0]
+    return digests, ""
 
 
 def keep_made_from(
@@ -253,15 +264,19 @@ def keep_made_from(
     """
     class_lists = {m.classes for m in affected.modules if "data" in m.sources}
     digests = _list_digests_of(path, class_lists, file_pattern, index)
+    mismatch = ""
     if is_data_set(path) and any("converted-from" in m.sources for m in affected.modules):
-        digests |= _list_training_digests(path, file_pattern, index)
+        training_digests, mismatch = _list_training_digests(path, file_pattern, index)
+        digests |= training_digests
     matching_modules = tuple(
         m for m in affected.modules if digests & {m.model_digest, *m.sources.values()}
     )
     unknown = sum(m.without_record for m in affected.modules) - sum(
         m.without_record for m in matching_modules
     )
-    return affected.model_copy(update={"modules": matching_modules, "sources_unknown": unknown})
+    return affected.model_copy(
+        update={"modules": matching_modules, "sources_unknown": unknown, "index_mismatch": mismatch}
+    )
 
 
 def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path) -> None:
