@@ -229,6 +229,11 @@ def _iter_logs(
                 log, reader.list_pieces(file, log, tells_gaps=not has_gaps), has_gaps=has_gaps
             )
         if cut.for_events and log.rows.shape[1] != (axes := tensors.log_signal(cut).width or 1):
+            reader.file_notes.add(
+                file.name,
+                f"read each row as a window of {log.rows.shape[1] // axes:,} readings; if a row is "
+                "one axis, swap rows and columns",
+            )
             log = _unroll_windows(log, axes)
         if cut.for_events and log.labels is None:
             log = replace(log, labels=np.broadcast_to("", len(log.rows)))

@@ -312,6 +312,15 @@ def test_arrays_of_a_few_windows_are_read_for_a_model(tmp_path, shape):
     np.testing.assert_array_equal(hops.reshape(-1, 3), expected)
 
 
+def test_a_detector_says_that_it_reads_rows_as_windows(tmp_path):
+    for seed, label in enumerate(CLASSES):
+        np.save(tmp_path / label, noise(seed, 300, 6).T)
+    tensors = ModelTensors([TensorSpec(name="x", shape=(1, 3), dtype=DType.FLOAT32)])
+    sources = find_recordings([tmp_path], None, [], CLASSES)
+    notes = read_takes(sources, CutSettings(stream=True), tensors)[1]
+    assert any("each row as a window of 100 readings" in note for note in notes)
+
+
 def test_a_few_npz_files_beside_other_samples_are_not_read(tmp_path):
     for seed, label in enumerate(CLASSES):
         write_log(tmp_path / "logs" / f"{label}.csv", seed)
