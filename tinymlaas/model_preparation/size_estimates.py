@@ -105,7 +105,10 @@ class CandidateEstimator:
     def _round_of(self, candidate: Candidate) -> int:
         description = candidate.compiler
         summary = self.inspection.summary
-        if self.options.compiler == AUTO and description.cannot_win(summary, [*Objective]):
+        sits_out = description.cannot_win(summary, [*Objective]) or description.can.emulates(
+            summary
+        )
+        if self.options.compiler == AUTO and sits_out:
             return _RESERVE
         if candidate.kernels in description.can.spare_kernels:
             return _SPARE

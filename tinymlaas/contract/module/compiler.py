@@ -168,9 +168,9 @@ class CompilerDescription(Model):
 
     def cannot_win(self, summary: ModelSummary, objectives: Sequence[str]) -> str | None:
         """Return why ``--compiler auto`` skips this compiler for a model, or None."""
-        rules = (rule for rule in self.sits_out or () if rule.holds(summary, objectives))
-        in_float = "it may compute integer layers in float" if self.can.emulates(summary) else None
-        return next((rule.why for rule in rules), in_float)
+        if self.sits_out is None:
+            return "it may compute integer layers in float" if self.can.emulates(summary) else None
+        return next((rule.why for rule in self.sits_out if rule.holds(summary, objectives)), None)
 
     def runs_on(self, target: CapabilityClass) -> bool:
         """Return whether the compiler plugin, not tinymlaas, runs its modules for `target`."""

@@ -34,7 +34,10 @@ _OBJECT_FILE = "model.o"
 _SITS_OUT = (
     SitsOut(why="it is slower than native on models of 100,000 MACs or more", least_macs=100_000),
     SitsOut(why="it has no kernel for trees", trees=True),
-    SitsOut(why="it is slower than native on int8 models", dtypes=(DType.INT8,)),
+    SitsOut(
+        why="it is slower than native on int8 models", dtypes=(DType.INT8,), objectives=("latency",)
+    ),
+    SitsOut(why="it computes uint8 and int16 layers in float", dtypes=(DType.UINT8, DType.INT16)),
 )
 PRELOADED_MODULES = ("tinymlaas.compiler.warm", "tinymlaas.models.onnx.warm")
 """The modules to preload for sandboxed compile jobs."""
