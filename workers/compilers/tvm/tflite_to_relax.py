@@ -94,6 +94,8 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
             self._check_same_quantisation(context.operator.name, op)
         if context.options.offset:  # which TVM ignores
             raise OpNotImplemented("STRIDED_SLICE whose ends are offsets")
+        if context.operator.subgraphs:  # TVM would make a converter for each, without our graph
+            raise OpNotImplemented(f"{context.operator.name} with a graph of its own")
         if (expr := self._convert_in_integers(context)) is not None:
             return expr
         if _rounds_to_steps(context.operator):
