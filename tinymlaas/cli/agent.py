@@ -81,7 +81,10 @@ def agent(
         ),
     ] = False,
 ) -> None:
-    """Write the C sources that let firmware install modules over the air, or upgrade them."""
+    """Write the C sources that let firmware install modules over the air.
+
+    In a folder that has them already, the command upgrades them.
+    """
     from tinymlaas.devices.agent_folder import ESP32, find_agent_folder
     from tinymlaas.devices.agent_upgrade import plan_component_upgrade, plan_plain_upgrade
 
