@@ -101,7 +101,7 @@ def plan_component_upgrade(
                 f"{folder.path} keeps its module and its partitions: leave out --board, "
                 "--partitions and --flash-size, or give the module as --for MODULE.zip"
             )
-        if "TINYMLAAS_ESP_ARENA_BYTES" not in folder.read_text(MODEL_HEADER):
+        if "#define TINYMLAAS_ESP_ARENA_BYTES" not in folder.read_text(MODEL_HEADER):
             raise UsageError(
                 f"the module's files in {folder.path} are too old for today's agent: give the "
                 "module as --for MODULE.zip, so that they are written again"
