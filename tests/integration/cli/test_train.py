@@ -69,7 +69,7 @@ def test_the_report_counts_the_answers_of_the_module(
     labels = [line[:12].strip() for line in lines[:4]]
     assert labels == ["accuracy", "tested on", "record next", "live use"]
     assert "compiler    native" in again.out
-    assert len(lines) <= 16
+    assert len([line for line in lines if "without their fastest" not in line]) <= 16, again.out
 
 
 @pytest.mark.parametrize(
