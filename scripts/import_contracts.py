@@ -6,7 +6,7 @@ from grimp import ImportGraph
 from importlinter import Contract, ContractCheck, output
 
 
-class TestFilesAreNotImported(Contract):
+class NoTestFileIsImported(Contract):
     """No module imports a module whose name begins with `test_`."""
 
     def check(self, graph: ImportGraph, verbose: bool) -> ContractCheck:

@@ -12,7 +12,7 @@ from tests.support.compiler.operators.running import HOST
 from tests.support.compiler.xtensa_tools import ESP32, with_tools
 from tests.support.updatable import describe_module, program_of
 from tinymlaas.compiler.memory import kernel_choice
-from tinymlaas.compiler.pipeline import to_c
+from tinymlaas.compiler.pipeline import assemble
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library
@@ -46,7 +46,7 @@ def test_odd_channels_are_exact(target, mark, is_simulated, tmp_path, cache):
     for layer in unusual.list_odd_layers(rng, [pointwise, unusual.conv, unusual.depthwise], 1):
         inputs = random_layers.inputs(rng, layer)
         cases.append((layer, inputs, reference.evaluate(layer, *inputs)))
-    built = to_c(program_of(cases), "net_run", target, Switches())
+    built = assemble(program_of(cases), "net_run", target, Switches())
     assert mark in built.source
     built.write(tmp_path)
     compiled = describe_module(built)

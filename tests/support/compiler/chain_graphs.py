@@ -1,6 +1,6 @@
 """Random chains of element-wise layers in int8 and int16, and a comparison with TFLM.
 
-    python -m tests.integration.compiler.chain_graphs CORE... [--graphs 100] [--first 0]
+    python -m tests.support.compiler.chain_graphs CORE... [--graphs 100] [--first 0]
 
 A number always gives the same graph. Several graphs share a module, since building takes longest.
 """

@@ -1,6 +1,6 @@
 """Random int8 networks for the ESP32-S3's and P4's vector kernels, and a comparison with TFLM.
 
-    python -m tests.integration.compiler.int8_graphs [--graphs 500] [--first 0] [--chip p4]
+    python -m tests.support.compiler.int8_graphs [--graphs 500] [--first 0] [--chip p4]
 
 A number always gives the same graph. Several graphs share a module, since building takes longest.
 """

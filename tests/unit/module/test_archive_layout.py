@@ -13,7 +13,7 @@ from tinymlaas.module.archive_layout import pack, write_to_new_folder
 from tinymlaas.signing.keys import LocalSigner
 
 _PACK = """
-from tests.unit.module import modules
+from tests.support.module import modules
 from tinymlaas.signing.keys import load_signer
 import sys
 archive = modules.archive()
