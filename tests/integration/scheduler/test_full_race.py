@@ -78,8 +78,13 @@ def _is_packed(report: CandidateReport) -> bool:
 
 
 def _races(candidate: Key, objective: Objective) -> bool:
-    """The variant for RAM races only for RAM. Its flags for gcc may win a tie by a few bytes."""
-    return objective is Objective.RAM or ("objective", "ram") not in candidate[2]
+    """Our variant for RAM, and TVM's for flash, race only for that objective.
+
+    Their flags for gcc may win a tie by a few bytes.
+    """
+    compiler, _, options = candidate
+    special = Objective.FLASH if compiler == "tvm" else Objective.RAM
+    return objective is special or ("objective", special.value) not in options
 
 
 def _agree(candidates: tuple[CandidateReport, ...], ran: Mapping[Key, Measured]) -> None:

@@ -10,11 +10,12 @@ from tests.support.workers.compilers.tflm import fake_tree
 from tinymlaas.contract.device import Core, Fpu, Mve
 from tinymlaas.contract.job.jobs import Inspection, Outcome
 from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
-from tinymlaas.contract.models.model import OperatorUse
+from tinymlaas.contract.models.model import ModelFormat, OperatorUse
 from tinymlaas.contract.module.abilities import Abilities
 from tinymlaas.contract.module.compiler import SitsOut
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.dispatch.pools import KnownPools
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
@@ -52,6 +53,25 @@ def test_a_crash_of_tvm_does_not_hide_why_our_kernels_refused():
     world.outcomes = dict.fromkeys(world.outcomes, Outcome(report=crash)) | refusals
     raced(world, "third")
     assert world.records["t", "third"].data.result.candidates[0].reasons == ("ours", "crash")
+
+
+@pytest.mark.parametrize(
+    ("format", "dtype", "macs", "objective", "races"),
+    [
+        ("tflite", "int8", 2_700_000, "flash", True),
+        ("tflite", "int8", 2_700_000, "ram", True),
+        ("tflite", "int8", 1_000, "latency", False),
+        ("tflite", "int8", 7_500_000, "flash", False),
+        ("tflite", "int16", 1_000, "flash", False),
+        ("tflite", "uint8", 1_000, "flash", False),
+        ("onnx", "int8", 1_000, "flash", False),
+        ("onnx", "float32", 1_000, "latency", True),
+        ("onnx", "float32", 2_700_000, "flash", False),
+    ],
+)
+def test_tvm_races_only_where_it_may_win(format, dtype, macs, objective, races):
+    summary = summary_of(format=ModelFormat(format), dtype=DType(dtype), macs=macs)
+    assert (tvm.describe().cannot_win(summary, [objective]) is None) == races
 
 
 def test_a_refusal_says_if_tvm_is_missing():

@@ -168,9 +168,16 @@ class CompilerDescription(Model):
 
     def cannot_win(self, summary: ModelSummary, objectives: Sequence[str]) -> str | None:
         """Return why ``--compiler auto`` skips this compiler for a model, or None."""
-        if self.sits_out is None:
-            return "it may compute integer layers in float" if self.can.emulates(summary) else None
-        return next((rule.why for rule in self.sits_out if rule.holds(summary, objectives)), None)
+        for rule in self.sits_out or ():
+            if rule.holds(summary, objectives):
+                return rule.why
+        has_int8_kernels = summary.dtype is DType.INT8 and any(
+            support.exact and (support.format, support.dtype) == (summary.format, summary.dtype)
+            for support in self.operators
+        )
+        if self.can.emulates(summary) and not has_int8_kernels:
+            return "it may compute integer layers in float"
+        return None
 
     def runs_on(self, target: CapabilityClass) -> bool:
         """Return whether the compiler plugin, not tinymlaas, runs its modules for `target`."""

@@ -32,12 +32,22 @@ _OPTIMISE = {"latency": "-O2", "flash": "-Os"}
 _OBJECT_FILE = "model.o"
 # The models for which this compiler is left out when compilers are compared automatically.
 _SITS_OUT = (
-    SitsOut(why="it is slower than native on models of 100,000 MACs or more", least_macs=100_000),
+    SitsOut(
+        why="it is slower than native on float models of 100,000 MACs or more",
+        dtypes=(DType.FLOAT32,),
+        least_macs=100_000,
+    ),
     SitsOut(why="it has no kernel for trees", trees=True),
     SitsOut(
-        why="it is slower than native on int8 models", dtypes=(DType.INT8,), objectives=("latency",)
+        why="it is slower than native on int8 models",
+        dtypes=(DType.INT8,),
+        objectives=("latency",),
     ),
-    SitsOut(why="it computes uint8 and int16 layers in float", dtypes=(DType.UINT8, DType.INT16)),
+    # In int8 it has the least flash for MLPerf Tiny's kws, but not for the larger ic and vww.
+    SitsOut(
+        why="it is slower and larger than native on models of 5 million MACs or more",
+        least_macs=5_000_000,
+    ),
 )
 PRELOADED_MODULES = ("tinymlaas.compiler.warm", "tinymlaas.models.onnx.warm")
 """The modules to preload for sandboxed compile jobs."""
