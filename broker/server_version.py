@@ -47,5 +47,5 @@ def find_tenant_warning(url: str) -> str | None:
         return None
     return (
         f"RabbitMQ {'.'.join(map(str, version))} is too old for several tenants: it lacks "
-        "security fixes, and its permissions keep tenants apart. Upgrade it to 4.2.6 or later"
+        "security fixes for the permissions that keep tenants apart. Upgrade it to 4.2.6 or later"
     )

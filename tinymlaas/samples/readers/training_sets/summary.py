@@ -81,7 +81,7 @@ def _list_doubts(shares: Sequence[Share], data_set: DataSet) -> Iterator[str]:
     """Yield warnings if a data set has no labels, or has a person or machine in several splits."""
     has_labels = bool(data_set.classes) or data_set.has_values
     if not has_labels and file_types.NPZ.has_suffix(data_set.recordings[0].file):
-        yield "no labels were found: save them beside the readings, as in np.savez(FILE, x=x, y=y)"
+        yield "no labels were found: save them beside the readings, as in np.savez(…, label=y)"
     elif not has_labels:
         yield (
             "no labels were found: name their column with --label-column, or their place in the "
