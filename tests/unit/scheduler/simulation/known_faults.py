@@ -122,7 +122,7 @@ def apply_changes(source: str, changes: list[Change]) -> str:
     return source
 
 
-def search_with(name: str) -> list[int]:
+def search_with(name: str, seeds: range) -> list[int]:
     """Return the seed that finds a known fault, if any. The product must not be imported yet."""
     get_code = SourceFileLoader.get_code
 
@@ -136,23 +136,29 @@ def search_with(name: str) -> list[int]:
     with patch.object(SourceFileLoader, "get_code", get_faulty_code):
         from tests.unit.scheduler.simulation.__main__ import search
 
+    return search(seeds, max_failures=1)
+
+
+def is_found(name: str) -> bool:
+    """Return whether one of a known fault's seeds fails with the fault, and passes without it."""
+    from tests.unit.scheduler.simulation.__main__ import search
+
     print(f"== {name}", flush=True)
     first = _SEEDS * list(KNOWN_FAULTS).index(name)
-    return search(range(first, first + _SEEDS), max_failures=1)
+    seeds = range(first, first + _SEEDS)
+    with multiprocessing.get_context("spawn").Pool(1) as pool:
+        while seeds and (failures := pool.apply(search_with, (name, seeds))):
+            (seed,) = failures
+            if not search(range(seed, seed + 1), max_failures=1):
+                return True
+            print(f"seed {seed} fails without the fault too, so it shows another one", flush=True)
+            seeds = range(seed + 1, seeds.stop)
+    return False
 
 
 def main() -> int:
-    from tests.unit.scheduler.simulation.__main__ import search
-
-    missed_names = []
     names = sys.argv[1:] or list(KNOWN_FAULTS)
-    with multiprocessing.get_context("spawn").Pool(1, maxtasksperchild=1) as pool:
-        for name, seeds in zip(names, pool.imap(search_with, names), strict=True):
-            if not seeds:
-                missed_names.append(name)
-            elif search(range(seeds[0], seeds[0] + 1), max_failures=1):
-                print(f"seed {seeds[0]} fails without the fault {name} too")
-                return 1
+    missed_names = [name for name in names if not is_found(name)]
     print(f"found {len(names) - len(missed_names)} of {len(names)} within {_SEEDS} seeds")
     for name in missed_names:
         print(f"missed {name}: {EXPECTED_MISSES.get(name, 'the search should have found it')}")
