@@ -122,7 +122,7 @@ def apply_changes(source: str, changes: list[Change]) -> str:
     return source
 
 
-def search_with(name: str, seeds: range) -> list[int]:
+def search_with_fault(name: str, seeds: range) -> list[int]:
     """Return the seed that finds a known fault, if any. The product must not be imported yet."""
     get_code = SourceFileLoader.get_code
 
@@ -139,7 +139,7 @@ def search_with(name: str, seeds: range) -> list[int]:
     return search(seeds, max_failures=1)
 
 
-def is_found(name: str) -> bool:
+def is_fault_found(name: str) -> bool:
     """Return whether one of a known fault's seeds fails with the fault, and passes without it."""
     from tests.unit.scheduler.simulation.__main__ import search
 
@@ -147,7 +147,7 @@ def is_found(name: str) -> bool:
     first = _SEEDS * list(KNOWN_FAULTS).index(name)
     seeds = range(first, first + _SEEDS)
     with multiprocessing.get_context("spawn").Pool(1) as pool:
-        while seeds and (failures := pool.apply(search_with, (name, seeds))):
+        while seeds and (failures := pool.apply(search_with_fault, (name, seeds))):
             (seed,) = failures
             if not search(range(seed, seed + 1), max_failures=1):
                 return True
@@ -158,7 +158,7 @@ def is_found(name: str) -> bool:
 
 def main() -> int:
     names = sys.argv[1:] or list(KNOWN_FAULTS)
-    missed_names = [name for name in names if not is_found(name)]
+    missed_names = [name for name in names if not is_fault_found(name)]
     print(f"found {len(names) - len(missed_names)} of {len(names)} within {_SEEDS} seeds")
     for name in missed_names:
         print(f"missed {name}: {EXPECTED_MISSES.get(name, 'the search should have found it')}")

@@ -28,8 +28,8 @@ from tinymlaas.samples.readers.tables.clocks import is_stamp
 from tinymlaas.samples.readers.tables.column_patterns import is_rising, is_stepwise, is_ticking
 from tinymlaas.samples.readers.tables.parsed_table import (
     ColumnSelection,
-    OtherLayout,
     Table,
+    UnexpectedColumns,
     UnfitLog,
 )
 
@@ -348,7 +348,9 @@ def assign_column_roles(
     everything = range(table.values.shape[1])
     if signal.columns:
         if signal.layout not in (None, (names, len(everything))):
-            raise OtherLayout(f"{name}: {_compare_layouts(signal.layout, names, len(everything))}")
+            raise UnexpectedColumns(
+                f"{name}: {_compare_layouts(signal.layout, names, len(everything))}"
+            )
         data = [_find_column(table, input_heading, name) for input_heading in signal.columns]
         if signal.width and len(data) % signal.width:
             raise UnfitLog(
@@ -634,7 +636,7 @@ def _find_column(table: Table, heading: str, name: str) -> int:
         if table.columns
         else "no headings"
     )
-    raise OtherLayout(
+    raise UnexpectedColumns(
         f"{name}: has no column of numbers '{heading[:40]}' (it has {headings_text}): give "
         "--columns their headings, or their numbers from 1"
     )

@@ -97,7 +97,7 @@ class UnfitLog(UsageError):
     """A sensor's CSV log does not match the columns or the rate that the model takes."""
 
 
-class OtherLayout(UnfitLog):
+class UnexpectedColumns(UnfitLog):
     """A log has other columns than expected. Its reason says how --columns can choose them."""
 
 

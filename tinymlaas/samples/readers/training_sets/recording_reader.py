@@ -26,8 +26,8 @@ from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
 from tinymlaas.samples.readers.groups import is_constant, to_names
 from tinymlaas.samples.readers.tables.parsed_table import (
     ColumnSelection,
-    OtherLayout,
     Table,
+    UnexpectedColumns,
     UnfitLog,
 )
 from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
@@ -410,7 +410,7 @@ class RecordingReader:
 
 def _describe_loss(error: UsageError) -> str:
     """Return the note on a file that is left out because of `error`."""
-    if isinstance(error, OtherLayout):
+    if isinstance(error, UnexpectedColumns):
         return f"{error.reasons[0]}, and mark the file as used in an index; it was left out"
     return f"{error.reasons[0]}, so the file was left out"
 
