@@ -80,7 +80,7 @@ if TYPE_CHECKING:
     from tinymlaas.running.modules import run_samples
     from tinymlaas.storage.port import StoreUnavailable
 
-__version__ = "0.7.0"
+__version__ = "0.8.0"
 
 __all__ = [
     "compile", "train", "load", "run_samples", "evaluate_detector", "Client", "HttpClient",
