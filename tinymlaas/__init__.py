@@ -55,6 +55,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.front_ends.image_keys import ImageFeatures
     from tinymlaas.contract.job.client_messages import JobState
     from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+    from tinymlaas.contract.levels import level_of
     from tinymlaas.contract.progress import Progress
     from tinymlaas.contract.requests.activations import Activations
     from tinymlaas.contract.requests.options import Options
@@ -94,7 +95,7 @@ __all__ = [
     # Results
     "CompiledModel", "CompileResult", "ResultStatus", "CandidateReport", "CandidateStatus",
     "RunReport", "DetectionReport", "JobStatus", "JobState", "FetchedModule", "RolloutStatus",
-    "Export", "code_of", "FitReport", "BoardFit", "QuantisationReport",
+    "Export", "code_of", "level_of", "FitReport", "BoardFit", "QuantisationReport",
     # Errors
     "TinymlaasError", "Rejection", "UsageError", "InvalidModel", "UnsupportedModel",
     "UnknownBoard", "InvalidBoard", "DoesNotFit", "VerificationError", "Refused", "NoModule",
@@ -107,6 +108,7 @@ __all__ = [
 _MODULES = (
     "tinymlaas.contract.errors",
     "tinymlaas.contract.codes",
+    "tinymlaas.contract.levels",
     "tinymlaas.contract.requests.options",
     "tinymlaas.contract.progress",
     "tinymlaas.contract.results.report",

@@ -12,7 +12,8 @@ A job's files are stored, and it is queued. When its turn comes, it gets a plan 
   (`_requeue_surplus`).
 - If a stored object is lost, even while the job ends, it is queued again (`Lifecycle.repair`).
 - If a worker finds that a file must be unpacked, the job is queued again, and begins with that.
-- Any phase, a cancellation or a deadline may end it (`job_end`).
+- Any phase, a cancellation or a deadline may end it (`job_end`). So does a note whose code stops,
+  as soon as the phase that has added it is over.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskEnd, TaskStatus
+from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.scheduler.effects import JobKey, StorePool
@@ -160,7 +162,11 @@ class Lifecycle:
         if job.plan is not None and job.plan.is_outdated and not job.plan.reads_store:
             self._plan_again(job)  # this happens once for a pool, so it needs no limit
         while job.plan is not None and not _present_phase(job).is_waiting():
-            self._enter(job, next_phase(job.phase, job.plan))
+            if stops := find_stops(job.plan.notes):
+                job.plan.notes = tuple(note for note in job.plan.notes if note not in stops)
+                self._shared.ending.end_with_state(job, JobState.REJECTED, stops)
+            else:
+                self._enter(job, next_phase(job.phase, job.plan))
         if job.plan is not None:
             wake_pools(job.plan, self._shared)
         if job.phase is Phase.WAITING_FOR_POOL:

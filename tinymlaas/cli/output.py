@@ -77,7 +77,7 @@ class Output:
 
     def notices(self, notices: Iterable[str]) -> None:
         """Print notes for the user on stderr, warnings first."""
-        from tinymlaas.reports.notes import put_warnings_first
+        from tinymlaas.contract.levels import put_warnings_first
 
         for notice in put_warnings_first(notices):
             terminal.write(sys.stderr, f"note: {escape_controls(notice)}")

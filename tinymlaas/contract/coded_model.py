@@ -2,9 +2,9 @@
 
 A message's code survives JSON in a `CodedModel`'s fields of the type `Sentences`; in an event, list
 that model's `codes` in `NEWER`. If the model has a `DEFAULT_CODE`, its other sentences get that
-one. Codes also survive in the result of a sandboxed step, but an error that is raised there gets
-the code of its class. Early versions send no codes, so `code_of` recognises six of their sentences
-by their text. Those versions' clients match the same six sentences, so do not reword them.
+one. Codes also survive in the result or the error of a sandboxed step. Early versions send no
+codes, so `code_of` recognises six of their sentences by their text. Those versions' clients match
+the same six sentences, so do not reword them.
 """
 
 from __future__ import annotations
@@ -16,7 +16,8 @@ from typing import Annotated, Any, ClassVar, Self
 from pydantic import Field, WrapValidator
 
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.codes import FieldValue, Message, with_default_code
+from tinymlaas.contract.codes import FieldValue, Level, Message, with_default_code
+from tinymlaas.contract.levels import level_of
 
 
 def _keep_code(value: object, validate: Callable[[object], str | None]) -> str | None:
@@ -33,25 +34,32 @@ Sentences = tuple[Sentence, ...]
 
 
 class CodeEntry(Model):
-    """The `code` and `fields` of the note, reason or hint whose sentence is `text`."""
+    """The `code`, `level` and `fields` of the note, reason or hint whose sentence is `text`."""
 
     code: Annotated[str, Field(pattern=r"^[a-z0-9-]{1,64}$")]
     text: str
     fields: dict[str, FieldValue] = {}
+    # Earlier versions leave it out.
+    level: Level = Level.INFORMS
 
     def __hash__(self) -> int:
         return hash(self.text)
 
     def to_message(self) -> Message:
         """Return the sentence with its code and fields attached."""
-        return Message(self.text, self.code, self.fields)
+        message = Message(self.text, self.code, self.fields)
+        message.sent_level = self.level
+        return message
 
 
 def entries_of(sentences: Iterable[str]) -> tuple[CodeEntry, ...]:
     """Return an entry for each distinct sentence that has a code."""
     coded = dict.fromkeys(sentence for sentence in sentences if isinstance(sentence, Message))
     return tuple(
-        CodeEntry(code=message.code, text=message, fields=dict(message.fields)) for message in coded
+        CodeEntry(
+            code=message.code, text=message, fields=dict(message.fields), level=level_of(message)
+        )
+        for message in coded
     )
 
 

@@ -1,4 +1,4 @@
-"""Gives notes, reasons and hints a code and fields, so that nothing depends on their wording.
+"""Gives notes, reasons and hints a code, a level and fields, so that nothing depends on wording.
 
 It imports no pydantic, because errors and sandbox jobs use it.
 """
@@ -6,7 +6,7 @@ It imports no pydantic, because errors and sandbox jobs use it.
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from enum import Enum, unique
+from enum import Enum, StrEnum, unique
 from typing import Self
 
 from yaml.representer import Representer, SafeRepresenter
@@ -16,11 +16,44 @@ from tinymlaas.contract.quoting import format_message
 FieldValue = str | int | float
 
 
+class Level(StrEnum):
+    """What follows from a message.
+
+    stops: the result is wrong for its purpose, so another is delivered, or none.
+    warns: there is a doubt, but no evidence. informs: a convention, or a choice that was made.
+    """
+
+    STOPS = "stops"
+    WARNS = "warns"
+    INFORMS = "informs"
+
+
+class _Stops(str):
+    """The text of a code that stops."""
+
+    __slots__ = ()
+
+
+class _Warns(str):
+    """The text of a code that warns."""
+
+    __slots__ = ()
+
+
+def declared_level(text: str) -> Level:
+    """Return the level with which the text of a `Code` or of `GENERAL_CODES` is declared."""
+    return {_Stops: Level.STOPS, _Warns: Level.WARNS}.get(type(text), Level.INFORMS)
+
+
 class Message(str):
-    """A sentence for users, with the `code` and `fields` that programs read instead."""
+    """A sentence for users, with the `code` and `fields` that programs read instead.
+
+    `sent_level` is the level with which it arrived. That counts only for a newer version's code.
+    """
 
     code: str
     fields: Mapping[str, FieldValue]
+    sent_level: Level = Level.INFORMS
 
     def __new__(
         cls, text: str, code: str = "", fields: Mapping[str, FieldValue] | None = None
@@ -42,20 +75,21 @@ class Code(Enum):
     """The kinds of message, each with the template of its sentence. Call one to make a message.
 
     A member's name is its code, and public: ``DID_NOT_RACE`` is ``did-not-race``.
+    A template in `_Stops` or `_Warns` has that level, and a plain one informs.
     """
 
     # Notes on a job
     DID_NOT_RACE = "did not race: {compilers}{advice}"
-    OWN_COMPILER_DEFECT = (
+    OWN_COMPILER_DEFECT = _Warns(
         "our own compiler has a bug: {candidates} did not build or gave wrong numbers, so you may "
         "miss a faster or smaller module; please report it, with the model if you can"
     )
-    ADAPTER_DEFECT = (
+    ADAPTER_DEFECT = _Warns(
         "our adapter for another compiler has a bug, or that compiler has one: "
         "{candidates} did not build or gave wrong numbers, so you may miss a faster or smaller "
         "module; please report it, with the model if you can"
     )
-    CANDIDATES_FAILED = "the module was chosen without {candidates}, which failed: {why}"
+    CANDIDATES_FAILED = _Warns("the module was chosen without {candidates}, which failed: {why}")
     ACCELERATOR_UNUSED = "the module runs on the CPU, not on the board's {chip}; {compiler}: {why}"
     NPU_NOT_USED = "the module runs on the CPU: the profile {board} does not use the board's {npu}"
     OPTION_NOT_USED = (
@@ -63,39 +97,39 @@ class Code(Enum):
         "option; choose another compiler with --compiler"
     )
     COMPRESSED = "the model was compressed; its loss: {loss}"
-    WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
-    INTERPRETERS_DISAGREE = (
+    WEAK_CHECK = _Warns("the check is weak: {why}, so a wrong module could pass; {advice}")
+    INTERPRETERS_DISAGREE = _Stops(
         "the model's own scales make {first} and {second} disagree, by up to {share} of the "
         "output's range, so this module cannot be checked: quantise the float model again, "
         "with samples of its real inputs"
     )
     BOX_LAYOUT = "the header's _boxes function gives corners in {unit}: {layout}"
-    BOX_LAYOUT_OPEN = (
+    BOX_LAYOUT_OPEN = _Warns(
         "the header has no _boxes function, since output {output} does not show {questions}"
     )
-    COARSE_BOXES = (
+    COARSE_BOXES = _Warns(
         "the detector's output has {steps}, so _boxes may miss or misplace objects: {advice}"
     )
-    NO_BOXES = "the header has no _boxes function: {why}"
-    SUMS_OVERFLOW = (
+    NO_BOXES = _Warns("the header has no _boxes function: {why}")
+    SUMS_OVERFLOW = _Warns(
         "extreme inputs can overflow a 32-bit sum ({layers}), and the module then gives the same "
         "wrong answer as TensorFlow Lite Micro: compile the float model with --calibration "
         "samples that cover its range"
     )
-    DYNAMIC_SUMS_OVERFLOW = (
+    DYNAMIC_SUMS_OVERFLOW = _Warns(
         "extreme inputs may overflow a 32-bit sum of a dynamic-range layer ({layers}), which then "
         "gives a wrong answer: compile the float model with --int8 and --calibration samples"
     )
-    DIVISION_FAULT = (
+    DIVISION_FAULT = _Warns(
         "with its scales, an int8 division ({layer}) can give a large number for a quotient near "
         "0, in the module as in LiteRT and TensorFlow Lite Micro on a PC: compile the float model "
         "with --int8 and --calibration samples"
     )
-    LOSS_NOT_MEASURED = (
+    LOSS_NOT_MEASURED = _Warns(
         "int8 weights can change the answers, and without samples the loss is not known: give a "
         "recording or other samples as --calibration, which may also lower it"
     )
-    INT8_WEIGHTS_HARM = (
+    INT8_WEIGHTS_HARM = _Warns(
         "int8 weights harm this model: on generated inputs its answers move by about {share:.0%} "
         "of their standard deviation; give typical samples as --calibration, or leave out "
         "--int8-weights"
@@ -104,7 +138,7 @@ class Code(Enum):
         "int8 weights would have about {share:.0%} less error if they were fitted to samples: "
         "--data only tests, so give others as --calibration"
     )
-    WEIGHTS_NOT_FITTED = (
+    WEIGHTS_NOT_FITTED = _Warns(
         "the module's int8 weights were fitted to samples, and these are not, so they may be less "
         "accurate: give samples as --calibration"
     )
@@ -130,15 +164,15 @@ class Code(Enum):
         "--profile shows every layer"
     )
     WAITS_FOR_FLASH = "the module waits for flash during {share:.0%} of its time: {advice}"
-    TIME_MARGIN_NARROW = (
+    TIME_MARGIN_NARROW = _Warns(
         "the limit of {limit_ms:g} ms is met by {margin:.1%}, but a real chip may take "
         "{possible_ms:.4g} ms (the time's error is {error}), so measure it on {board}"
     )
-    TIME_MARGIN_UNKNOWN = (
+    TIME_MARGIN_UNKNOWN = _Warns(
         "the limit of {limit_ms:g} ms is met by {margin:.1%}, but such a time on {board} was never "
         "compared with a real chip, so measure it"
     )
-    FIRST_CALL_TOO_SLOW = (
+    FIRST_CALL_TOO_SLOW = _Warns(
         "the first call takes {took_ms:.4g} ms on {board}, more than the limit of {limit_ms:g} ms: "
         "allow for that whenever sleep or other code has emptied the caches"
     )
@@ -150,7 +184,7 @@ class Code(Enum):
         "{candidate} takes {needed_bytes:,} B of flash instead of {used_bytes:,}, in "
         "{slowdown:.2f} times the cycles ({basis}): add {option}"
     )
-    UNRUN_WRAPPER = (
+    UNRUN_WRAPPER = _Warns(
         "this module is only a wrapper for your own build of TFLM, and was not run on its core, "
         "because our compiler gave no module: {why}"
     )
@@ -159,27 +193,33 @@ class Code(Enum):
         "for a verified module, change that part of the model; to compile and link it as it is, "
         "set TINYMLAAS_TFLM_ROOT to a TFLM source tree"
     )
-    TOO_FEW_SAMPLES = "cannot tell whether {what} still found: {why}; give more such samples{how}"
-    UNUSABLE_OBJECT = "a stored object cannot be used: {why}"
-    NEEDS_UNPACKING = (
+    TOO_FEW_SAMPLES = _Warns(
+        "cannot tell whether {what} still found: {why}; give more such samples{how}"
+    )
+    UNUSABLE_OBJECT = _Stops("a stored object cannot be used: {why}")
+    NEEDS_UNPACKING = _Stops(
         "{file}: the farm's scheduler is too old to unpack this file: ask its operator to update "
         "it, or give the file to the tinymlaas command"
     )
     UNTRUSTED_POOL = "in pool {pool}, {why}"
-    POOL_ASLEEP = (
+    POOL_ASLEEP = _Warns(
         "pool {pool} has no worker, so this result is that of its compiler as of {time}: if the "
         "compiler has changed since, ask the farm's operator to start a worker, and compile again"
     )
-    POOL_NOT_WOKEN = (
+    POOL_NOT_WOKEN = _Warns(
         "no worker of pool {pool} has started, so this result may be that of an earlier release: "
         "ask the farm's operator to start one, and compile again"
     )
-    NO_SANDBOX = "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
+    NO_SANDBOX = _Warns(
+        "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
+    )
     NOT_TIMED = "the candidates could not be timed: {why}"
-    NOT_TIMED_ON_BOARD = "the time was not measured on a board: {why}"
+    NOT_TIMED_ON_BOARD = _Warns("the time was not measured on a board: {why}")
     NO_DEVICE_IMAGE = "the module has no image for updates over the air: {why}"
     CANDIDATE_NOT_TIMED = "{candidate} was not timed on the board: {why}"
-    OTHER_CLOCK = "the board ran at {actual_mhz:g} MHz; its profile says {profile_mhz:g} MHz"
+    OTHER_CLOCK = _Warns(
+        "the board ran at {actual_mhz:g} MHz; its profile says {profile_mhz:g} MHz"
+    )
     SLOW_FETCH_FROM_RAM = (
         "the cycles were measured from RAM, where a {core} fetches code over its data bus, so it "
         "may be faster or slower from flash. Do not use them to correct a board profile; --flash "
@@ -212,16 +252,18 @@ class Code(Enum):
         "divide real values by {steps}; in C, a newly compiled module has {name}_quantise_reading "
         "for that"
     )
-    LEARNT_NOTHING = (
+    LEARNT_NOTHING = _Stops(
         "the model has learnt nothing that the held-out recordings can show, so do not use it: "
         "check the labels and how they were read ('tinymlaas inspect'), or record more"
     )
-    TOO_FEW_TO_TEST = (
+    TOO_FEW_TO_TEST = _Stops(
         "the held-out recordings are too few to tell this model from one that has learnt nothing: "
         "record more"
     )
-    BELOW_MIN_ACCURACY = "the accuracy is {accuracy:.1%}, and --min-accuracy asks for {least:.1%}"
-    CANNOT_TRAIN = (
+    BELOW_MIN_ACCURACY = _Stops(
+        "the accuracy is {accuracy:.1%}, and --min-accuracy asks for {least:.1%}"
+    )
+    CANNOT_TRAIN = _Stops(
         "the farm cannot train, as its {part} of an earlier version: ask its operator to update "
         "it, or train on this machine with --farm none"
     )
@@ -231,7 +273,7 @@ class Code(Enum):
         "the exporter has renamed inputs or outputs. Use the exporter's names in options; the "
         "header has yours too: {names}"
     )
-    READ_BY_POSITION = (
+    READ_BY_POSITION = _Warns(
         "the module does not know these headings, so the columns were read by position: "
         "{columns}; if the model takes another order, reorder them or give --columns"
     )
@@ -240,19 +282,19 @@ class Code(Enum):
         "takes up to {batch:,} times the RAM and time of one sample, so export the model, or give "
         "its example, with a batch of one"
     )
-    KEEPS_CLASS_NAMES = (
+    KEEPS_CLASS_NAMES = _Warns(
         "the model does not name its classes, so they keep the module's names, {classes}: if this "
         "training had others, or another order, give --labels"
     )
-    OTHER_CLASS_NAMES = (
+    OTHER_CLASS_NAMES = _Warns(
         "the classes are now {classes}, and the module's were {former}: update any firmware that "
         "uses class numbers. A rollout needs --change-answers if a class has a new number"
     )
-    KEEPS_NORMALISATION = (
+    KEEPS_NORMALISATION = _Warns(
         "the features keep the module's mean and std: if this training had others, give them to "
         "'tinymlaas image' with --features"
     )
-    NO_TIME_TO_COMPARE = (
+    NO_TIME_TO_COMPARE = _Warns(
         "during an update a device runs two modules, which take {took_ms:.4g} ms of a hop's "
         "{hop_ms:.4g} ms: buffer the readings, or set the port's compared_inferences to "
         "TINYMLAAS_NO_COMPARISON, which leaves only the self-test"
@@ -262,33 +304,33 @@ class Code(Enum):
         "buffer the readings, or set the port's compared_inferences to TINYMLAAS_NO_COMPARISON, "
         "which leaves only the self-test"
     )
-    SLOWER_WEIGHTS = (
+    SLOWER_WEIGHTS = _Warns(
         "an inference takes {ratio:.1f} times as long as with the module's own weights{where}: "
         "check that the firmware has the time"
     )
-    WEIGHTS_TOO_SLOW = (
+    WEIGHTS_TOO_SLOW = _Stops(
         "an inference would take {took_ms:.4g} ms, and the module was compiled for at most "
         "{limit_ms:.4g} ms; that is {ratio:.2f} times as long as with its own weights{where}: "
         "train again, or compile this model as a new module, which needs a firmware update"
     )
-    TIME_LIMIT_NOW_MISSED = (
+    TIME_LIMIT_NOW_MISSED = _Warns(
         "these weights are about as fast as the module's own, or faster, but today's timing model "
         "gives {took_ms:.4g} ms, more than the limit of {limit_ms:.4g} ms: measure it on a device"
     )
-    TIME_LIMIT_UNCHECKED = (
+    TIME_LIMIT_UNCHECKED = _Warns(
         "the module's limit of {limit_ms:.4g} ms was not checked with these weights, as nothing "
         "here counts its instructions: measure it on a device"
     )
-    WEIGHTS_BREAK_LIMIT = (
+    WEIGHTS_BREAK_LIMIT = _Stops(
         "with these weights the module breaks {limit}: {why}; train again, or give another limit"
     )
     WEIGHTS_MEASURED = "with the new weights: {figures}"
-    LIMIT_UNCHECKED = "{limit} was not checked with these weights: {why}"
-    LIMITS_NOT_RECORDED = (
+    LIMIT_UNCHECKED = _Warns("{limit} was not checked with these weights: {why}")
+    LIMITS_NOT_RECORDED = _Warns(
         "this module is of an earlier version, which did not record --min-accuracy, --limit, "
         "--max-error, --max-ram or --max-instructions: they are checked only if you give them again"
     )
-    MORE_STACK = (
+    MORE_STACK = _Warns(
         "these weights take {needed_bytes:,} B of stack, where the module's original weights take "
         "{module_bytes:,} B: check that the firmware has the room"
     )
@@ -297,37 +339,37 @@ class Code(Enum):
         "the module keeps the model's state ({names}) from one call to the next: call NAME_reset() "
         "between unrelated samples"
     )
-    MIXES_ROWS = (
+    MIXES_ROWS = _Warns(
         "the model mixes the rows of a batch, so one sample gets other answers than in training: "
         "if its input begins with the batch, set batch_first=True in its recurrent and attention "
         "layers, check each dim=0, and train it again"
     )
-    TIME_TAKEN_FOR_BATCH = (
+    TIME_TAKEN_FOR_BATCH = _Warns(
         "the model's {layer} takes a single step on {rows:,} independent rows: if these are steps "
         "of time, it was trained to mix the rows of a batch; set batch_first=True and train again"
     )
     # Notes on samples
-    AT_CHANCE = (
+    AT_CHANCE = _Warns(
         "{metric} is {value}, which is no better than chance: check that {check}, and that the "
         "samples are scaled as in training"
     )
-    OTHER_SCALE = (
+    OTHER_SCALE = _Warns(
         "the calibration samples have another scale than --data: their values typically reach "
         "{calibration:.3g}, and those of --data {data:.3g}; scale both as in training"
     )
-    LIKELY_LOSS = (
+    LIKELY_LOSS = _Warns(
         "quantising changes answers that the original gives with high confidence, and probably "
         "costs {points:.0f} points of accuracy: give labelled samples with --data to measure that"
     )
-    UNPROVEN_DAMAGE = (
+    UNPROVEN_DAMAGE = _Warns(
         "quantising has probably damaged the model: {change}; give samples with their true outputs "
         "with --data to measure that"
     )
-    DOUBTFUL_LOSS = (
+    DOUBTFUL_LOSS = _Warns(
         "the model may be damaged: {change}, which is too much, though chance may explain it; give "
         "samples of more recordings to be sure"
     )
-    TOO_SHORT_FOR_DRIFT = (
+    TOO_SHORT_FOR_DRIFT = _Warns(
         "the recording is too short to show drift: after half of its {calls:,} calls the model "
         "still remembers how it began, so the error may go on growing; give a recording that is as "
         "long as the device runs between resets"
@@ -337,25 +379,25 @@ class Code(Enum):
         "float, as with --int8-weights"
     )
     ABOUT_PLAIN_INT8 = "about the int8 model, which was not chosen: {warning}"
-    DATA_NOT_PLAYED = (
+    DATA_NOT_PLAYED = _Warns(
         "the loss was measured on the calibration samples only, because --data could not be played "
         "to the original model: {why}"
     )
-    ROWS_ARE_NO_RECORDING = (
+    ROWS_ARE_NO_RECORDING = _Warns(
         "the calibration samples were played in order, but their states show that they are not "
         "consecutive calls. So the loss may be wrong, and any labels were left out. Give a "
         "recording of the signal, without arrays for the state"
     )
     RECORDING_SHORTENED = "{name}: the loss was measured on {played:,} of its {calls:,} calls"
-    STATE_NOT_FED_BACK = (
+    STATE_NOT_FED_BACK = _Warns(
         "the loss was measured on single calls, but {pairs} looks like state, in which errors add "
         "up: compile the float model with --state and --calibration to measure that"
     )
-    THRESHOLD_NOT_TESTED = (
+    THRESHOLD_NOT_TESTED = _Warns(
         "cannot tell whether the limit on false alarms holds, as the threshold was set on the same "
         "samples: give other normal ones with --data"
     )
-    DOUBTFUL_LOGIT = (
+    DOUBTFUL_LOGIT = _Warns(
         "output {output!r} was taken for a logit, but a threshold of 0 separates its classes "
         "badly: if it was trained towards 0 and 1, --meaning score splits it at 0.5"
     )
@@ -370,7 +412,7 @@ class Code(Enum):
         "--rate {rate:g} is read as {rate:g} inferences a second; if it is the sensor's rate, add "
         "--stream, which is the number of new readings for each inference"
     )
-    RATE_NOT_CHECKED = "the rate was not checked{against}, since {why}"
+    RATE_NOT_CHECKED = _Warns("the rate was not checked{against}, since {why}")
     FEWER_SAMPLES_COMPARED = (
         "{source}: {samples:,} of its samples were compared with the reference, since a large "
         "model or a slow simulator gets fewer, to keep the check short"
@@ -378,39 +420,39 @@ class Code(Enum):
     SAMPLES_CUT = "{source}: only {which} {samples:,} samples were read; an array is read whole"
     COLUMNS_NOT_READ = "these columns were not read: {columns}"
     # Notes on training
-    MODULE_HOLDS_DATA = (
+    MODULE_HOLDS_DATA = _Warns(
         "the module's record holds some of its training data, such as rows, curves and the names "
         "of files: before you pass it on, train it again with tinymlaas 0.6.0 or later, also on "
         "a farm's scheduler"
     )
-    FEW_RECORDINGS = (
+    FEW_RECORDINGS = _Warns(
         "few recordings or windows of {classes}: the figures are uncertain with under {wanted} "
         "of each class, so record more"
     )
-    CLASS_FROM_ONE_GROUP = (
+    CLASS_FROM_ONE_GROUP = _Warns(
         "all of {classes} is from one person, machine or recording, so training and test data "
         "share that source: the figures may be far too good; record others, or name the groups"
     )
-    CLASS_PER_FILE = (
+    CLASS_PER_FILE = _Warns(
         "each class is one file, so the model may only tell these files apart; if they all show "
         "normal running, give --file-pattern '{{group}}' for an anomaly detector"
     )
-    LEVEL_TELLS_CLASS = (
+    LEVEL_TELLS_CLASS = _Warns(
         "the level of {columns} at the start and end of a recording is enough to tell its class. "
         "That is fine if the classes are steady states, such as postures or gases. If it comes "
         "from drift or from how the sensor was held, the model will fail on another day: record "
         "the classes again in mixed order{how}"
     )
-    BEYOND_KEPT_RANGE = (
+    BEYOND_KEPT_RANGE = _Warns(
         "{share:.0%} of the readings of {axis} are beyond the module's range of ±{limit:.4g}: give "
         "recordings in the units of its first training, or train a new module without --for"
     )
-    OTHER_MAGNITUDE = (
+    OTHER_MAGNITUDE = _Warns(
         "the readings of {axis} are {factor:.3g} times as large as in the module's training: if "
         "their unit differs from what devices give it, its answers there will be wrong"
     )
-    CLASS_NOT_TRAINED = "left out {classes}, of which there is nothing to train on"
-    CLASS_NOT_TESTED = "there is nothing to test {classes} with: record more"
+    CLASS_NOT_TRAINED = _Warns("left out {classes}, of which there is nothing to train on")
+    CLASS_NOT_TESTED = _Warns("there is nothing to test {classes} with: record more")
     DUPLICATES_ACROSS_SPLITS = (
         "{count:,} recordings or windows for training are in the test split too, and were left "
         "out of training"
@@ -428,26 +470,26 @@ class Code(Enum):
         "{count:,} takes, such as {file}, are near copies of takes in the test split, and were "
         "left out of training"
     )
-    NEAR_COPIES_ON_BOTH_SIDES = (
+    NEAR_COPIES_ON_BOTH_SIDES = _Warns(
         "most takes of {classes}, such as {file}, are near copies that cannot be kept out of the "
         "test: the figures may be far too good; give only the original takes"
     )
     TEST_COPIES_LEFT_OUT = (
         "the test split shares readings with {files}: these readings were left out of training"
     )
-    TEST_OVERLAPS_TRAINING = (
+    TEST_OVERLAPS_TRAINING = _Warns(
         "the test split shares readings with most of the training data, as in {files}: split by "
         "whole recordings, before you cut or copy them"
     )
-    CLOCK_IS_INPUT = (
+    CLOCK_IS_INPUT = _Warns(
         "a clock or counter is an input: {columns}. A device will have other values there: name "
         "only the sensors in --columns"
     )
-    GROUPS_ACROSS_SPLITS = (
+    GROUPS_ACROSS_SPLITS = _Warns(
         "the groups {groups} are in both the training and the test split: the figures on new "
         "people, machines or recordings may be lower"
     )
-    MANY_FALSE_ALARMS = (
+    MANY_FALSE_ALARMS = _Warns(
         "the detector raises an alarm for {share:.1%} of new normal windows, not the {wanted:.0%} "
         "that its threshold aims at: train it on more normal recordings, of all usual conditions"
     )
@@ -455,7 +497,7 @@ class Code(Enum):
         "the detector reports {events}, and takes {background} as background. "
         "To add classes to the background, use --background"
     )
-    NO_BACKGROUND = (
+    NO_BACKGROUND = _Warns(
         "there are no background recordings. {outcome} Record a few minutes of rest, and of all "
         "else that the sensor will meet, as a class 'background'; or name such classes with "
         "--background"
@@ -469,11 +511,11 @@ class Code(Enum):
         "lasting event, like a walk: a single hit finds it. If they hold several short events, "
         "save each as a take of its own"
     )
-    LOOKS_LIKE_TABLE = (
+    LOOKS_LIKE_TABLE = _Warns(
         "the rows were read as a signal, but successive ones are unrelated: if each row is a "
         "sample of its own, give --table"
     )
-    LOOKS_LIKE_VALUES = (
+    LOOKS_LIKE_VALUES = _Warns(
         "the {count:,} classes are numbers: to predict a quantity, give --regression its column"
     )
     UNEQUAL_TAKES = (
@@ -481,7 +523,7 @@ class Code(Enum):
         "were cut: otherwise the length would reveal the class. For a longer window, record longer "
         "takes of {name}"
     )
-    WINDOW_NOT_FILLED = (
+    WINDOW_NOT_FILLED = _Warns(
         "the window has {length:,} readings, but the longest recording of '{name}' has only "
         "{count:,}. A model would know that class by its padding, which a device never sees. "
         "Record longer ones, or train a new module with a shorter --window or with --stream"
@@ -491,11 +533,11 @@ class Code(Enum):
         "may cost accuracy. Full trees take {size:,} B: for those, train a new module with a "
         "larger --capacity and without --for"
     )
-    ANOMALIES_TOO_SHORT = (
+    ANOMALIES_TOO_SHORT = _Warns(
         "no anomaly lasts the {count:,} readings of a window, so none was tested: give a shorter "
         "--window"
     )
-    ANOMALIES_NOT_TESTED = (
+    ANOMALIES_NOT_TESTED = _Warns(
         "{count:,} of {total:,} anomalies have fewer than {least:,} readings, and were not tested. "
         "To test them, give a shorter --window"
     )
@@ -508,16 +550,16 @@ class Code(Enum):
         "readings at the rate of the recordings"
     )
     # Reasons
-    REQUEST_EXPIRED = (
+    REQUEST_EXPIRED = _Stops(
         "the request's AMQP expiration passed before a scheduler accepted it: send it again, with "
         "a longer expiration or none"
     )
-    ESTIMATED_TOO_LARGE = "needs {needed} {memory} of {available} (estimated)"
-    NO_CODE_GENERATOR = "no code generator for {core} (it has {known})"
-    NO_SAMPLES_TO_JUDGE = (
+    ESTIMATED_TOO_LARGE = _Stops("needs {needed} {memory} of {available} (estimated)")
+    NO_CODE_GENERATOR = _Stops("no code generator for {core} (it has {known})")
+    NO_SAMPLES_TO_JUDGE = _Stops(
         "its chip has its own arithmetic, and there are no samples to judge it: add --data"
     )
-    NEEDS_CALIBRATION = "quantises the model itself: add --calibration SAMPLES.npz"
+    NEEDS_CALIBRATION = _Stops("quantises the model itself: add --calibration SAMPLES.npz")
     COMPRESSED_AROUND_FLOATS = (
         "int8 would lose too much in these layers, so they stay in float: {layers}"
     )
@@ -534,7 +576,7 @@ class Code(Enum):
         "the features take about {share:.0%} of the time, and a smaller network does not reduce "
         "that part"
     )
-    CHOSEN_BY_DATA = (
+    CHOSEN_BY_DATA = _Warns(
         "{rejected} was tried first, but lost too much; this module was then chosen on the samples "
         "that also measure its loss, so that loss may be slightly underestimated"
     )
@@ -542,17 +584,17 @@ class Code(Enum):
         "{samples:,} samples of {file} were kept apart to measure the loss, in whole groups: "
         "{groups}"
     )
-    TOO_FEW_GROUPS = (
+    TOO_FEW_GROUPS = _Warns(
         "{file} has too few groups of each class to hold whole groups out: the loss on new groups "
         "may be higher; give other samples as --data"
     )
-    SHARED_GROUPS = (
+    SHARED_GROUPS = _Warns(
         "{calibration} and {data} both have the groups {groups}: if those are the same people, "
         "machines or recordings, the loss on new ones may be higher"
     )
     NOT_COMPRESSED = "the module is not compressed: {why}"
     NEAREST_MISS = "no module meets the limits; the nearest is {candidate}: {why}"
-    CANCELLED = "cancelled"
+    CANCELLED = _Stops("cancelled")
     # A job's progress; see `progress_codes` before you reword these
     CANDIDATE_FAILED = "{candidate}: failed: {why}"
     INPUTS_DONE = "{done:,} of {total:,} inputs done"
@@ -596,26 +638,26 @@ class Code(Enum):
 
 GENERAL_CODES = {
     "model-note": "How the model was read, and what was assumed.",
-    "quantisation-note": "A warning on the quantised model or its samples.",
+    "quantisation-note": _Warns("A warning on the quantised model or its samples."),
     "job-note": "Any other note on a job.",
     "run-note": "Any other note of `run` or `detect`, such as how the samples were read.",
-    "option-warning": "An option has no effect, or may be misread.",
+    "option-warning": _Warns("An option has no effect, or may be misread."),
     "candidate-note": "A remark on a module that was built, such as why it was not run.",
     "module-note": "A remark of `verify` or `image` on a module, its signatures or its run.",
     "data-set-note": "A remark of `inspect` on how a data set was read, or on what was left out.",
     "features-note": "A remark of `features` on the recordings or on the training code.",
     "board-note": "Why `fit` gave a board its verdict.",
     "plugin-note": "Why a test of `compilers check` failed or was skipped.",
-    "over-limit": "A candidate breaks a limit of the job.",
+    "over-limit": _Stops("A candidate breaks a limit of the job."),
     "not-run": "A candidate lost because it was not run, while another was.",
     "emulated": "A candidate lost because it computes integer layers in float.",
     "inexact": "A candidate lost because another one's outputs equal the reference's.",
     "outranked": "A candidate lost by the job's objective.",
     "chosen": "Why a candidate won.",
     "skipped": "A candidate was not built, because the race ended early.",
-    "too-large": "The module needs more flash or RAM than the board has or the job allows.",
-    "other-format": "The compiler does not read the model's format.",
-    "needs-int8": "The compiler reads the model only once it is quantised.",
+    "too-large": _Stops("The module needs more flash or RAM than the board has or the job allows."),
+    "other-format": _Stops("The compiler does not read the model's format."),
+    "needs-int8": _Stops("The compiler reads the model only once it is quantised."),
 }
 """The codes that `with_default_code` gives to messages which `Code` does not list."""
 

@@ -6,10 +6,12 @@ import importlib.util
 import json
 import os
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract import errors
+from tinymlaas.contract.codes import Message
 from tinymlaas.contract.errors import CompilerCrashed, NotInstalled, TinymlaasError
 from tinymlaas.system import extras
 from tinymlaas.system.broken_imports import BrokenImport, explain_broken_import
@@ -56,7 +58,14 @@ def encode(error: TinymlaasError) -> str:
     name, common = (
         next(k.__name__ for k in kinds if k in classes) for classes in (allowed, _COMMON)
     )
-    return json.dumps({"error": name, "common": common, "reasons": error.reasons[:_MAX_REASONS]})
+    reasons = error.reasons[:_MAX_REASONS]
+    # The caller's class gives its code to the other reasons.
+    codes = [
+        {"code": reason.code, "text": reason, "fields": reason.fields}
+        for reason in reasons
+        if isinstance(reason, Message) and reason.code != error.code
+    ]
+    return json.dumps({"error": name, "common": common, "reasons": reasons, "codes": codes})
 
 
 def encode_missing_library(module: str) -> str:
@@ -111,4 +120,21 @@ def decode(value: Any) -> TinymlaasError:
     kind = allowed.get(name) or allowed.get(str(fields.get("common")))
     if kind is None:
         return CompilerCrashed("the sandbox job ended with an error that cannot be read")
-    return kind(*(reasons[:_MAX_REASONS] or ["it gave no reason"]))
+    return kind(
+        *(_with_codes(reasons[:_MAX_REASONS], fields.get("codes")) or ["it gave no reason"])
+    )
+
+
+def _with_codes(reasons: list[str], codes: object) -> Sequence[str]:
+    """Return `reasons` with the `codes` that a job has reported, unless those are malformed."""
+    if not codes or not isinstance(codes, list):
+        return reasons
+    # Sandbox jobs import this module too, and some of them need no pydantic.
+    from tinymlaas.contract.coded_model import CodeEntry, attach_codes
+
+    try:
+        return attach_codes(
+            reasons, [CodeEntry.model_validate(code) for code in codes[:_MAX_REASONS]]
+        )
+    except ValueError:
+        return reasons

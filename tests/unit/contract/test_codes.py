@@ -27,6 +27,7 @@ from tinymlaas.contract.errors import Rejection, TooBigToAddress, UsageError
 from tinymlaas.contract.front_ends.feature_reports import FeatureCheck
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.levels import level_of
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.requests.spelling import HTTP
 from tinymlaas.contract.results.compiler_check import CompilerTest
@@ -35,13 +36,14 @@ from tinymlaas.contract.results.fit import BoardFit
 from tinymlaas.contract.results.image_report import ImageReport
 from tinymlaas.contract.results.report import CompileResult, VerifyReport
 from tinymlaas.contract.wire import MalformedMessage, parse
-from tinymlaas.sandbox import decoder, encoder
+from tinymlaas.sandbox import decoder, encoder, error_transfer
 
 CLOCK = Code.OTHER_CLOCK(actual_mhz=16.0, profile_mhz=64)
 ENTRY = {
     "code": "other-clock",
     "text": "the board ran at 16 MHz; its profile says 64 MHz",
     "fields": {"actual_mhz": 16.0, "profile_mhz": 64},
+    "level": "warns",
 }
 
 
@@ -65,10 +67,39 @@ def test_a_code_of_a_later_version_is_kept_and_a_malformed_one_refused() -> None
         read("no code")
 
 
+@pytest.mark.parametrize(
+    ("entry", "level"),
+    [
+        ({"code": "weak-check"}, "warns"),
+        ({"code": "usage-error"}, "stops"),
+        ({"code": "later", "level": "stops"}, "stops"),
+        ({"code": "later"}, "informs"),
+    ],
+)
+def test_another_versions_message_gets_its_codes_level_or_else_keeps_its_own(
+    entry: dict[str, str], level: str
+) -> None:
+    written = {"status": "done", "notes": ["x"], "codes": [{"text": "x", **entry}]}
+    result = parse(json.dumps(written).encode(), CompileResult)
+    assert level_of(result.notes[0]) == level
+    assert json.loads(result.model_dump_json())["codes"][0]["level"] == level
+
+
+def test_an_error_of_a_sandbox_job_keeps_the_codes_of_its_reasons() -> None:
+    report = json.loads(error_transfer.encode(UsageError("plain", CLOCK)))
+    reasons = error_transfer.decode(report).reasons
+    assert [code_of(reason) for reason in reasons] == ["usage-error", "other-clock"]
+    assert fields_of(reasons[1]) == ENTRY["fields"]
+    report["codes"][0]["code"] = "\x1b"
+    assert code_of(error_transfer.decode(report).reasons[1]) == "usage-error"
+
+
 def test_a_message_keeps_its_code_when_copied_or_returned_by_a_sandbox_job() -> None:
     (returned,) = decoder.decode(tuple[str, ...], encoder.encode([CLOCK]))
     for each in (returned, copy.deepcopy(CLOCK), pickle.loads(pickle.dumps(CLOCK))):
-        assert {"code": each.code, "text": each, "fields": each.fields} == ENTRY
+        assert {"code": each.code, "text": each, "fields": each.fields} | {
+            "level": level_of(each)
+        } == ENTRY
 
 
 @pytest.mark.parametrize("change", [{"code": "\x1b"}, {"text": "\ud800"}, {"fields": {"a": []}}])
@@ -157,7 +188,7 @@ def test_the_default_code_of_each_commands_report_is_documented(kind: type[Coded
 def test_a_report_gives_its_default_code_only_to_sentences_without_one() -> None:
     report = VerifyReport(signer="s", rerun=False, verification=None, remarks=("plain", CLOCK))
     assert json.loads(report.model_dump_json())["codes"] == [
-        {"code": "module-note", "text": "plain", "fields": {}},
+        {"code": "module-note", "text": "plain", "fields": {}, "level": "informs"},
         ENTRY,
     ]
 

@@ -275,7 +275,7 @@ def test_api_error_is_not_reported_as_a_failed_job(
     http = Http(served(Mock(status=Mock(side_effect=error))), ACME)
     body = {"error": code, "status": "error", "reasons": ["x"], "retryable": status == 503}
     kind = "retryable-failure" if status == 503 else "store-error"
-    codes = [{"code": kind, "text": "x", "fields": {}}]
+    codes = [{"code": kind, "text": "x", "fields": {}, "level": "stops"}]
     assert http("GET", "/v1/jobs/a", status).json() == body | {"codes": codes}
     earlier = {"User-Agent": "tinymlaas/0.2.0", "Accept": None}  # reads a job's states only
     assert http.session.get(f"{http.url}/v1/jobs/a", headers=earlier).json()["status"] == "failed"
