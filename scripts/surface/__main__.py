@@ -1,5 +1,6 @@
-"""Compare what this tree offers to programs with the released list; additions pass.
+"""Compare what this tree offers to programs with what the last release's manual showed.
 
+Additions pass, and so do the breaks that the changelog declares.
 The exit status is 1 if something is gone or incompatible, 2 if the tree cannot be read.
 """
 
@@ -13,7 +14,9 @@ from pathlib import Path
 
 from scripts import commits
 from scripts.surface import commands, firmware, python, wire
-from scripts.surface.listing import Surface, breaks, merged, written
+from scripts.surface.changelog import find_undeclared
+from scripts.surface.listing import Surface, breaks, written
+from scripts.surface.manual import read_shown_names, select_shown
 from scripts.surface.tree import Tree
 
 RELEASED = Path(__file__).with_name("released.json")
@@ -34,24 +37,40 @@ def read(root: Path, released: Surface) -> Surface:
         return {reader.__name__: reader(tree) for reader in _READERS}
 
 
+def record(commit: str) -> None:
+    """Replace the list with what the manual of `commit` shows."""
+    with commits.tree_of(commit) as root:
+        shown_names = read_shown_names(root)
+        surface = {name: select_shown(part, shown_names) for name, part in read(root, {}).items()}
+    surface["python"] = python.drop_unreachable_classes(surface["python"])
+    RELEASED.write_text(written(sys.modules["tinymlaas"].__version__, surface), encoding="utf-8")
+
+
+def compare() -> int:
+    """Print the breaks that the changelog does not declare, and return their number."""
+    listing = json.loads(RELEASED.read_bytes())
+    release = listing["release"]
+    all_breaks = breaks(listing["surface"], read(commits.ROOT, listing["surface"]))
+    changelog = (commits.ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    lines = find_undeclared(all_breaks, changelog, release)
+    summary = f"{len(all_breaks)} breaks of {release}, {len(lines)} without a step in the changelog"
+    print(*lines, summary, sep="\n")
+    return len(lines)
+
+
 def main() -> int:
     """Compare, or record a release; return the exit status."""
     parser = argparse.ArgumentParser(prog="python -m scripts.surface", description=__doc__)
-    parser.add_argument("--record", metavar="COMMIT", help="add a release to the list")
-    asked = parser.parse_args()
-    released = json.loads(RELEASED.read_bytes())
+    parser.add_argument("--record", metavar="COMMIT", help="replace the list with this release's")
+    arguments = parser.parse_args()
     try:
-        if asked.record:
-            with commits.tree_of(asked.record) as root:
-                RELEASED.write_text(written(merged(released, read(root, {}))), encoding="utf-8")
+        if arguments.record:
+            record(arguments.record)
             return 0
-        lines = breaks(released, read(commits.ROOT, released))
+        return int(compare() > 0)
     except commits.Failed as error:
         print(f"error: {error}", file=sys.stderr)
         return 2
-    total = sum(map(len, released.values()))
-    print(*lines, f"{len(lines)} incompatible changes to {total:,} released things", sep="\n")
-    return int(bool(lines))
 
 
 if __name__ == "__main__":

@@ -20,7 +20,6 @@ from scripts.surface.tree import Tree
 
 _PROGRAMS = (
     *(f"tinymlaas.{name}" for name in ("scheduler", "workers", "devices", "signer")),
-    *("scheduler", "workers"),
     *(f"deploy.{name}" for name in ("secrets", "chart", "set_images", "check", "generate")),
 )
 _OPTION = re.compile(r"--[\w-]+")
@@ -98,18 +97,6 @@ def names(tree: Tree) -> Part:
         for option, values in about["options"].items():
             found[f"compiler {about['name']} :: {option}"] = {"accepts": sorted(values)}
     released = tree.released.get("names", {})
-    # Not at the top: whichever tinymlaas is imported first is the one that is read.
-    from tinymlaas.contract.compiler_names import compilers_of, is_former_compiler_name
-
-    # An order with a former name of our compiler has its options too, and its former kernels.
-    for name in (each["description"]["name"] for each in installed):
-        for other in compilers_of(name)[1:]:
-            options = {k: v for k, v in found.items() if k.startswith(f"compiler {other} :: ")}
-            found = {k.replace(other, name, 1): v for k, v in options.items()} | found
-        before = released.get(f"compiler {name}", {}).get("accepts", ())
-        found[f"compiler {name}"]["accepts"] += [
-            k for k in before if is_former_compiler_name(f"{name}/{k}")
-        ]
     # These are listed only where their libraries are installed.
     for name in (*listed["unavailable"], *listed.get("not_installed", ())):
         found |= {k: v for k, v in released.items() if k.split(" :: ")[0] == f"compiler {name}"}

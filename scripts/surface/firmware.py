@@ -40,7 +40,7 @@ def module(tree: Tree) -> Part:
     """Return what the header of the digits' module declares, and the files that it comes as."""
     model = tree.root / "examples/digits/digits_int8.tflite"
     board = "nucleo-l4r5zi"
-    options = ("--board", board, "--name", "net", "--compiler", "cmsis-nn", "--first", "--json")
+    options = ("--board", board, "--name", "net", "--compiler", "native", "--first", "--json")
     path = json.loads(tree.tinymlaas("compile", model, *options, "--export", _SYSTEMS))["module"]
     with zipfile.ZipFile(tree.home / path) as archive:
         found = _declared("net.h", archive.read("include/net.h").decode())

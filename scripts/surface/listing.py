@@ -28,33 +28,25 @@ def plain(value: Any) -> Any:
     return str(value) if isinstance(value, Path) else "an object"
 
 
-def written(surface: Surface) -> str:
+def written(release: str, surface: Surface) -> str:
     """Return JSON with a line for each thing, so that its diffs can be read."""
 
     def lines(part: Part) -> str:
         pairs = sorted(part.items())
         return ",\n".join(f" {json.dumps(k)}: {json.dumps(v, sort_keys=True)}" for k, v in pairs)
 
-    parts = (f"{json.dumps(name)}: {{\n{lines(part)}\n}}" for name, part in surface.items())
-    return "{" + ",\n".join(parts) + "}\n"
+    parts = ",\n".join(
+        f"{json.dumps(name)}: {{\n{lines(part)}\n}}" for name, part in surface.items()
+    )
+    return f'{{"release": {json.dumps(release)}, "surface": {{\n{parts}}}}}\n'
 
 
-def merged(old: Surface, new: Surface) -> Surface:
-    """Return the list of all releases: `new`, and what only the releases before it offered.
-
-    A name that the manual no longer shows must still work for the programs that use it.
-    """
-    parts = {name: old.get(name, {}) | part for name, part in new.items()}
-    for part_name, part in parts.items():
-        for name, before in old.get(part_name, {}).items():
-            for fact in before.keys() & set(_MAY_GROW):
-                now = part[name].get(fact, [])
-                if set(before[fact]) <= set(now):
-                    continue
-                # A type that was renamed stays in the list under its first name.
-                kept = before[fact] if fact == "types" else sorted({*before[fact], *now})
-                part[name] = part[name] | {fact: kept}
-    return parts
+def owner_of(name: str) -> str:
+    """Return the command, function or field that `name` is a part of; empty if there is none."""
+    if name.endswith(("[]", "{}")):
+        return name[:-2]
+    owner, _, field = name.rpartition(" :: ")
+    return f"{owner} :: {field.rpartition('.')[0]}" if owner and "." in field else owner
 
 
 def breaks(old: Surface, new: Surface) -> list[str]:
@@ -75,9 +67,7 @@ def _breaks(old: Part, new: Part) -> Iterator[str]:
             gone += tuple(name + sign for sign in " .[{")
             yield f"{name} is gone"
     for name in sorted(new.keys() - old.keys()):
-        owner, _, field = name.rpartition(" :: ")
-        parent = f"{owner} :: {field.rpartition('.')[0]}" if "." in field else owner
-        if new[name].get("required") and parent in old:
+        if new[name].get("required") and owner_of(name) in old:
             yield f"{name} is new, and required"
 
 

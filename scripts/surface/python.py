@@ -1,4 +1,4 @@
-"""Reads the Python names that are exported, documented, or imported by an example.
+"""Reads the Python names that `tinymlaas` exports.
 
 The data types in their signatures are offered too, with their members. Such a type keeps the name
 that the released list has for it, so a class that nobody can have imported may be renamed.
@@ -12,8 +12,6 @@ import importlib
 import inspect
 import re
 import sys
-import warnings
-from collections.abc import Iterator
 from typing import Any
 
 from pydantic import BaseModel
@@ -21,59 +19,32 @@ from pydantic import BaseModel
 from scripts.surface.listing import Part, plain
 from scripts.surface.tree import Tree
 
-_EXPORTING = ("tinymlaas", "tinymlaas.client")
-# The manual names these in its prose, where no import shows them.
-_IN_PROSE = (
-    *(f"tinymlaas:{name}" for name in ("Client", "compile", "RolloutPlan", "__version__")),
-    *(f"tinymlaas.contract.errors:{name}" for name in ("Rejection", "UsageError", "StoreError")),
-    "tinymlaas.contract.errors:VerificationError",
-    "tinymlaas.broker.errors:BrokerUnavailable",
-    "tinymlaas.storage.port:StoreUnavailable",
-    "tinymlaas.client.fleet:Fleet",
-)
-_FOR_CONTRIBUTORS = ("how-it-works.md", "add-an-operator.md")
 _MADE_BY_THE_CLIENT = ("class Job.__init__", "class Fleet.__init__")
 _IMPLEMENTED_BY_USERS = ("Progress",)
 _PROTOCOL = ("__init__", "__enter__", "__exit__", "__iter__")
 
 
 def python(tree: Tree) -> Part:
-    """Return the names as ``module:name``, and their classes as ``class Name``."""
-    released = tree.released.get("python", {})
-    names = {name for name in released if ":" in name and " " not in name} or set(_offered(tree))
-    reader = _Reader(released)
-    for name in sorted(names):
-        try:
-            value = _imported(name)
-        except ImportError:
-            continue
-        reader.thing(name, value)
+    """Return the names as ``tinymlaas:name``, and their classes as ``class Name``."""
+    package = importlib.import_module("tinymlaas")
+    reader = _Reader(tree.released.get("python", {}))
+    for name in sorted((*package.__all__, "__version__")):
+        reader.thing(f"tinymlaas:{name}", getattr(package, name))
     return reader.found
 
 
-def _offered(tree: Tree) -> Iterator[str]:
-    yield from _IN_PROSE
-    for module in _EXPORTING:
-        exported = getattr(importlib.import_module(module), "__all__", ())
-        yield from (f"{module}:{name}" for name in exported)
-    pages = [page for page in tree.root.glob("docs/*.md") if page.name not in _FOR_CONTRIBUTORS]
-    for path in (tree.root / "README.md", *pages, *tree.root.glob("examples/**/*.py")):
-        text = path.read_text(encoding="utf-8")
-        for module, line in re.findall(r"from (tinymlaas[\w.]*) import ([\w, ]+)", text):
-            for words in filter(None, map(str.split, line.split(","))):
-                yield (name := f"{module}:{words[0]}")
-                if inspect.ismodule(_imported(name)):
-                    used = re.findall(rf"(?<![\w.]){words[-1]}\.(\w+)\(", text)
-                    yield from (f"{module}.{words[0]}:{each}" for each in used)
-
-
-def _imported(name: str) -> Any:
-    module, _, attribute = name.partition(":")
-    with warnings.catch_warnings(action="ignore"):  # what is retired still works
-        parent = importlib.import_module(module)
-        if hasattr(parent, attribute):
-            return getattr(parent, attribute)
-        return importlib.import_module(f"{module}.{attribute}")
+def drop_unreachable_classes(part: Part) -> Part:
+    """Return `part` without the classes that none of its exported names leads to."""
+    reachable: Part = {}
+    pending = [name for name in part if not name.startswith("class ")]
+    while pending:
+        name = pending.pop()
+        if name in reachable:
+            continue
+        reachable[name] = part[name]
+        classes = {f"class {kind}" for kind in part[name].get("types", ())}
+        pending += [member for member in part if member.partition(".")[0] in classes]
+    return reachable
 
 
 @dataclasses.dataclass
@@ -101,9 +72,6 @@ class _Reader:
             self.found[owner]["types"] = list(by_name)
         for name, kind in by_name.items():
             self._class(f"class {name}", kind)
-        for kind in classes:  # a later release may have listed a renamed type under its new name
-            if (own := f"class {kind.__name__}") in self.released:
-                self._class(own, kind)
 
     def _class(self, name: str, kind: Any) -> None:
         # An enumeration may share its name with another class, as their entries do not overlap.

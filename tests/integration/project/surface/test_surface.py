@@ -1,4 +1,4 @@
-"""What a release offered to programs is still there; and the comparison would notice if not."""
+"""What the last release's manual showed is still there, or the changelog has a step for it."""
 
 from __future__ import annotations
 
@@ -11,10 +11,12 @@ from pathlib import Path
 import pytest
 
 from scripts.surface.__main__ import RELEASED
-from scripts.surface.listing import breaks, merged
+from scripts.surface.changelog import find_undeclared
+from scripts.surface.listing import breaks
+from scripts.surface.manual import read_shown_names, select_shown
 from tests.support.project import project
 
-OLD = json.loads(RELEASED.read_bytes())
+OLD = json.loads(RELEASED.read_bytes())["surface"]
 
 
 def compared(root: Path) -> tuple[int, list[str]]:
@@ -24,7 +26,7 @@ def compared(root: Path) -> tuple[int, list[str]]:
     return done.returncode, done.stdout.splitlines()[:-1]
 
 
-def test_every_released_api_item_is_still_offered() -> None:
+def test_every_break_of_the_last_release_has_a_step_in_the_changelog() -> None:
     assert compared(project.ROOT) == (0, [])
 
 
@@ -35,11 +37,41 @@ def test_api_removal_is_reported_once(part: str) -> None:
     assert breaks(OLD, new) == [f"{part}: {name} is gone"]
 
 
-def test_recording_a_release_keeps_what_earlier_ones_offered() -> None:
-    old = {"names": {"dropped": {}, "both": {"accepts": ["a", "b"], "maximum": 1}}}
-    new = {"names": {"added": {}, "both": {"accepts": ["b", "c"], "maximum": 2}}}
-    both = {"accepts": ["a", "b", "c"], "maximum": 2}
-    assert merged(old, new) == {"names": {"dropped": {}, "added": {}, "both": both}}
+def test_only_what_the_manual_shows_is_recorded(tmp_path: Path) -> None:
+    (tmp_path / "docs/reference").mkdir(parents=True)
+    (tmp_path / "README.md").write_text(
+        "Run `tool --shown`, with no secret.\n```c\nkws_run();\n```"
+    )
+    (tmp_path / "docs/reference/upgrades.md").write_text("Once there was `--former`.")
+    shown = {
+        "tool": {},
+        "tool :: --shown": {},
+        "tool :: --must": {"required": True},
+        "net_run()": {},
+    }
+    hidden = {"tool :: --former": {}, "secret": {}, "secret :: --shown": {}, "net_step()": {}}
+    assert select_shown(shown | hidden, read_shown_names(tmp_path)) == shown
+
+
+_STEP = "- Write `--new` for `--old`.\n  <!-- breaks commands: tinymlaas * :: --old is gone -->\n"
+
+
+@pytest.mark.parametrize(
+    ("changelog", "is_declared"),
+    [
+        (f"\n## 2.0\n\n**What you must do**\n\n- Another step.\n{_STEP}\n## 1.0\n", True),
+        (f"\n## 2.0\n\n**What you must do**\n\n**Changed**\n\n{_STEP}\n## 1.0\n", False),
+        (f"\n## 2.0\n\n## 1.0\n\n**What you must do**\n\n{_STEP}", False),
+        ("\n## 2.0\n\n**What you must do**\n\n- <!-- breaks * -->\n\n## 1.0\n", False),
+    ],
+    ids=["step", "no step", "earlier release", "step without text"],
+)
+def test_a_break_passes_only_with_a_step_of_a_newer_release(
+    changelog: str, is_declared: bool
+) -> None:
+    old, other = (f"commands: tinymlaas fit :: {option} is gone" for option in ("--old", "--other"))
+    expected = [other] if is_declared else [old, other]
+    assert find_undeclared([old, other], changelog, "1.0") == expected
 
 
 _COMPILE, _ORDER = "tinymlaas:compile", OLD["python"]["tinymlaas:compile"]["order"]
