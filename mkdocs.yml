@@ -36,7 +36,6 @@ plugins:
       lang: en
 
 # Adds what lies outside docs/: CHANGELOG.md, and each source file that a page links to.
-# It also writes a redirect for each page that has moved.
 hooks:
   - scripts/docs_hook.py
 

@@ -29,13 +29,13 @@ LOGS = {
 }
 SOUNDS = 300
 FARM_FILES = 49_996  # with four folders, as many as a farm unpacks
-# These names of the modules work in every release.
 TIMER = """
 import sys, time
 from tinymlaas.contract.job.training import Training
-from tinymlaas.samples.readers.given_recordings import read_for_training, read_recordings
-from tinymlaas.samples.readers.recording_reader import ReadOptions
-for read, more in ((read_for_training, [Training()]), (read_recordings, [])):
+from tinymlaas.samples.readers.training_sets import given_recordings
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+readers = (given_recordings.read_for_training, given_recordings.read_recordings)
+for read, more in zip(readers, ([Training()], [])):
     times = []
     for _ in range(3):
         start = time.process_time()

@@ -1,6 +1,4 @@
 """The scheduler: plans compile jobs, sends tasks to workers and picks the best candidate."""
 
 if __name__ == "scheduler":  # in a clone, Python finds this folder under two names
-    from importlib import import_module
-
-    import_module("tinymlaas.former_names").alias_package(__name__)
+    raise ImportError("import tinymlaas.scheduler: this name would load a second copy")

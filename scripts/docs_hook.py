@@ -3,7 +3,6 @@
 CHANGELOG.md is a page of its own. Each other file or folder of the repository that a page links to
 becomes a page below `source/`, for a reader of the site may have no checkout.
 Links are written for the repository, as GitHub and an editor show them, and are rewritten here.
-The address of a page that was renamed or merged redirects to its new place.
 """
 
 from __future__ import annotations
@@ -26,40 +25,6 @@ LANGUAGES = {
     **{".py": "python", ".js": "javascript", ".mjs": "javascript", ".go": "go", ".c": "c"},
     **{".json": "json", ".yaml": "yaml", ".yml": "yaml", ".toml": "toml", ".sh": "bash"},
 }
-# Addresses that have been published: the old page, and the page that has its content.
-MOVED = {
-    "motion": "train",
-    "ethos-u": "accelerators",
-    "gpu": "accelerators",
-    "fpga": "accelerators",
-    "xmos": "accelerators",
-    "k230": "accelerators",
-    "agent": "device-agent",
-    "clusters": "kubernetes-components",
-    "compile": "compile-a-model",
-    "compiler": "native-compiler",
-    "compilers": "choose-a-compiler",
-    "decision-trees": "classical-models",
-    "doctor": "troubleshooting",
-    "image-format": "device-image-format",
-    "images": "container-images",
-    "reference/accelerators": "accelerators",
-    "reference/compression": "compression",
-    "speed": "time-and-energy",
-    "trees": "classical-models",
-    "vendor-trees": "choose-a-compiler",
-}
-# The script keeps the link's #fragment; the refresh serves browsers without JavaScript.
-_REDIRECT = """<!doctype html>
-<html lang="en">
-<meta charset="utf-8">
-<title>This page has moved</title>
-<link rel="canonical" href="{page}">
-<script>location.replace("{page}" + location.hash)</script>
-<meta http-equiv="refresh" content="0; url={page}">
-<p>This page has moved to <a href="{page}">{page}</a>.</p>
-</html>
-"""
 _LINK = re.compile(r"(?P<before>\]\()(?P<target>[^)\s#]+)(?P<rest>#[^)\s]*)?(?P<after>\))")
 _FENCE = re.compile(r"^ *(```|~~~).*?^ *\1", re.MULTILINE | re.DOTALL)
 
@@ -100,15 +65,6 @@ def on_page_markdown(markdown: str, *, page: Page, config: MkDocsConfig, files: 
         return f"{link['before']}{target}{link['rest'] or ''}{link['after']}"
 
     return _outside_of_fences(markdown, lambda text: _LINK.sub(turned, text))
-
-
-def on_post_build(config: MkDocsConfig) -> None:
-    """Write a redirect into the built site for each page that has moved."""
-    for old, new in MOVED.items():
-        file = Path(config.site_dir) / f"{old}.html"
-        file.parent.mkdir(exist_ok=True)
-        page = posixpath.relpath(f"{new}.html", posixpath.dirname(old) or ".")
-        file.write_text(_REDIRECT.format(page=page), encoding="utf-8")
 
 
 def repository_path(uri: str) -> str:

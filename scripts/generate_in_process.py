@@ -16,15 +16,13 @@ from unittest.mock import patch
 
 import jinja2
 
-# The former names, which earlier trees have too.
-from tinymlaas.contract.compiler import CompileTask  # type: ignore[import-not-found]
-from tinymlaas.workers.build.stream_inspection import add_stream_summary  # type: ignore[import-not-found]
-
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog, xtensa
-from tinymlaas.workers.build import quantised_model  # type: ignore[attr-defined]  # a former name
+from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
+from tinymlaas.workers.build.models import quantised_model
 from tinymlaas.workers.compilers.native import plugin
 
 LOADED_TEMPLATES = "loaded templates.txt"
@@ -77,9 +75,9 @@ def _compile(task: CompileTask, model: bytes, stem: Path) -> None:
 
 
 def _quantise(model: bytes, samples: Path, out: Path) -> None:
-    # In 0.5 and before, the class is called `Request`.
-    request_class = getattr(quantised_model, "QuantisationRequest", None) or quantised_model.Request
-    request = request_class(model, "model.onnx", samples.read_bytes(), samples.name)
+    request = quantised_model.QuantisationRequest(
+        model, "model.onnx", samples.read_bytes(), samples.name
+    )
     try:
         (out / "int8.tflite").write_bytes(quantised_model.quantise(request, out).model)
     except Rejection as error:

@@ -56,10 +56,7 @@ COSTLY_UNIT_FILES = {
     "module": "archive_layout",
     "observability": "logs tracing",
     "observability/metrics": "*",
-    "project": (
-        "browser_lookup docs extras former_names layers moved_modules packages parallel_runs setup "
-        "skips test_run users_packages"
-    ),
+    "project": "browser_lookup docs extras layers packages parallel_runs setup skips test_run",
     "reports": "render_catalog",
     "samples/features": "diagnosis libraries motion_axes variants",
     "samples/readers": "array_layout copies logs role_rules tables whole_data_set",

@@ -148,7 +148,6 @@ _FEATURE_MODULES = (
     "tinymlaas.inputs.data_set_summary",
 )
 
-_FORMER_NAMES = "tinymlaas.former_names"
 # In a clone these are links to folders beside this one.
 _LINKED_PACKAGES = tuple(
     f"tinymlaas.{name}" for name in ("broker", "scheduler", "storage", "workers")
@@ -171,21 +170,17 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-class _FallbackFinder:
-    """An import hook of last resort, for the module names of earlier releases and for links."""
+class _LinkedPackageFinder:
+    """Finds the linked folders where Git for Windows has checked their links out as text files."""
 
     @staticmethod
     def find_spec(name: str, *_: object) -> object:
-        if name in _LINKED_PACKAGES:  # Git for Windows checks a link out as a text file
-            from importlib.machinery import PathFinder
-            from os.path import dirname
-
-            return PathFinder.find_spec(name, [dirname(__path__[0])])
-        if not name.startswith(("tinymlaas.", "workers.")) or name.startswith(_FORMER_NAMES):
+        if name not in _LINKED_PACKAGES:
             return None
-        from importlib import import_module
+        from importlib.machinery import PathFinder
+        from os.path import dirname
 
-        return import_module(_FORMER_NAMES).find_spec(name)
+        return PathFinder.find_spec(name, [dirname(__path__[0])])
 
 
-sys.meta_path.append(_FallbackFinder)  # type: ignore[arg-type]
+sys.meta_path.append(_LinkedPackageFinder)  # type: ignore[arg-type]

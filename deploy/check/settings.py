@@ -45,10 +45,7 @@ def is_ours(container: Mapping[str, Any]) -> bool:
 
 
 def module(container: Mapping[str, Any]) -> str:
-    """Return which of our programs it runs: ``scheduler``, ``workers`` or ``signer``.
-
-    ``python -m scheduler`` and ``python -m tinymlaas.scheduler`` are the same program.
-    """
+    """Return which of our programs it runs: ``scheduler``, ``workers`` or ``signer``."""
     if not is_ours(container):
         return ""
     return str((container.get("command") or ["", "", ""])[2]).removeprefix("tinymlaas.")

@@ -1,7 +1,5 @@
 """The Python client of a compile farm: ``from tinymlaas import Client``."""
 
-from typing import TYPE_CHECKING
-
 from tinymlaas.client.client import Client
 from tinymlaas.client.job_client import Job
 from tinymlaas.contract.client_errors import (
@@ -18,11 +16,6 @@ from tinymlaas.contract.client_errors import (
 )
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
 
-if TYPE_CHECKING:
-    from tinymlaas.client.orders import Wish
-else:
-    from tinymlaas.client.orders import __getattr__  # noqa: F401 - warns of Wish
-
 __all__ = [
     "Client",
     "FarmBusy",
@@ -38,5 +31,4 @@ __all__ = [
     "UnknownDevice",
     "UnknownJob",
     "UnknownRollout",
-    "Wish",
 ]

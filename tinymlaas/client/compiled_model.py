@@ -112,8 +112,7 @@ class ModuleReport(CandidateReport):
             )
         path = self._module.with_suffix(".html") if file is None else Path(file)
         check_report_path(path, "file")
-        # A report that an earlier version has pickled has no archive.
-        write_file(path, self._job.render_report(getattr(self, "_archive", None)))
+        write_file(path, self._job.render_report(self._archive))
         return path
 
     def __eq__(self, other: object) -> bool:
@@ -340,7 +339,6 @@ class CompiledModel:
     # IPython calls these two: https://ipython.readthedocs.io/en/stable/config/integrating.html
 
     def _repr_html_(self) -> str | None:
-        # An object that an earlier version has pickled has no content.
         return None if self._content is None else self._describe().to_html()
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:

@@ -15,7 +15,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from pydantic import ValidationError
 
@@ -472,15 +472,3 @@ def deadline_seconds(options: Options) -> float | None:
     if deadline <= timedelta():
         raise UsageError("the deadline must be in the future")
     return deadline.total_seconds()
-
-
-if TYPE_CHECKING:
-    Wish = Options
-else:
-
-    def __getattr__(name: str) -> object:
-        """Return `Options` under its deprecated name `Wish`, with a warning."""
-        if name != "Wish":
-            raise AttributeError(name)
-        warnings.warn("Wish is retired: use tinymlaas.Options", DeprecationWarning, stacklevel=2)
-        return Options

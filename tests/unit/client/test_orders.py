@@ -186,12 +186,6 @@ def test_help_shows_every_option(function) -> None:
     assert set(OPTIONS) < set(inspect.signature(function).parameters)
 
 
-def test_deprecated_wish_alias_of_options_warns() -> None:
-    with pytest.warns(DeprecationWarning, match="use tinymlaas.Options"):
-        from tinymlaas.client import Wish
-    assert Wish("host", None, "kws") == Options(board="host", name="kws")
-
-
 def test_out_of_range_deadline_is_clamped_to_the_far_future() -> None:
     order, _ = make_farm_order("a", b"m", Options(board="host", deadline=timedelta.max))
     seconds = deadline_seconds(Options(deadline=timedelta.max))

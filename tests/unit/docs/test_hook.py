@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
-from scripts import docs_hook, docs_links
+from scripts import docs_hook
 
 
 def turned(uri: str, markdown: str) -> str:
@@ -53,16 +52,3 @@ def test_navigation_folder_expands_to_its_pages() -> None:
     index, decisions = docs_hook.on_config(config).nav
     assert index == "index.md"
     assert decisions["Decisions"][:2] == ["adr/index.md", "adr/0001-record-decisions.md"]
-
-
-@pytest.mark.parametrize(("old", "new"), docs_hook.MOVED.items())
-def test_a_moved_page_redirects_to_one_that_exists(tmp_path: Path, old: str, new: str) -> None:
-    config: Any = SimpleNamespace(site_dir=str(tmp_path))
-    docs_hook.on_post_build(config)
-    redirect = (tmp_path / f"{old}.html").read_text(encoding="utf-8")
-    link = "../" * old.count("/") + f"{new}.html"
-    assert f'location.replace("{link}" + location.hash)' in redirect
-    assert f'content="0; url={link}"' in redirect
-    assert (docs_hook.ROOT / "docs" / f"{new}.md").is_file()
-    assert not (docs_hook.ROOT / "docs" / f"{old}.md").exists(), "the redirect would replace it"
-    assert f"{old}.html: {link}: no such page" in docs_links.site_faults(tmp_path)

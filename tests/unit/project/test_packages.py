@@ -13,9 +13,6 @@ import pytest
 
 from tests.support.project.project import ROOT, copy, packages, tracked
 
-# Modules at the top of the wheel beside `tinymlaas`: `python -m scheduler` and `python -m workers`.
-DOORS = {"scheduler.py", "workers.py"}
-
 
 def test_no_other_distribution_provides_our_package() -> None:
     assert set(packages_distributions().get("tinymlaas", [])) <= {"tinymlaas"}
@@ -27,6 +24,13 @@ def test_our_packages_are_imported_from_here(package: str) -> None:
     assert Path(import_module(name).__path__[0]).resolve() == ROOT / package
 
 
+@pytest.mark.parametrize("package", sorted(set(packages()) - {"tinymlaas"}))
+def test_a_clone_refuses_to_load_a_second_copy_of_a_linked_folder(package: str) -> None:
+    command = [sys.executable, "-c", f"import {package}"]
+    attempt = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+    assert f"ImportError: import tinymlaas.{package}: " in attempt.stderr
+
+
 @pytest.mark.parametrize("links", [True, False])
 def test_the_wheel_holds_every_tracked_file_and_nothing_else(tmp_path: Path, links: bool) -> None:
     expected = tracked(*packages())
@@ -34,7 +38,6 @@ def test_the_wheel_holds_every_tracked_file_and_nothing_else(tmp_path: Path, lin
         (path if path.parts[0] == "tinymlaas" else Path("tinymlaas", path)).as_posix()
         for path in expected
         if not (ROOT / path).is_symlink()
-        and not (path.parent.name == "former_names" and path.name in DOORS)
     }
     rest = [Path(name) for name in ("pyproject.toml", "README.md", "LICENSE", ".gitignore")]
     project = copy([*expected, *rest], tmp_path / "project")
@@ -50,6 +53,6 @@ def test_the_wheel_holds_every_tracked_file_and_nothing_else(tmp_path: Path, lin
     )
     (wheel,) = (tmp_path / "out").glob("*.whl")
     names = [name for name in zipfile.ZipFile(wheel).namelist() if ".dist-info/" not in name]
-    assert sorted(names) == sorted(installed | DOORS)
+    assert sorted(names) == sorted(installed)
     kinds = {Path(name).suffix for name in names}
     assert {".py", ".toml", ".json", ".c", ".h"} <= kinds, "data files are missing"

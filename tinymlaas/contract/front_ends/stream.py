@@ -107,11 +107,6 @@ class Stream(Model):
         ]
 
     @property
-    def given(self) -> list[int]:
-        """The former name of `input_positions`."""
-        return self.input_positions
-
-    @property
     def shown(self) -> list[int]:
         """The positions of the model's outputs that the module exposes: all but the state."""
         return [

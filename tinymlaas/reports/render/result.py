@@ -16,7 +16,6 @@ from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.quoting import command_line
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.reports.report_text import calls_users_cmsis_nn
-from tinymlaas.reports.summary import brief as brief  # noqa: PLC0414 - its released place
 from tinymlaas.targets import catalog
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families

@@ -15,7 +15,7 @@ from tests.support.compiler.operators.schema import Model, T
 from tinymlaas.compiler import estimate
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.emit.layer_list import layer_list
-from tinymlaas.compiler.memory import schedule, taps
+from tinymlaas.compiler.memory import debug_copies, schedule
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
 from tinymlaas.workers.compilers.native.compile_model import build
@@ -65,7 +65,8 @@ def test_the_result_of_a_chain_is_named_by_its_first_and_last_operator() -> None
         with_debug_copies=True,
     )
     first, *_, last = max((cascade.steps for cascade in cascades(least)), key=len)
-    names = [tap.operator for tap in taps.describe_debug_copies(least.module.kept, least.program)]
+    taps = debug_copies.describe_debug_copies(least.module.kept, least.program)
+    names = [tap.operator for tap in taps]
     assert f"{first.origin} to {last.origin.split()[0]}" in names
 
 
