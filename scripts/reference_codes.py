@@ -21,12 +21,12 @@ In `--json` and the [HTTP API](../http.md), an object lists those of its sentenc
 
 `text` is the sentence as it stands in `notes`, `reasons`, `hints` or another field of that object.
 In Python each sentence is a string, and `tinymlaas.code_of(sentence)` returns its code, and `tinymlaas.level_of(sentence)` its level.
-[Farm messages](messages.md) have `codes` in `additions`, and those of notes in `notecodes`.
+[Farm messages](messages.md) have `codes` beside their sentences, and those of notes in `notecodes`.
 In a sentence, control characters are escaped.
 The value of an option is quoted for the shell (on Windows, `cmd.exe`).
 `fields` have the names unchanged.
 
-Expect new codes and fields, and sentences without a code, such as all that an older farm sends.
+Expect new codes and fields, and sentences without a code, such as those of old records.
 
 ## Levels
 

@@ -77,11 +77,8 @@ def name_of(candidate):
     return name + (", generic" if options.get("specialise") == "off" else "")
 
 
-def print_race(model, event):
-    result = event["data"]["result"]
-    # Newer fields, such as the cycles, travel beside the data, where older readers ignore them.
-    additions = json.loads(event["additions"])["result"]["candidates"]
-    candidates = [a | (b or {}) for a, b in zip(result["candidates"], additions, strict=True)]
+def print_race(model, result):
+    candidates = result["candidates"]
     winner = candidates[result["chosen"]]
     print(f"\nThe race for {model.name} (* won; cycles are modelled)")
     print(ROW.format("  candidate", "result", "cycles", "flash B", "RAM B"))
@@ -103,7 +100,7 @@ def main(folder):
             sys.exit(
                 f"the job of {model.name} ended as {end['state']}: {'; '.join(end['reasons'])}"
             )
-        print_race(model, event)
+        print_race(model, end["result"])
 
     print("\nChecking the signatures with the pools' public keys")
     keys = sorted(Path(os.environ["TINYMLAAS_KEYRING"]).parent.glob("builder-*.pub"))

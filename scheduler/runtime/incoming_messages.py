@@ -139,7 +139,7 @@ E = TypeVar("E", TaskEnded, TaskProgressed, WorkerAlive, WorkerSeen)
 
 def _parse_event(body: bytes, kind: type[E]) -> E:
     """Parse a message whose JSON `_read_message_type` has checked. Its worker may be newer."""
-    return validate_checked_json(body, kind, refuse_unknown=False)
+    return validate_checked_json(body, kind)
 
 
 T = TypeVar("T", TaskEnd, TaskStanding, WorkerStanding)

@@ -21,6 +21,9 @@ SIZE = BeforeValidator(lambda value: parse_size(value) if isinstance(value, str)
 SECONDS = BeforeValidator(lambda value: parse_seconds(value) if isinstance(value, str) else value)
 """Make a field of bytes or of seconds accept a text with a unit too."""
 
+STORED = "stored"
+"""The context in which pydantic validates what another process or release may have written."""
+
 # Before 2.14, pydantic builds a deferred validator without a lock, and not at all for a model that
 # it only serialises inside another value.
 _CAN_DEFER = tuple(map(int, VERSION.split(".")[:2])) >= (2, 14)
@@ -55,6 +58,6 @@ def prebuild_validators(kind: type[Model] = Model) -> None:
 def omittable(default: Any) -> Any:
     """Declare a field that is left out of the JSON while it has its `default` value.
 
-    Use it for new fields, for backward compatibility: older versions refuse unknown fields.
+    Use it for new fields, so that documents without them keep their bytes and their digests.
     """
     return Field(default, exclude_if=partial(operator.eq, default))

@@ -1,10 +1,8 @@
-"""Carries the codes of messages in JSON, beside the sentences that released versions read.
+"""Carries the codes of messages in JSON, beside their sentences.
 
-A message's code survives JSON in a `CodedModel`'s fields of the type `Sentences`; in an event, list
-that model's `codes` in `NEWER`. If the model has a `DEFAULT_CODE`, its other sentences get that
-one. Codes also survive in the result or the error of a sandboxed step. Early versions send no
-codes, so `code_of` recognises six of their sentences by their text. Those versions' clients match
-the same six sentences, so do not reword them.
+A message's code survives JSON in a `CodedModel`'s fields of the type `Sentences`. If the model has
+a `DEFAULT_CODE`, its other sentences get that one. Codes also survive in the result or the error of
+a sandboxed step.
 """
 
 from __future__ import annotations

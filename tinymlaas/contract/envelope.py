@@ -8,14 +8,11 @@ errors.
 from __future__ import annotations
 
 import re
-from typing import Annotated, Any, ClassVar, Literal, Self
+from typing import Annotated, ClassVar, Literal
 
-from pydantic import AwareDatetime, BeforeValidator, ConfigDict, Field, model_validator
-from pydantic_core import to_json
+from pydantic import AwareDatetime, BeforeValidator, ConfigDict, Field
 
-from tinymlaas.contract.additions import Fields, extract, merge_into
-from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads
+from tinymlaas.contract.base import Model
 
 Traceparent = Annotated[str, Field(pattern=r"^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$")]
 
@@ -74,41 +71,9 @@ class Event(Model):
     datacontenttype: ContentType = "application/json"
     # The W3C trace context; None if it was invalid.
     traceparent: Annotated[Traceparent | None, BeforeValidator(_normalise_traceparent)] = None
-    # The vendors' additions to that context.
+    # The vendors' part of that context.
     tracestate: Annotated[Tracestate | None, BeforeValidator(_validate_tracestate)] = None
 
     def to_json(self) -> bytes:
         """Return the message as JSON."""
         return self.model_dump_json().encode()
-
-
-class ExtendedEvent(Event):
-    """An event whose `data` has fields (`NEWER`) that older versions would refuse.
-
-    For backward compatibility, they are sent as JSON in the string `additions` of the envelope,
-    where older readers ignore them.
-    """
-
-    NEWER: ClassVar[Fields]
-
-    data: Any
-    additions: str | None = omittable(None)
-
-    def to_json(self) -> bytes:
-        """Return the message as JSON, with the `NEWER` fields moved from `data` to `additions`."""
-        newer = extract(self.data, self.NEWER)
-        if newer is None:
-            return super().to_json()
-        sent = self.model_copy(update={"additions": to_json(newer).decode()})
-        return sent.model_dump_json(exclude={"data": self.NEWER}).encode()
-
-    @model_validator(mode="after")
-    def _merge_newer_fields(self) -> Self:
-        if self.additions is None:
-            return self
-        try:
-            newer = loads(self.additions.encode(), MAX_TRUSTED_BYTES)
-        except MalformedMessage as error:
-            raise ValueError(f"additions: {error}") from None
-        data = merge_into(self.data, self.NEWER, newer)
-        return self.model_copy(update={"data": data, "additions": None})

@@ -10,9 +10,11 @@ import math
 from typing import Any, NamedTuple, NoReturn, TypeVar
 
 from pydantic import ValidationError
+from pydantic_core import InitErrorDetails, PydanticCustomError
 
-from tinymlaas.contract import must_understand
-from tinymlaas.contract.base import Model
+from tinymlaas.contract import additions, must_understand
+from tinymlaas.contract.base import STORED, Model
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import Rejection, one_line
 
 MAX_BYTES = 256 * 1024  # limit for clients: a request with two files inside
@@ -26,6 +28,7 @@ MAX_VALUES = 16_384
 MAX_OBJECTS = 256
 _MAX_SHOWN_CHARS = 80
 _MAX_LISTED_ERRORS = 3
+_ADDITIONS_KEY = json.dumps(additions.KEY).encode()
 
 M = TypeVar("M", bound=Model)
 
@@ -80,18 +83,24 @@ def parse(data: bytes, kind: type[M], limit: int = MAX_BYTES, *, refuse_unknown:
         MalformedMessage: `data` is not a valid message of this kind.
     """
     value = loads(data, limit)
+    if _has_additions(value, kind):
+        value = _merge_additions(value)
+        data = json.dumps(value).encode()
     if limit <= MAX_BYTES and measure(value).exceeds_limits:
         raise MalformedMessage(
             f"the message has more than {MAX_VALUES:,} values, or more than {MAX_OBJECTS} objects"
         )
-    return validate_checked_json(data, kind, refuse_unknown=refuse_unknown)
-
-
-def validate_checked_json(data: bytes, kind: type[M], *, refuse_unknown: bool = True) -> M:
-    """Validate JSON as the model `kind` like `parse`, after `loads` has checked its syntax."""
+    if not refuse_unknown:
+        return validate_checked_json(data, kind)
     try:
-        if refuse_unknown:
-            return kind.model_validate_json(data, strict=True)
+        return kind.model_validate_json(data, strict=True)
+    except ValidationError as error:
+        raise MalformedMessage(format_error(error)) from None
+
+
+def validate_checked_json(data: bytes, kind: type[M]) -> M:
+    """Do what `parse` does with ``refuse_unknown=False``, after `loads` has checked the syntax."""
+    try:
         return parse_stored(data, kind, strict=True)
     except ValidationError as error:
         raise MalformedMessage(format_error(error)) from None
@@ -105,10 +114,33 @@ def parse_stored(data: bytes, kind: type[M], *, strict: bool | None = None) -> M
     Raises:
         ValidationError: the data is damaged, or of a version with another format.
     """
-    parsed = kind.model_validate_json(data, strict=strict, extra="ignore")
+    if issubclass(kind, Event) and _ADDITIONS_KEY in data:
+        try:
+            if _has_additions(event := loads(data, len(data)), kind):
+                data = json.dumps(_merge_additions(event)).encode()
+        except MalformedMessage as error:
+            fault = InitErrorDetails(type=PydanticCustomError("malformed", str(error)), input=None)
+            raise ValidationError.from_exception_data(kind.__name__, [fault]) from None
+    parsed = kind.model_validate_json(data, strict=strict, extra="ignore", context=STORED)
     if must_understand.KEY.encode() in data:  # rare, so most data is parsed only once
         must_understand.check_understood(parsed, json.loads(data))
     return parsed
+
+
+def _has_additions(value: Any, kind: type[Model]) -> bool:
+    return (
+        issubclass(kind, Event) and isinstance(value, dict) and value.get(additions.KEY) is not None
+    )
+
+
+def _merge_additions(event: dict[str, Any]) -> dict[str, Any]:
+    """Return an event of release 0.7 or earlier with all its fields in `data`."""
+    text = event.pop(additions.KEY)
+    try:
+        further_fields = loads(str(text).encode(), MAX_TRUSTED_BYTES)
+        return event | {"data": additions.merge_additions(event.get("data"), further_fields)}
+    except (MalformedMessage, ValueError):
+        raise MalformedMessage("additions: this is not JSON in the shape of data") from None
 
 
 def is_damaged(data: bytes) -> bool:

@@ -329,7 +329,7 @@ class BaseWorker(ABC):
             MalformedMessage: it is neither.
         """
         if RollCalled.TYPE.encode() in body:
-            call = parse(body, RollCalled).data
+            call = parse(body, RollCalled, refuse_unknown=False).data
             if call.peer_has_store is not None:
                 self._store_health.on_peer_report(call.peer_has_store)
                 return

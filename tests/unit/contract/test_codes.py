@@ -1,4 +1,4 @@
-"""A message keeps its code on every way that it takes, and released versions still read it."""
+"""A message keeps its code on every way that it takes."""
 
 from __future__ import annotations
 
@@ -9,23 +9,17 @@ import pickle
 import string
 import subprocess
 import sys
-from collections.abc import Iterator
-from typing import Any, get_args
+from typing import Any
 
 import pytest
 import yaml
-from pydantic import BaseModel
 
-from scripts.schemas import SCHEMAS
 from tests.support.project.project import ROOT
 from tinymlaas import code_of
-from tinymlaas.contract.additions import EACH
 from tinymlaas.contract.coded_model import CodedModel
 from tinymlaas.contract.codes import GENERAL_CODES, Code, fields_of
-from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import Rejection, TooBigToAddress, UsageError
 from tinymlaas.contract.front_ends.feature_reports import FeatureCheck
-from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.levels import level_of
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
@@ -138,31 +132,6 @@ def test_sentences_that_released_versions_look_for_are_sent_and_recognised(
     released: str, message: str
 ) -> None:
     assert (message, code_of(message)) == (released, code_of(released))
-
-
-def test_an_event_without_codes_has_no_additions() -> None:
-    end = JobEnd(tenant="t", job_id="j", state="failed", reasons=("plain",))
-    assert "additions" not in json.loads(JobEnded(id="1", source="s", data=end).to_json())
-
-
-def exposed_codes(kind: Any, newer: Any, path: str) -> Iterator[str]:
-    """Yield the places below the type `kind` whose `codes` an event sends outside `additions`."""
-    if newer is True:
-        return
-    if isinstance(kind, type) and issubclass(kind, BaseModel):
-        if issubclass(kind, CodedModel) and "codes" not in newer:
-            yield path
-        for name, field in kind.model_fields.items():
-            yield from exposed_codes(field.annotation, newer.get(name, {}), f"{path}.{name}")
-    for inner in get_args(kind):
-        yield from exposed_codes(inner, newer.get(EACH, newer), path)
-
-
-@pytest.mark.parametrize("name", [n for n, kind in SCHEMAS.items() if issubclass(kind, Event)])
-def test_events_send_codes_only_where_released_versions_ignore_them(name: str) -> None:
-    event = SCHEMAS[name]
-    data = event.model_fields["data"].annotation
-    assert [*exposed_codes(data, getattr(event, "NEWER", {}), "data")] == []
 
 
 def test_every_code_is_used_and_gets_the_fields_of_its_sentence() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pytest
@@ -61,13 +60,11 @@ def test_evaluation_limit_requires_samples() -> None:
 
 def test_messages_omit_unset_evaluation_options() -> None:
     for message in messages(order(meanings=[], limits={}, accept_loss=False)):
-        assert not any(word in message.to_json().decode() for word in (*NEW_WORDS, "additions"))
+        assert not any(word in message.to_json().decode() for word in NEW_WORDS)
 
 
-def test_evaluation_options_are_visible_only_to_newer_readers() -> None:
+def test_evaluation_options_survive_every_message() -> None:
     for message in messages(order(**ALL)):
-        data = json.dumps(json.loads(message.to_json())["data"])
-        assert not any(word in data for word in NEW_WORDS)
         assert type(message).model_validate_json(message.to_json()).data == message.data
 
 

@@ -49,7 +49,6 @@ def test_the_amqp_reply_has_the_verdict_in_its_envelope(figures, status, verdict
     message = json.loads(body)
     assert message["verdict"] == verdict
     assert message["data"]["result"]["candidates"][1]["status"] == status
-    assert "verdict" not in json.dumps(message["data"]), "the first releases would refuse it"
     assert parse_stored(body, JobEnded).verdict == verdict
 
 

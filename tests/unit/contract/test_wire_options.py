@@ -18,9 +18,8 @@ def test_a_request_is_checked_by_the_options_reader() -> None:
         parse(sent.replace(b".qspi", b"a))) int x; //"), CompileRequested)
 
 
-def test_older_clients_read_the_result_of_a_job_with_the_option() -> None:
+def test_the_result_of_a_job_keeps_the_option() -> None:
     ended, _ = messages(order(weights_section=".qspi"))
-    assert "weights_section" not in json.dumps(json.loads(ended.to_json())["data"])
     assert parse(ended.to_json(), JobEnded).data == ended.data
 
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import json
 
 import pytest
 
@@ -14,13 +13,11 @@ from tests.support.scheduler.races import raced
 from tests.support.scheduler.world import World, request
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
 from tinymlaas.contract.module.abilities import Abilities, default_abilities
 from tinymlaas.contract.module.compiler import CompilerDescription, ConditionalVariant
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.contract.tensors import DType
-from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
@@ -87,13 +84,6 @@ def test_description_without_abilities_gets_defaults_by_compiler_name():
         "native"
     ]
     assert default_abilities("acme") == Abilities()
-
-
-def test_abilities_are_sent_in_a_field_that_older_schedulers_ignore():
-    standing = WorkerStanding(pool="a", worker="a", service="s", description=able("a", state=True))
-    sent = WorkerSeen(id="1", source="test", data=standing).to_json()
-    assert "abilities" not in json.loads(sent)["data"]["description"]
-    assert parse(sent, WorkerSeen).data.description.can.state
 
 
 def test_any_compiler_may_take_a_limit_on_ram():

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 
 import pytest
@@ -10,13 +9,11 @@ import pytest
 from tests.support.scheduler.world import Worker, board, ended, request
 from tests.unit.scheduler.board_lab import MODELLED, OFFER, REAL, WAIT, Lab, module
 from tinymlaas.contract.device import Timing
-from tinymlaas.contract.job.client_messages import JobEnded, JobName
+from tinymlaas.contract.job.client_messages import JobName
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
-from tinymlaas.contract.module.board_times import PROTOCOL
+from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.requests.race import Limits, Race
-from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.scheduler.jobs.admission import Policy
 
 
@@ -270,19 +267,6 @@ def test_twenty_jobs_survive_an_unplugged_board_and_a_new_scheduler():
     first = [at for at, name, _ in world.started if name == "lab-0"]
     assert not [at for at in first if 6 <= at < 20]
     assert max(first) >= 20
-
-
-def test_board_timing_fields_are_hidden_from_older_versions():
-    world = Lab()
-    winner(world)
-    sent = world.events[0].to_json()
-    standing = WorkerStanding(pool="lab", worker="w", service=PROTOCOL, board=OFFER)
-    seen = WorkerSeen(id="1", source="test", data=standing).to_json()
-    for name in ("on_board", '"measure"'):
-        assert name not in json.dumps(json.loads(sent)["data"])
-    assert "board" not in json.loads(seen)["data"]
-    assert parse(sent, JobEnded, MAX_TRUSTED_BYTES).data == world.events[0].data
-    assert parse(seen, WorkerSeen).data == standing
 
 
 @pytest.mark.parametrize(

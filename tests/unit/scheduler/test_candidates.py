@@ -88,7 +88,6 @@ def test_conditional_variant_races_only_when_its_condition_holds(unmet: dict[str
     assert len(jobs) == (1 if unmet else 2)
     standing = WorkerStanding(pool="cc", worker="w", service="s", description=one)
     sent = WorkerSeen(id="e", source="s", data=standing).to_json()
-    assert b'"conditional_variants"' not in sent, "the first release would refuse the worker"
     assert parse(sent, WorkerSeen).data == standing
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from dataclasses import dataclass
 from typing import Any
 
@@ -13,7 +12,7 @@ from tests.support.scheduler.world import BOARD, Worker, built, ended, request
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.job.client_messages import JobEnded, JobName, JobState
+from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.order import CompileOrder, Payload
@@ -29,6 +28,7 @@ from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.module.compression import Student
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.rules.nearest_miss import find_nearest_miss
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.targets import catalog
@@ -348,31 +348,11 @@ def test_old_worker_cannot_satisfy_a_loss_limit(step: str) -> None:
     assert any("too old for --max-loss" in reason for reason in end.reasons)
 
 
-def test_sensor_columns_are_sent_in_fields_that_older_workers_ignore() -> None:
+def test_the_messages_of_a_compression_are_read_as_they_were_sent() -> None:
     farm = Farm()
-    farm.submit(lossy("1", 9000, columns=("x", "y")))
+    farm.submit(lossy("1", 5000, columns=("x", "y")))
     ended(farm)
     tasks = [TaskSent(id="1", source="s", data=task) for _, _, task in farm.started]
-    assert any("sensor" in event.to_json().decode() for event in tasks)
+    assert any(b'"sensor"' in event.to_json() for event in tasks)
     for event in (*tasks, farm.events[0]):
-        data = json.dumps(json.loads(event.to_json())["data"])
-        assert '"sensor"' not in data
-        assert '"columns"' not in data
-        again = type(event).model_validate_json(event.to_json())
-        assert again.data.model_dump() == event.data.model_dump()
-
-
-def test_compression_fields_are_hidden_from_older_versions() -> None:
-    farm = Farm()
-    farm.submit(lossy("1", 5000))
-    ended(farm)
-    tasks = [TaskSent(id="1", source="s", data=task) for _, _, task in farm.started]
-    for event in (*tasks, farm.events[0]):
-        data = json.dumps(json.loads(event.to_json())["data"])
-        for name in ("loss", "compression", "compressing", "measuring", "compressed_from"):
-            assert f'"{name}"' not in data
-        again = (JobEnded if event is farm.events[0] else TaskSent).model_validate_json(
-            event.to_json()
-        )
-        assert again.data.model_dump() == event.data.model_dump()
-    assert '"loss"' in lossy("1", 5000).to_json().decode().partition('"data"')[2]  # so they refuse
+        assert parse(event.to_json(), type(event)).data.model_dump() == event.data.model_dump()

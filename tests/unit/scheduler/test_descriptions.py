@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.scheduler.facts import compiler
 from tinymlaas.contract.job.delivery import AckToken, Delivery
-from tinymlaas.contract.job.pool_messages import RollCall, RollCalled, WorkerSeen, WorkerStanding
+from tinymlaas.contract.job.pool_messages import RollCall, RollCalled
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy
@@ -120,12 +120,11 @@ def test_a_scheduler_whose_roll_call_is_lost_asks_at_the_next_heartbeat(wire: Wi
     assert wire.core.known.all_compilers() == (compiler("cc"),)
 
 
-def test_an_earlier_scheduler_gets_only_full_heartbeats(wire: Wire) -> None:
+def test_a_roll_call_that_knows_no_description_gets_only_full_heartbeats(wire: Wire) -> None:
     wire.workers[0].handle_control_message(OLD_ROLL_CALL)
     assert wire.sent[-1]["data"]["description"] is not None
     assert all(wire.beat(50, heard=False))
     assert {each["type"] for each in wire.sent} == {"tinymlaas.pool.hello.v1"}
-    assert "description_digest" not in wire.sent[-1]["data"]  # it refuses unknown fields there
 
 
 def test_heartbeats_are_full_again_unless_a_roll_call_renews_its_permission(wire: Wire) -> None:
@@ -137,17 +136,6 @@ def test_heartbeats_are_full_after_a_lost_connection_and_when_leaving(wire: Wire
     assert wire.beat() == [True, False]
     wire.workers[0].announce_leaving()
     assert wire.sent[-1]["data"]["description"] is not None
-
-
-def test_old_worker_triggers_no_roll_call_and_can_parse_new_ones(wire: Wire) -> None:
-    assert json.loads(wire.roll_calls[-1])["data"] == {"pool": "cc"}
-    wire.roll_calls.clear()
-    wire.now += 10
-    standing = WorkerStanding(pool="cc", worker="old", service="s", description=compiler("cc"))
-    wire.queue.append(WorkerSeen(id="h", source="w", data=standing).to_json())
-    wire.deliver()
-    assert not wire.roll_calls
-    assert wire.core.actions.pool("cc").workers.count() == 2
 
 
 def test_workers_that_start_together_cause_one_roll_call(wire: Wire) -> None:

@@ -137,7 +137,7 @@ def test_job_details_are_included_only_on_request() -> None:
     assert (candidate.status, candidate.running) == (None, True)
 
 
-def test_missing_kernels_are_sent_in_a_field_that_older_clients_ignore() -> None:
+def test_the_queue_names_missing_kernels() -> None:
     lack = {"arm": "no source tree: set TINYMLAAS_CMSIS_NN_ROOT"}
     world = World(
         pools={"cc": 1, "native": 1},
@@ -145,11 +145,9 @@ def test_missing_kernels_are_sent_in_a_field_that_older_clients_ignore() -> None
     )
     pools = {each.pool: each.missing_kernels for each in asked(world).data.pools}
     assert pools == {"cc": lack, "native": {}, "prepare": {}}
-    ((_, body),) = world.answers
-    assert not any("missing_kernels" in each for each in json.loads(body)["data"]["pools"])
 
 
-def test_a_training_is_marked_in_a_field_that_older_clients_ignore() -> None:
+def test_a_training_is_marked_in_the_list_of_jobs() -> None:
     world = TrainingFarm(policy=Policy(lookahead=2), pools={"cc": 1})
     for number in range(30):
         world.submit(request("a", f"j{number}", model=f"m{number}", training={"seed": 3}))
@@ -160,11 +158,10 @@ def test_a_training_is_marked_in_a_field_that_older_clients_ignore() -> None:
     states = {each.state for each in jobs if each.is_training}
     assert states == {JobState.PLANNING, JobState.QUEUED}
     reply = QueueStatusReply(id="q", source="t", data=asked_for(world, 9))
-    assert not any("is_training" in each for each in json.loads(reply.to_json())["data"]["jobs"])
     assert QueueStatusReply.model_validate_json(reply.to_json()).data == reply.data
 
 
-def test_candidate_report_is_sent_in_a_field_that_older_clients_ignore() -> None:
+def test_the_details_have_the_report_of_a_finished_candidate() -> None:
     seconds = {"cc": 1.0, "other": 50.0}
     world = World(pools=dict.fromkeys(seconds, 1), seconds_of=lambda task: seconds[task.pool])
     world.submit(request("a", "1", compiler="all"))
@@ -174,8 +171,6 @@ def test_candidate_report_is_sent_in_a_field_that_older_clients_ignore() -> None
     (finished,) = (each for each in told.event.data.details.candidates if not each.running)
     assert finished.report.flash_bytes
     sent = told.event.to_json()
-    older = json.loads(sent)["data"]["details"]["candidates"]
-    assert {key for each in older for key in each} == {"name", "status", "running"}
     assert JobChanged.model_validate_json(sent).data == told.event.data
 
 

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
-
 import pytest
 
 from tests.support.scheduler.world import World, board, ended, request
 from tests.unit.scheduler.finishing_farm import BUILT, Finishing
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.client_messages import JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import Calibration, Payload
 from tinymlaas.contract.job.pool_messages import TaskSent, TaskStatus
 from tinymlaas.contract.prepared import Prepared
@@ -39,12 +37,11 @@ def test_a_farm_finishes_only_the_winner_and_passes_on_why_it_has_no_image() -> 
     assert last.work.job.action_digest == end.result.candidates[end.result.chosen].action_digest
 
 
-def test_earlier_workers_are_not_shown_the_request_to_leave_a_module_unsigned() -> None:
+def test_a_build_is_asked_to_leave_its_module_unsigned() -> None:
     world = Finishing()
     world.run_job("1")
     sent = TaskSent(id="1", source="test", data=world.started[0][2]).to_json()
     assert parse(sent, TaskSent).data.signs_winners_only
-    assert "signs_winners_only" not in json.loads(sent)["data"]
 
 
 def test_jobs_that_differ_in_their_facts_share_the_build_and_get_their_own_modules() -> None:
@@ -117,15 +114,6 @@ def test_a_pool_of_an_earlier_version_is_not_sent_the_task() -> None:
     world = World()
     world.submit(request("a", "1", **LOGITS))
     assert BUILT in ended(world)[0].result.module
-
-
-def test_the_new_digests_travel_where_earlier_clients_ignore_them() -> None:
-    world = Finishing()
-    world.run_job("1", prepared=Prepared(converted_from="1" * 64))
-    sent = parse(world.events[0].to_json(), JobEnded)
-    assert sent.data == world.events[0].data
-    data = world.events[0].to_json().partition(b'"additions"')[0]
-    assert not any(name in data for name in (b"built_digest", b"finish_digest", b"prepared"))
 
 
 def test_the_last_step_does_not_wait_behind_the_builds_of_later_jobs() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from unittest.mock import Mock
 
 import pytest
@@ -94,7 +93,7 @@ def follow(status: JobStatus) -> list[tuple[str, str]]:
     return [call.args for call in progress.stage.call_args_list]
 
 
-def test_progress_has_codes_beside_the_sentences_that_released_clients_match() -> None:
+def test_progress_has_codes_beside_its_sentences() -> None:
     status = status_during_a_race("running in the simulator")
     count, failure = status.codes
     assert (count.code, count.fields) == ("inputs-done", {"done": 3, "total": 1200})
@@ -131,7 +130,7 @@ def test_client_follows_the_codes_of_a_farm_that_words_its_progress_differently(
     assert follow(status) == [("cc", "failed: a crash"), ("dd", "simulating, a third is done")]
 
 
-def test_job_labels_are_in_every_state_and_hidden_from_older_readers() -> None:
+def test_job_labels_are_in_every_state() -> None:
     labels = {"ticket": "T-4711"}
     world = World()
     world.seconds_of = lambda task: 1e9
@@ -142,7 +141,6 @@ def test_job_labels_are_in_every_state_and_hidden_from_older_readers() -> None:
     events = [event for _, event in world.replies if isinstance(event, JobChanged)]
     assert len(events) > 1
     for event in events:
-        assert "labels" not in json.loads(event.to_json())["data"]
         standing = parse(event.to_json(), JobChanged).data
         assert unfinished_job_status(standing, standing.state).labels == labels
     world.core.cancel(JobName(tenant="a", job_id="1"), AckToken("control", 0, 99))

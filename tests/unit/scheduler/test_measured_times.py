@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 from tests.support.scheduler.facts import compiler
 from tests.support.scheduler.world import Worker, World, built, ended, request
 from tinymlaas.contract.device import Core
@@ -98,9 +96,8 @@ def test_older_workers_get_no_timing_task():
     assert (ended(world)[0].state, len(world.started)) == ("done", 2)
 
 
-def test_older_schedulers_are_sent_only_cores_that_they_know():
+def test_a_heartbeat_has_all_cores_of_its_compiler():
     described = compiler(cores=(Core.HOST, Core.AARCH64))
     standing = WorkerStanding(pool="cc", worker="w", service="s", description=described)
     sent = WorkerSeen(id="1", source="test", data=standing).to_json()
-    assert "aarch64" not in str(json.loads(sent)["data"])
     assert parse(sent, WorkerSeen).data.description.all_cores == ("host", "aarch64")

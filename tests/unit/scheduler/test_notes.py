@@ -27,13 +27,12 @@ def ended(monkeypatch: pytest.MonkeyPatch, *notes: str) -> JobEnded:
     return parse(world.events[0].to_json(), JobEnded)
 
 
-def test_notes_are_sent_in_the_envelope_that_old_clients_ignore(
+def test_notes_are_sent_in_the_envelope(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     event = ended(monkeypatch, NOTE, NOTE)
     assert event.user_notes == (NOTE,)
     assert finished_job_status(event.data, "b", event.user_notes).notes == (NOTE,)
-    assert "notes" not in event.data.model_dump_json(), "old clients refuse what is new in there"
 
 
 def test_messages_without_notes_have_no_notes_field(

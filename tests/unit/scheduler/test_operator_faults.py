@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from datetime import timedelta
 
 import pytest
@@ -126,10 +125,9 @@ def test_only_a_new_worker_clears_a_failed_start_fault() -> None:
     assert not world.core.faults.current_faults()
 
 
-def test_older_schedulers_see_no_new_field_and_newer_causes_are_read() -> None:
+def test_a_cause_of_a_later_release_is_read() -> None:
     sent = failed_start("cc").model_copy(update={"signer": KEY})
     body = WorkerSeen(id="1", source="s", data=sent).to_json()
-    assert {"fault", "signer"}.isdisjoint(json.loads(body)["data"])
     assert parse(body, WorkerSeen).data == sent
     newer = parse(body.replace(b"worker-start", b"full-moon"), WorkerSeen)
     assert newer.data.fault.cause is Cause.OTHER

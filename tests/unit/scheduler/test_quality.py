@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import numpy as np
@@ -189,16 +188,14 @@ def test_repaired_model_is_labelled_mixed_precision() -> None:
     assert [*map(name_of, candidates)] == ["cc", "cc mixed"]
 
 
-def test_evaluation_fields_are_hidden_from_older_clients() -> None:
+def test_the_final_event_has_the_evaluation() -> None:
     judged = {"accuracy": 1.0, "evaluation": compared(None, 0)}
     world = world_with(compared(0, 60), WIDER, judged=judged)
     raced(world, recall(0.999), data=DATA)
     sent = world.events[-1].to_json()
     assert JobEnded.model_validate_json(sent).data == world.events[-1].data
-    known = json.dumps(json.loads(sent)["data"])
     for word in ("evaluation", "shortfalls", "doubts", "metrics", "mixed"):
         assert word in sent.decode()
-        assert word not in known
 
 
 def test_false_alarms_are_limited_at_the_originals_threshold() -> None:

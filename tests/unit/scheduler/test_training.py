@@ -7,7 +7,7 @@ from tests.support.scheduler.world import ended, request
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskSent
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.job.training import TrainingOutcome
 
 
@@ -65,7 +65,3 @@ def test_a_refusal_by_an_earlier_worker_is_told_from_one_of_the_recordings() -> 
     (failed, _), (rejected, _) = ended(old), ended(new)
     assert (failed.state, *map(Code.CANNOT_TRAIN.matches, failed.reasons)) == ("failed", True)
     assert (rejected.state, rejected.reasons) == ("rejected", refusal["reasons"])
-
-    sent = TaskSent(id="1", source="test", data=new.started[0][2]).to_json()
-    payload, additions = sent.split(b'"additions"')
-    assert (b"training" in payload, b"training" in additions) == (False, True)

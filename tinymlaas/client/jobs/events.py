@@ -186,7 +186,7 @@ def _parse_event(body: bytes) -> JobEnded | JobChanged | QueueStatusReply | None
     try:
         value = loads(body, MAX_TRUSTED_BYTES)
         kind = _KINDS.get(str(value.get("type"))) if isinstance(value, dict) else None
-        return None if kind is None else validate_checked_json(body, kind, refuse_unknown=False)
+        return None if kind is None else validate_checked_json(body, kind)
     except MalformedMessage:
         return None
 

@@ -9,10 +9,9 @@ from __future__ import annotations
 from enum import StrEnum
 from typing import ClassVar, Literal
 
-from tinymlaas.contract.additions import Fields
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentence
-from tinymlaas.contract.envelope import ExtendedEvent
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.fleets.field import Counters, Evidence, FieldReport, Signal, Watch
 
 KEY_REVOKED = "it no longer runs the module, because the key that signed it was revoked"
@@ -246,10 +245,9 @@ class RolloutList(Model):
     rollouts: tuple[RolloutSummary, ...] = ()
 
 
-class RolloutChanged(ExtendedEvent):
+class RolloutChanged(Event):
     """A rollout's state or its counts have changed. It may be lost; the store has the state."""
 
     TYPE: ClassVar[str] = "tinymlaas.rollout.state.v1"
-    NEWER: ClassVar[Fields] = {"detail": True}
     type: Literal["tinymlaas.rollout.state.v1"] = "tinymlaas.rollout.state.v1"
     data: RolloutSummary

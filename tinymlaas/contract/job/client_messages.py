@@ -1,7 +1,6 @@
 """Defines the messages between clients and the farm: a job's request, status and end.
 
-A class whose name ends in ``Standing`` holds the present status of a job or candidate. `NEWER`
-lists the fields that older versions would refuse; see `ExtendedEvent` in envelope.py.
+A class whose name ends in ``Standing`` holds the present status of a job or candidate.
 """
 
 from __future__ import annotations
@@ -11,7 +10,6 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import ConfigDict, Field, TypeAdapter, ValidationError, model_validator
 
-from tinymlaas.contract.additions import EACH, Fields
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import (
     CodedModel,
@@ -21,12 +19,10 @@ from tinymlaas.contract.coded_model import (
     attach_codes,
 )
 from tinymlaas.contract.digest import Sha256, sha256
-from tinymlaas.contract.envelope import Event, ExtendedEvent
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.job.order import CompileOrder, Labels, ReplyQueue, TenantName
 from tinymlaas.contract.patterns import JOB_ID
-from tinymlaas.contract.requests.wire_options import ORDER_OPTIONS
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
-from tinymlaas.contract.results.quantisation import NEWER_IN_QUANTISATION
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, CompileResult
 
 JobId = Annotated[str, Field(pattern=rf"^{JOB_ID}$")]
@@ -56,47 +52,18 @@ class JobState(StrEnum):
         return self in (JobState.FAILED, JobState.QUARANTINED)
 
 
-# Newer order fields that an older scheduler may ignore. See `ExtendedEvent` for how they are sent.
-_NEWER_IN_ORDER: Fields = {
-    "device": {"timing": True, "flash": True},
-    "labels": True,
-    "prepared": True,
-}
-_NEWER_LIMITS = dict.fromkeys(("loss", "metrics", "accept_loss", "seconds"), True)
-# Newer order fields. An older scheduler must refuse a request that has them, but an older client
-# must still be able to read an answer that has them.
-_NEWER_IN_ANSWERED_ORDER: Fields = {
-    "race": {"limits": _NEWER_LIMITS},
-    **dict.fromkeys(("meanings", "anomaly_score", "columns", "detector", "measure"), True),
-    **dict.fromkeys(("student", "training", "index"), True),
-    **dict.fromkeys(ORDER_OPTIONS, True),
-}
-_NEWER_IN_REPORT = dict.fromkeys(
-    (
-        *("cycles", "milliseconds", "microjoules", "cycle_level", "coverage", "reason_code"),
-        *("chip", "own_memory", "emulated", "mixed", "shortfalls", "doubts", "evaluation"),
-        *("anomaly_threshold", "on_board", "codes", "own_arithmetic"),
-        *("worst_case", "built_digest", "finish_digest"),
-        *("first_call", "time_error"),
-        "int8_weights",
-    ),
-    True,
-)
-
-
-class CompileRequested(ExtendedEvent):
+class CompileRequested(Event):
     """A client's request to compile a model. The client chooses its `id`, the job's id.
 
     `deadlineseconds` count from when the scheduler reads the request, whatever the client's clock
-    says, and start again when another scheduler takes over. The order's `deadline` is the same
-    moment by the client's clock, for schedulers that do not know `deadlineseconds`.
+    says, and start again when another scheduler takes over. They take the place of the order's
+    `deadline`, which is a moment by the client's clock.
 
     `promised` marks the copy of a request whose sender waits no longer for "try later". Over a
     limit it ends as a failed job, with a record.
     """
 
     TYPE: ClassVar[str] = "tinymlaas.compile.request.v1"
-    NEWER: ClassVar[Fields] = _NEWER_IN_ORDER
     type: Literal["tinymlaas.compile.request.v1"] = "tinymlaas.compile.request.v1"
     id: JobId
     deadlineseconds: DeadlineSeconds | None = None
@@ -220,25 +187,10 @@ class JobStanding(CodedModel):
     data_set: DataSetSummary | None = omittable(None)
 
 
-class JobChanged(ExtendedEvent):
-    """The status of a job, sent after a change or as an answer. It may be lost.
-
-    `additions` is JSON with the job's `labels` and its candidates' reports and progress, which
-    older readers would refuse in `data`.
-    """
+class JobChanged(Event):
+    """The status of a job, sent after a change or as an answer. It may be lost."""
 
     TYPE: ClassVar[str] = "tinymlaas.job.state.v1"
-    NEWER: ClassVar[Fields] = {
-        "labels": True,
-        "codes": True,
-        "data_set": True,
-        "details": {
-            "candidates": {
-                EACH: dict.fromkeys(("report", "stage", "percent", "line", "tail"), True)
-            },
-            "order": _NEWER_IN_ANSWERED_ORDER,
-        },
-    }
     type: Literal["tinymlaas.job.state.v1"] = "tinymlaas.job.state.v1"
     data: JobStanding
 
@@ -278,16 +230,13 @@ class JobEnd(CodedModel):
         return (self.order and self.order.labels) or {}
 
 
-class JobEnded(ExtendedEvent):
+class JobEnded(Event):
     """The final event of a job, which is also stored as its record. A repetition has the same `id`.
 
     `notes` are the notes of the result, as a JSON array in a string, since CloudEvents has no
-    lists. They are part of the envelope, where older readers ignore them. The event may also be the
-    refusal of a request. Then `subject` is the id in that request, even if it is not a valid job
-    id. `additions` is JSON in the shape of `data`, with the fields that older readers would refuse
-    there: each candidate's `cycles`, `milliseconds`, `microjoules`, `cycle_level`, `coverage` and
-    `reason_code`, and the order's `labels` and its device's `timing`. The job took `milliseconds`
-    since its request was read, and workers spent `buildmilliseconds` on it.
+    lists. The event may also be the refusal of a request. Then `subject` is the id in that request,
+    even if it is not a valid job id. The job took `milliseconds` since its request was read, and
+    workers spent `buildmilliseconds` on it.
 
     `notecodes` are the codes of the notes, as a JSON array like `codes` in a string.
 
@@ -300,18 +249,6 @@ class JobEnded(ExtendedEvent):
     """
 
     TYPE: ClassVar[str] = "tinymlaas.job.result.v1"
-    NEWER: ClassVar[Fields] = {
-        "order": {**_NEWER_IN_ORDER, **_NEWER_IN_ANSWERED_ORDER},
-        "result": {
-            "candidates": {EACH: {**_NEWER_IN_REPORT, "compression": True, "loss": True}},
-            "quantisation": NEWER_IN_QUANTISATION,
-            "training": True,
-            "codes": True,
-        },
-        "codes": True,
-        "data_set": True,
-        "unpacked": True,
-    }
     type: Literal["tinymlaas.job.result.v1"] = "tinymlaas.job.result.v1"
     # The job's result.
     data: JobEnd

@@ -18,10 +18,11 @@ from pydantic import (
     BeforeValidator,
     ConfigDict,
     Field,
+    ValidationInfo,
     model_validator,
 )
 
-from tinymlaas.contract.base import WHOLE, Model, omittable
+from tinymlaas.contract.base import STORED, WHOLE, Model, omittable
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.front_ends.features import GivenFeatures
@@ -200,7 +201,7 @@ class CompileOrder(OrderOptions):
     """What a client wants compiled, and for which device.
 
     - Give either `board`, a name or part number as the command line takes it, or `device`, a whole
-      profile. Older schedulers take only small letters, digits and hyphens as `board`.
+      profile.
     - `name` is the prefix of the module's symbols.
     - `compiler` is ``auto``, the name of a compiler, or a compiler and kernels as ``name/kernels``.
     - `race` sets limits and weights, if `objective` alone is not enough.
@@ -210,30 +211,27 @@ class CompileOrder(OrderOptions):
       the accuracy needs them.
     - `priority` 9 goes first among the tenant's own jobs.
     - `reply` is a queue that gets the result, in addition to the topic exchange.
-    - `signature` selects a signature of a TFLite model. Older schedulers refuse it.
+    - `signature` selects a signature of a TFLite model.
     - `sequence` says that the samples of `data` continue each other, so that a module with state is
-      not reset between them. Older schedulers refuse it.
+      not reset between them.
     - `labels` are the user's own, to find the job by; they do not change the work.
-    - `classes` are the names of the model's classes, for the header. Older schedulers refuse them.
+    - `classes` are the names of the model's classes, for the header.
     - `stream` is the number of new steps of time, on `time_axis`, that a call of the module takes.
       `state` maps inputs to the outputs with their next values, and is empty to have them
-      recognised. `rate` is the steps a second. Older schedulers refuse all four.
-    - `features` are computed in the module, before the model. Older schedulers refuse them.
-    - `meanings` say what the outputs are, by name or for all (``*``). Older schedulers refuse them.
+      recognised. `rate` is the steps a second.
+    - `features` are computed in the module, before the model.
+    - `meanings` say what the outputs are, by name or for all (``*``).
     - `anomaly_score` puts an autoencoder's score into the header, with a threshold from the samples
-      of `calibration`. Older schedulers refuse it.
-    - `detector` has a detector's settings, for the header. Older schedulers refuse it.
-    - `columns` are those of a table that the model takes, by heading or by number from 1. Older
-      schedulers refuse them.
-    - `measure` has the best candidates timed on a real board, which decides the race. Older
-      schedulers refuse it.
+      of `calibration`.
+    - `detector` has a detector's settings, for the header.
+    - `columns` are those of a table that the model takes, by heading or by number from 1.
+    - `measure` has the best candidates timed on a real board, which decides the race.
     - `student` is a smaller model that is trained in the model's place. It and `fastest` need a
-      limit on the loss. Older schedulers refuse both.
-    - `prepared` has facts about the files for the module's record. Older schedulers ignore it.
-    - `training` says that `model` holds recordings to train on. Older schedulers refuse it.
+      limit on the loss.
+    - `prepared` has facts about the files for the module's record.
+    - `training` says that `model` holds recordings to train on.
       They may be a ZIP file, a table, a WAV or a NumPy file; `rate` is then that of their readings.
     - `index` is the table that describes those recordings, or those in `data`.
-      Older schedulers refuse it.
     """
 
     # Who sends the order.
@@ -323,7 +321,7 @@ class CompileOrder(OrderOptions):
         return self.model_copy(update={"race": race, "prepared": prepared})
 
     @model_validator(mode="after")
-    def _check_consistency(self) -> CompileOrder:
+    def _check_consistency(self, validation: ValidationInfo) -> CompileOrder:
         if (self.board is None) == (self.device is None):
             raise ValueError("give either board or device: a board's name, or a whole profile")
         if self.training is None and self.data is None and self.index is not None:
@@ -331,7 +329,9 @@ class CompileOrder(OrderOptions):
         model_options = (self.calibration, self.data, self.student, self.features, self.shapes)
         if self.training is not None and any(model_options):
             raise ValueError("a training takes only its recordings: no samples, features or shapes")
-        if refusal := find_refusal(self.given_options(), "order"):
+        # A job's record holds an order that passed the rules of its own release.
+        is_new = validation.context != STORED
+        if is_new and (refusal := find_refusal(self.given_options(), "order")):
             raise ValueError(refusal)
         for payload in self.payloads():
             expected = upload_key(self.tenant, payload.digest)
@@ -459,7 +459,7 @@ class CompileOrder(OrderOptions):
         """Return a 32-digit fingerprint that is the same for all orders of the same work.
 
         The reply queue, the deadline, and how files are sent make no difference. Nor do `labels`,
-        `prepared` and the device's `timing` and `flash`, which an older scheduler never sees.
+        `prepared` and the device's `timing` and `flash`.
         """
         device = self.device and self.device.model_copy(update={"timing": None, "flash": None})
         order = self.by_reference().model_copy(update={"device": device})

@@ -2,7 +2,6 @@
 
 A pool is a group of workers that take the same tasks. An `action` is the digest that identifies a
 task's result. A "standing" is a report of the current state of a task or a worker.
-An event's `NEWER` lists the fields that were added after its type was released.
 """
 
 from __future__ import annotations
@@ -15,13 +14,12 @@ from pydantic import AwareDatetime, Field
 from pydantic.json_schema import SkipJsonSchema
 
 from tinymlaas.contract import patterns
-from tinymlaas.contract.additions import EACH, Fields
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Timing
 from tinymlaas.contract.digest import Sha256, sha256
-from tinymlaas.contract.envelope import Event, ExtendedEvent, Traceparent
+from tinymlaas.contract.envelope import Event, Traceparent
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
@@ -39,7 +37,6 @@ from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.patterns import POOL
 from tinymlaas.contract.requests.wire_options import QuantiserOptions
 from tinymlaas.contract.results.quantisation import (
-    NEWER_IN_QUANTISATION,
     Activations,
     QuantisationOutcome,
 )
@@ -72,7 +69,7 @@ class InspectTask(Model):
 
     With `compare_on`, it instead compares a Keras or TensorFlow model with its conversion on these
     files of samples, whose columns `sensor` chooses. With `training`, the file holds recordings,
-    and a model is trained on them. Older workers ignore all three, and inspect.
+    and a model is trained on them.
     `compare_features` are computed from samples that are a sensor's readings.
     """
 
@@ -122,7 +119,7 @@ class CompressionOutcome(CodedModel):
     """The result of compressing a model: its variants (`forms`), the most accurate first.
 
     The blob `checking` has the original's outputs. `played` confirms that the task's features and
-    stream were applied; older workers ignore them. `plain` is the variant that is only quantised.
+    stream were applied. `plain` is the variant that is only quantised.
     """
 
     checking: Sha256
@@ -155,7 +152,7 @@ class MeasuredLoss(CodedModel):
 
 
 class _QuantiseInputs(Model):
-    """The first fields of a `QuantiseTask`: a base keeps them before its options, as released."""
+    """The first fields of a `QuantiseTask`: they stay before its options, for stored digests."""
 
     kind: Literal["quantise"] = "quantise"
     model: ModelFile
@@ -176,10 +173,10 @@ class QuantiseTask(QuantiserOptions, _QuantiseInputs):
     """A worker task that quantises a float model or, with `compressing`, compresses it.
 
     `classes` are the names that the user gave to the model's classes. Samples may be labelled with
-    them. Older workers ignore them, and accept only numbers or the model's own names as labels.
+    them.
 
     The result is evaluated by the `criteria`, on `data` if there is any, and otherwise on the
-    `samples`. Older workers ignore both.
+    `samples`.
 
     For an `updatable` module, the operators do not depend on the ranges of the samples.
 
@@ -219,7 +216,7 @@ class JudgeTask(Model):
     """Run a finished `module` on the user's samples, on the machine that verified it.
 
     A module with state is reset before each sample, unless they are a `sequence`.
-    The `criteria` are for its evaluation, also when `measuring`. Older workers ignore them.
+    The `criteria` are for its evaluation, also when `measuring`.
     """
 
     kind: Literal["judge"] = "judge"
@@ -305,35 +302,16 @@ class PoolTask(Model):
     is_new_model: bool = omittable(False)
 
 
-class TaskSent(ExtendedEvent):
+class TaskSent(Event):
     """The scheduler sends a task to a pool."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.task.v1"
-    NEWER: ClassVar[Fields] = {
-        "work": {
-            **dict.fromkeys(("classes", "comparing", "compressing", "measuring"), True),
-            **dict.fromkeys(("criteria", "data", "sensor", "compare_on", "training"), True),
-            "facts": {"training": True, "limits": True},
-            "compare_features": True,
-            "input_factors": True,
-            "keeps_operators": True,
-            "job": {
-                **dict.fromkeys(("compressed_from", "sensor", "logit", "calibration"), True),
-                **dict.fromkeys(("signature_names", "box_meanings"), True),
-            },
-        },
-        "signs_winners_only": True,
-        "is_new_model": True,
-    }
     type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
     data: PoolTask
 
 
 def make_copy_id(task_id: str, worker: str) -> str:
-    """Return the id by which a `TaskKill` stops only `worker`'s copy of a task that runs twice.
-
-    Earlier workers take it for the id of another task, so they do not stop both copies.
-    """
+    """Return the id by which a `TaskKill` stops only `worker`'s copy of a task that runs twice."""
     return sha256(f"{task_id} {worker}".encode())[:32]
 
 
@@ -442,38 +420,10 @@ class TaskEnd(CodedModel):
         return self.outcome if self.outcome and not self.outcome.report.finish_digest else None
 
 
-class TaskEnded(ExtendedEvent):
+class TaskEnded(Event):
     """A worker has finished with a task; sent again after a redelivery."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.outcome.v1"
-    NEWER: ClassVar[Fields] = {
-        "outcome": {
-            "report": {
-                **dict.fromkeys(("work", "coverage", "reason_code", "chip", "own_memory"), True),
-                **dict.fromkeys(("emulated", "anomaly_threshold", "codes", "own_arithmetic"), True),
-                "sample_work": True,
-                "movable_weights": True,
-                "built_digest": True,
-            },
-            "variants": {EACH: {"flash_bytes": True, "ram_bytes": True}},
-        },
-        "check": True,
-        "evaluation": True,
-        "board_times": True,
-        "compared_samples": True,
-        "training": True,
-        "result": True,
-        "quantisation": {"report": NEWER_IN_QUANTISATION},
-        "compression": True,
-        "loss": True,
-        "inspection": dict.fromkeys(
-            ("packable", "binary", "converted", "codes", "signature_names"), True
-        ),
-        "codes": True,
-        "waits_for": True,
-        "fault": True,
-        "signer": True,
-    }
     type: Literal["tinymlaas.pool.outcome.v1"] = "tinymlaas.pool.outcome.v1"
     data: TaskEnd
 
@@ -557,33 +507,16 @@ class WorkerStanding(Model):
     missing_extras: ExtraNames = omittable(())
 
 
-class WorkerSeen(ExtendedEvent):
+class WorkerSeen(Event):
     """A worker's heartbeat."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.hello.v1"
-    NEWER: ClassVar[Fields] = {
-        "description": dict.fromkeys(
-            ("conditional_variants", "added_cores", "sits_out", "abilities"), True
-        ),
-        "native": True,
-        "board": True,
-        "waits_for": True,
-        "fault": True,
-        "signer": True,
-        "description_digest": True,
-        "has_store": True,
-        "description_signature": True,
-        "missing_extras": True,
-    }
     type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
     data: WorkerStanding
 
 
 class WorkerAlive(Event):
-    """A short heartbeat: it has the digest of a description that the scheduler knows in its place.
-
-    It has a type of its own, since older schedulers would conclude that the pool has no compiler.
-    """
+    """A short heartbeat: the scheduler knows the description, so only its digest is sent."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.alive.v1"
     type: Literal["tinymlaas.pool.alive.v1"] = "tinymlaas.pool.alive.v1"
@@ -621,11 +554,10 @@ class RollCall(Model):
     peer_has_store: bool | None = omittable(None)
 
 
-class RollCalled(ExtendedEvent):
+class RollCalled(Event):
     """The scheduler asks all workers of a pool for a heartbeat, first when it becomes active."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.rollcall.v1"
-    NEWER: ClassVar[Fields] = {"known": True, "peer_has_store": True}
     type: Literal["tinymlaas.pool.rollcall.v1"] = "tinymlaas.pool.rollcall.v1"
     data: RollCall
 

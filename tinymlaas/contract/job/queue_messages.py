@@ -7,9 +7,8 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import AwareDatetime, ConfigDict, Field
 
-from tinymlaas.contract.additions import EACH, Fields
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.envelope import Event, ExtendedEvent
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.job.client_messages import JobEnded, JobId, JobState
 from tinymlaas.contract.job.order import ReplyQueue, TenantName
 from tinymlaas.contract.job.pool_messages import PoolName
@@ -26,7 +25,7 @@ Count = Annotated[int, Field(ge=0)]
 class QueueQuestion(Model):
     """A query for a farm's queue: where to reply, how many jobs to list, and which `tenant`'s.
 
-    Without `reply`, the answer goes to the message's `reply_to`; older schedulers need `reply`.
+    Without `reply`, the answer goes to the message's `reply_to`.
     """
 
     reply: ReplyQueue | None = None
@@ -37,8 +36,7 @@ class QueueQuestion(Model):
 class QueueAsked(Event):
     """A client's question about the queue. The answer comes on its reply queue.
 
-    `jobfilter` is JSON with any of `states`, `board` and `labels`: only such jobs are listed. Older
-    schedulers ignore it.
+    `jobfilter` is JSON with any of `states`, `board` and `labels`: only such jobs are listed.
     """
 
     TYPE: ClassVar[str] = "tinymlaas.queue.query.v1"
@@ -219,18 +217,11 @@ class FarmView(QueueOverview):
     silent: tuple[str, ...] = omittable(())
 
 
-class QueueStatusReply(ExtendedEvent):
+class QueueStatusReply(Event):
     """The scheduler's reply to a query for the queue; its `id` is that of the query."""
 
     model_config = ConfigDict(title="QueueTold")  # generated clients are named after the title
     TYPE: ClassVar[str] = "tinymlaas.queue.state.v1"
-    NEWER: ClassVar[Fields] = {
-        "pools": {EACH: {"missing_kernels": True, "paused": True}},
-        "jobs": {EACH: {"is_training": True}},
-        "ended": {EACH: {"figures": True}},
-        "without_store": True,
-        "silent": True,
-    }
     type: Literal["tinymlaas.queue.state.v1"] = "tinymlaas.queue.state.v1"
     data: FarmView
 

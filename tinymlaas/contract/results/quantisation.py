@@ -57,7 +57,7 @@ class QuantisationReport(CodedModel):
     label's index; None without labels. Sizes are bytes of the model files.
 
     `evaluation` compares the two models: on the samples of ``--data`` if it is `evaluated_on_data`,
-    and otherwise on those of the calibration. Older versions leave it out.
+    and otherwise on those of the calibration.
 
     `layers` are listed only if the model has mixed precision, because plain quantising damaged it.
     `origins` has for the first operators, by their kind and index, the name in the float model.
@@ -99,21 +99,6 @@ class QuantisationReport(CodedModel):
     def mixed(self) -> bool:
         """Whether the quantised model keeps some layers in a wider type than `activations`."""
         return bool(self.layers)
-
-
-NEWER_IN_QUANTISATION = dict.fromkeys(
-    (
-        "evaluation",
-        "evaluated_on_data",
-        "layers",
-        "origins",
-        "int8_weights",
-        "fitted_layers",
-        "codes",
-    ),
-    True,
-)
-"""The fields of a `QuantisationReport` that older versions would refuse in a message."""
 
 
 class QuantisationOutcome(Model):

@@ -148,7 +148,8 @@ def start_scheduler(running: RunningFarm) -> None:
 
 
 def is_expired(event: dict[str, Any]) -> bool:
-    return event["data"]["state"] == "failed" and "request-expired" in event.get("additions", "")
+    codes = [entry["code"] for entry in event["data"].get("codes", ())]
+    return event["data"]["state"] == "failed" and "request-expired" in codes
 
 
 def test_each_request_gets_its_result_after_a_restart(running: RunningFarm) -> None:

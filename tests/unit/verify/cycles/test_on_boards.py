@@ -1,4 +1,4 @@
-"""Work becomes cycles, time and energy on a board, decides races, and passes older readers."""
+"""Work becomes cycles, time and energy on a board, and decides races."""
 
 import json
 
@@ -13,7 +13,7 @@ from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import Objective
-from tinymlaas.contract.wire import MalformedMessage, parse
+from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.rules.plan import CandidateRow
 from tinymlaas.scheduler.rules.race_rules import broken_limits, rank
 from tinymlaas.targets import catalog, speed
@@ -84,32 +84,14 @@ def test_instructions_decide_if_an_older_worker_has_built_a_candidate():
     assert found.won == "the fewest instructions (1,000) of 2"
 
 
-def test_newer_fields_travel_in_the_envelope():
+def test_the_final_event_has_the_cycles_in_its_data():
     event = ended()
     sent = json.loads(event.to_json())
-    assert "cycles" not in sent["data"]["result"]["candidates"][1]
-    assert "reason_code" not in sent["data"]["result"]["candidates"][0]
+    winner = sent["data"]["result"]["candidates"][1]
+    assert winner["cycles"] == event.data.result.candidates[1].cycles > 0
+    assert parse(event.to_json(), JobEnded) == event
     later = parse(event.to_json().replace(b"too-large", b"of-a-later-version"), JobEnded)
     assert later.data.result.candidates[0].reason_code is ReasonCode.OTHER
-    assert "timing" not in sent["data"]["order"]["device"]
-    assert parse(event.to_json(), JobEnded) == event
-    del sent["additions"]  # as an older scheduler would store it
-    assert parse(json.dumps(sent).encode(), JobEnded).data.order.mark() == event.data.order.mark()
-
-
-@pytest.mark.parametrize(
-    "additions",
-    [
-        "{",
-        "[]",
-        '{"result":{"candidates":[]}}',
-        '{"order":{"device":{"timing":{"wait_states":-1}}}}',
-    ],
-)
-def test_bad_additions_are_refused(additions):
-    sent = json.loads(ended().to_json()) | {"additions": additions}
-    with pytest.raises(MalformedMessage):
-        parse(json.dumps(sent).encode(), JobEnded)
 
 
 class TimedBoard:

@@ -1,11 +1,10 @@
 """A result says how far to trust its time, and how long its first call takes."""
 
 import csv
-import json
 
 import pytest
 
-from tests.unit.verify.cycles.timed_results import BOARD, candidate, ended, work
+from tests.unit.verify.cycles.timed_results import BOARD, candidate, work
 from tinymlaas.contract.device import Core, Timing
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.timing import FirstCall, SampleWork, TimeError, WorstCase
@@ -123,10 +122,3 @@ def test_the_first_call_is_that_of_the_slowest_sample():
     samples = SampleWork(total=work(9000, 900), slowest=(work(4000, 400),), mean_factor=1 / 3)
     found = speed.estimate_first_call(work(2000, 200), board, samples)
     assert found.cycles == 4000 + 5 * (64 // 8 + 400)
-
-
-def test_older_readers_do_not_meet_the_new_fields():
-    sent = json.loads(ended().to_json())
-    fields = {"first_call", "time_error"}
-    assert not fields & sent["data"]["result"]["candidates"][1].keys()
-    assert fields <= json.loads(sent["additions"])["result"]["candidates"][1].keys()
