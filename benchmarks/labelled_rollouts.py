@@ -37,9 +37,9 @@ from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
 from tinymlaas.contract.fleets.rollout_status import RolloutStatus, Step
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices.management.fleet_preflight import MAX_LABELLED_SAMPLES, choose_rows
-from tinymlaas.devices.management.sample_verdict import judge_samples
 from tinymlaas.devices.rollout import Rollout
 from tinymlaas.evaluate.meanings import Context
+from tinymlaas.evaluate.sample_verdict import judge_samples
 from tinymlaas.evaluate.truth import Truth, TruthKind
 
 FIRST_SEED = 900_000

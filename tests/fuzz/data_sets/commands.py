@@ -12,11 +12,11 @@ from pathlib import Path
 import numpy as np
 
 from tests.fuzz.data_sets.layouts import Case
-from tinymlaas.checks.detect.log_takes import read_takes
-from tinymlaas.checks.detect.sources import find_recordings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.running.detect.log_takes import read_takes
+from tinymlaas.running.detect.sources import find_recordings
 from tinymlaas.samples.readers import ModelTensors, load
 from tinymlaas.samples.readers.folder_samples import open_samples
 from tinymlaas.samples.readers.formats.clips import CutSettings

@@ -10,8 +10,8 @@ from tinymlaas.contract.fleets.field import LIMITS
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices.answers import judge_answers
 from tinymlaas.devices.management.fleet_preflight import choose_rows
-from tinymlaas.devices.management.sample_verdict import SampleVerdict, judge_samples, match_classes
 from tinymlaas.evaluate.meanings import Context
+from tinymlaas.evaluate.sample_verdict import SampleVerdict, judge_samples, match_classes
 from tinymlaas.evaluate.truth import Truth, TruthKind
 
 LABELS = np.arange(400) % 4

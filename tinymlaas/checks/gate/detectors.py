@@ -55,7 +55,7 @@ class DetectorEvaluator:
         """
         if (detect_settings := self._asked.get(key)) is None:
             return None
-        from tinymlaas.checks.detect.evaluation import DetectorRequest, measure_detector
+        from tinymlaas.running.detect.measurement import DetectorRequest, measure_detector
 
         with guardian.scratch_folder("check") as scratch:
             archive = read_archive(Path(job.fetch(scratch).module).read_bytes())

@@ -32,9 +32,9 @@ from tinymlaas.devices.management.fleet_room import (
     find_kind,
     find_order,
 )
-from tinymlaas.devices.management.sample_verdict import SampleVerdict, judge_samples, match_classes
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.meanings import Context
+from tinymlaas.evaluate.sample_verdict import SampleVerdict, judge_samples, match_classes
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised, to_real_values

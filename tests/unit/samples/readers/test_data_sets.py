@@ -14,11 +14,11 @@ import pytest
 
 from tests.support.samples.readers.files import spec
 from tinymlaas import read_features, write_features
-from tinymlaas.checks.detect.sources import find_recordings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.quantise.calibration import load_calibration
+from tinymlaas.running.detect.sources import find_recordings
 from tinymlaas.samples.readers import ModelTensors, check_file
 from tinymlaas.samples.readers.folder_samples import open_samples
 from tinymlaas.samples.readers.formats.clips import CutSettings

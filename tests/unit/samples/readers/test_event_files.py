@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.fuzz.data_sets.layouts import encode_wav
-from tinymlaas.checks.detect import sources
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.running.detect import sources
 from tinymlaas.samples.readers.folders.data_sets import FileNotes
 from tinymlaas.samples.readers.folders.event_files import NotEventFile, read_events
 

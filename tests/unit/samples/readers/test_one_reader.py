@@ -12,14 +12,14 @@ import pytest
 
 from tests.fuzz.data_sets.layouts import encode_wav
 from tests.support.samples.readers.logs import list_lengths, noise, read, to_lines, write
-from tinymlaas.checks.detect.log_takes import LogTake, read_takes
-from tinymlaas.checks.detect.sources import RecordingSource, find_recordings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Detector
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.evaluate.event_classes import DetectorClasses
 from tinymlaas.features.training_files import write_features
 from tinymlaas.inputs.sample_files import read_samples_each_way
+from tinymlaas.running.detect.log_takes import LogTake, read_takes
+from tinymlaas.running.detect.sources import RecordingSource, find_recordings
 from tinymlaas.samples.readers import LoadResult, ModelTensors, load
 from tinymlaas.samples.readers.folder_samples import open_samples
 from tinymlaas.samples.readers.folders.index_files import IndexFile, IndexRow

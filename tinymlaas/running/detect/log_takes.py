@@ -8,7 +8,7 @@ from itertools import groupby, pairwise
 
 import numpy as np
 
-from tinymlaas.checks.detect.sources import RecordingSource
+from tinymlaas.running.detect.sources import RecordingSource
 from tinymlaas.samples.readers import ModelTensors, Samples
 from tinymlaas.samples.readers.folder_samples import pack_folder
 from tinymlaas.samples.readers.formats.clips import CutSettings

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.checks.detect.log_takes import LogTake, list_periods, read_takes, split_into_batches
-from tinymlaas.checks.detect.sources import RecordingSource
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
 from tinymlaas.models.quantising import quantised
+from tinymlaas.running.detect.log_takes import LogTake, list_periods, read_takes, split_into_batches
+from tinymlaas.running.detect.sources import RecordingSource
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers import ModelTensors, Samples
 from tinymlaas.samples.readers.folder_samples import open_samples, open_sound

@@ -28,10 +28,9 @@ from tinymlaas.evaluate.anomalies import anomaly_scores
 from tinymlaas.evaluate.classes import predicted_classes
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.limits import main_metrics
-from tinymlaas.evaluate.meanings import Context, infer_meanings, squeeze_inner
+from tinymlaas.evaluate.meanings import Array, Context, infer_meanings, squeeze_inner
 from tinymlaas.evaluate.tasks import TASKS, DeviceCheck, damage_threshold
 from tinymlaas.evaluate.text import describe_metric, format_change, format_value
-from tinymlaas.models.arrays import Array
 
 # Without labels, a retrained model may differ by this multiple of a metric's `damage_threshold`.
 _RETRAINING_FACTOR = 2.5
