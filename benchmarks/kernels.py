@@ -45,7 +45,6 @@ import published
 from direct_cmsis import DIRECT, SIZES, SOURCE
 
 from tinymlaas.client.compilation import compile_here
-from tinymlaas.contract.compiler_names import choice_selecting_only
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
@@ -132,11 +131,7 @@ def measure(file: Path, core: str, compiler: str, folder: Path) -> list[Row]:
             variants.append("flash")
         if file.stem == "ic_int8" and core in ("m4", "m4/1", "m7", "m33"):
             variants.append("winograd")
-    return [
-        r
-        for v in variants
-        for r in _compiled(file, core, choice_selecting_only(compiler), folder, v)
-    ]
+    return [r for v in variants for r in _compiled(file, core, compiler, folder, v)]
 
 
 def _one_variant(compiler: str, variant: str) -> dict[str, str]:

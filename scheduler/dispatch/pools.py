@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compiler_names import RACES
+from tinymlaas.contract.compiler_names import RACES, compiler_of
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     PoolDescription,
@@ -29,7 +29,6 @@ from tinymlaas.scheduler.dispatch.sibling_builds import SiblingBuilds
 from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.dispatch.wake_calls import WakeCalls
 from tinymlaas.scheduler.jobs.admission import Policy
-from tinymlaas.scheduler.rules.former_names import required_pools, served_under_former_names
 from tinymlaas.scheduler.work_items import WorkItem
 
 _RENEWAL_INTERVAL = timedelta(minutes=15)  # of the time in a stored description
@@ -286,23 +285,20 @@ class KnownPools:
 
     def missing_pools(self) -> list[str]:
         """Return the expected pools that are not known yet."""
-        known_pools = {*self._descriptions, *served_under_former_names(self.all_compilers())}
-        return [name for name in self._expected if name not in known_pools]
+        return [name for name in self._expected if name not in self._descriptions]
 
     def missing_pools_for(self, compiler: str) -> list[str]:
         """Return the missing pools that an order for `compiler` has to wait for."""
         missing = [pool for pool in self.missing_pools() if pool != PREPARE_POOL]
         if compiler in RACES or not missing:
             return missing
-        names = required_pools(compiler, self.all_compilers())
-        return [pool for pool in missing if pool in names]
+        return [pool for pool in missing if pool == compiler_of(compiler)]
 
     def unconfirmed_pools_for(self, compiler: str) -> list[str]:
         """Return the unconfirmed pools that an order for `compiler` depends on."""
         if compiler in RACES or not self._unconfirmed:
             return sorted(self._unconfirmed)
-        needed = {PREPARE_POOL, *required_pools(compiler, self.all_compilers())}
-        return sorted(self._unconfirmed & needed)
+        return sorted(self._unconfirmed & {PREPARE_POOL, compiler_of(compiler)})
 
     def waking_pools_for(self, compiler: str) -> list[str]:
         """Return the unconfirmed pools of compilers that an order still has to wait for."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 from functools import partial
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler_names import RACES
+from tinymlaas.contract.compiler_names import RACES, compiler_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.client_messages import JobState
@@ -24,12 +24,6 @@ from tinymlaas.scheduler.rules.compiler_choice import unknown_pool_report
 from tinymlaas.scheduler.rules.fallback_candidates import (
     activate_reserve_compilers,
     hold_back_fallbacks,
-)
-from tinymlaas.scheduler.rules.former_names import (
-    former_name_note,
-    is_integer_only_choice,
-    means_native,
-    required_pools,
 )
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.plan import CandidateRow
@@ -86,8 +80,7 @@ class ListCandidates(JobPhase):
         except Rejection as error:
             # With a pool absent, the order itself may be sound, and a failed job can be sent again.
             state = JobState.FAILED if missing or overdue else JobState.REJECTED
-            needed_pools = required_pools(plan.order.compiler, pools.all_compilers())
-            check_sleeping_pools(needed_pools, plan, self.shared)
+            check_sleeping_pools([compiler_of(plan.order.compiler)], plan, self.shared)
             self.end_job(state, (*error.reasons, *doubts))
             return
         drop_skipped_compilers(plan, pools)
@@ -123,11 +116,6 @@ class ListCandidates(JobPhase):
         )
         for result in (plan.model.trained, plan.model.original_outputs):
             plan.notes += result.notes if result else ()
-        if means_native(order.compiler, compilers):
-            plan.notes += (former_name_note(order.compiler, compilers),)
-            if is_integer_only_choice(order.compiler):
-                # Keep only the first quantised form, which has a report, if there is one.
-                forms = [form for form in forms if form[1] is not None][:1] or forms
         for inspection, _ in forms[:1]:
             plan.notes += rate_notes(order, inspection.summary)
         table = []

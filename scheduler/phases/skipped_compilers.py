@@ -14,7 +14,6 @@ from tinymlaas.contract.device import Fpu
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.results.report import Objective, candidate_name
 from tinymlaas.scheduler.dispatch.pools import KnownPools
-from tinymlaas.scheduler.rules.former_names import means_native
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 from tinymlaas.targets.cores import record_of
@@ -31,12 +30,10 @@ def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
     The rules read only the order, the model's summary and the descriptions, so the same request
     always has the same candidates.
     """
-    descriptions = pools.all_compilers()
-    compilers = {description.name: description for description in descriptions}
-    if plan.order.compiler in RACES or means_native(plan.order.compiler, descriptions):
-        _hold_back_source_only(plan, compilers)
     if plan.order.compiler not in RACES:
         return
+    compilers = {description.name: description for description in pools.all_compilers()}
+    _hold_back_source_only(plan, compilers)
     table = plan.table
     plan.table = []
     for row in table:
@@ -139,12 +136,9 @@ def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]
             plan.table.append(row)
             continue
         plan.left_out.reserve.append(row)
-        if plan.order.compiler in RACES:
-            compiler = compilers[candidate_of(row.item).compiler]
-            absent = (
-                plan.left_out.not_installed if compiler.unavailable else plan.left_out.cannot_win
-            )
-            absent[compiler.name] = next(iter(compiler.unavailable.values()), _ONLY_SOURCE)
+        compiler = compilers[candidate_of(row.item).compiler]
+        absent = plan.left_out.not_installed if compiler.unavailable else plan.left_out.cannot_win
+        absent[compiler.name] = next(iter(compiler.unavailable.values()), _ONLY_SOURCE)
 
 
 def _emits_only_source(item: WorkItem) -> bool:

@@ -10,10 +10,9 @@ from collections.abc import Iterable
 from datetime import UTC, timedelta
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler_names import predict_compiler
+from tinymlaas.contract.compiler_names import compiler_of, predict_compiler
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.scheduler.phases.base import SharedState
-from tinymlaas.scheduler.rules.former_names import required_pools
 from tinymlaas.scheduler.rules.plan import Plan
 
 _MAX_DESCRIPTION_AGE = timedelta(hours=1)
@@ -22,7 +21,7 @@ _MAX_DESCRIPTION_AGE = timedelta(hours=1)
 def wake_pools(plan: Plan, shared: SharedState) -> None:
     """Wake the pools whose descriptions are missing, or must be confirmed.
 
-    If the job waits for `prepare` to start, its likely pools start meanwhile.
+    If the job waits for `prepare` to start, its likely pool starts meanwhile.
     """
     choice = plan.order.compiler
     for name in shared.pools.unconfirmed_pools_for(choice):
@@ -37,10 +36,9 @@ def wake_pools(plan: Plan, shared: SharedState) -> None:
         and not plan.table
         and not shared.actions.pool(PREPARE_POOL).workers.count()
     ):
-        compilers = shared.pools.all_compilers()
-        likely = required_pools(predict_compiler(choice), compilers)
-        for name in sorted(likely & {compiler.name for compiler in compilers}):
-            shared.actions.wake(name)
+        likely_pool = compiler_of(predict_compiler(choice))
+        if any(compiler.name == likely_pool for compiler in shared.pools.all_compilers()):
+            shared.actions.wake(likely_pool)
 
 
 def check_sleeping_pools(names: Iterable[str], plan: Plan, shared: SharedState) -> None:

@@ -10,51 +10,70 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tinymlaas.contract.accelerators import COMPILER_OF
-from tinymlaas.contract.compiler_names import RACES
+from tinymlaas.contract.compiler_names import (
+    KERNELS_WITH_TREE,
+    RACES,
+    USE_NATIVE,
+    VENDORS,
+    split_choice,
+)
 from tinymlaas.contract.device import Core, DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.rules.former_names import resolve_compiler_choices
 
 
 def chosen_compilers(
     choice: str, compilers: Sequence[CompilerDescription]
 ) -> list[CompilerDescription]:
-    """Return the compilers that an order asks for: all, or the named ones, perhaps with the named
-    kernels.
+    """Return the compilers for `choice`: one of `RACES`, ``NAME`` or ``NAME/KERNELS``.
 
     Raises:
-        UsageError: there is no such compiler. The reason lists the known ones.
+        UsageError: the compiler or its kernels are unknown or missing. The reason has the way on.
     """
-    resolved_choices = resolve_compiler_choices(choice, compilers)
-    return [
-        compiler
-        for resolved_choice in resolved_choices
-        for compiler in _find_named(resolved_choice, compilers)
-    ]
-
-
-def _find_named(choice: str, compilers: Sequence[CompilerDescription]) -> list[CompilerDescription]:
-    """Return the compilers for `choice`: one of `RACES`, ``NAME`` or ``NAME/KERNELS``."""
-    name, slash, kernels = choice.partition("/")
+    name, kernels = split_choice(choice)
     ordered = sorted(compilers, key=lambda compiler: compiler.name)
     matches = [compiler for compiler in ordered if choice in RACES or compiler.name == name]
     if not matches and name in COMPILER_OF.values():
         raise UsageError(f"compiler {name} is {_install_hint(name)}")
+    if not matches and name in VENDORS:
+        raise UsageError(f"no worker runs compiler {name}: start the pool {name}, {USE_NATIVE}")
     if not matches:
         valid_names = ", ".join(compiler.name for compiler in ordered) or "none"
         raise UsageError(f"no compiler is called '{name}'; there are: {valid_names}")
-    if not slash:
+    compiler = matches[0]
+    if kernels not in compiler.all_kernels:
+        kernels = KERNELS_WITH_TREE.get(choice, kernels)
+    if name in VENDORS:
+        _require_vendors_code(choice, compiler, kernels)
+    if kernels is None:
         return matches
-    if kernels not in matches[0].all_kernels:
-        if lack := matches[0].unavailable.get(kernels):
+    if kernels not in compiler.all_kernels:
+        if lack := compiler.unavailable.get(kernels):
             raise UsageError(f"{choice}: {lack}")
-        valid_names = ", ".join(matches[0].all_kernels)
+        valid_names = ", ".join(compiler.all_kernels)
         raise UsageError(f"{name} has no kernels called '{kernels}'; there are: {valid_names}")
-    return [matches[0].model_copy(update={"kernels": (kernels,)})]
+    return [compiler.model_copy(update={"kernels": (kernels,)})]
+
+
+def _require_vendors_code(choice: str, compiler: CompilerDescription, kernels: str | None) -> None:
+    """Raise UsageError if a vendor's compiler lacks these `kernels`, or all that give a library.
+
+    Source code that cannot be verified here is only for a user who names its kernels.
+    """
+    source_kernels = compiler.can.source_kernels
+    linked_kernels = [name for name in compiler.kernels if name not in source_kernels]
+    kernel_names = [kernels] if kernels else linked_kernels or list(compiler.unavailable)
+    if kernel_names and all(name in compiler.unavailable for name in kernel_names):
+        other_choices = (
+            f"{compiler.name}/{name}"
+            for name in compiler.all_kernels
+            if name not in compiler.unavailable
+        )
+        advice = " or ".join((USE_NATIVE, *other_choices))
+        raise UsageError(f"{choice}: {compiler.unavailable[kernel_names[0]]}, {advice}")
 
 
 def suits_accelerator(compiler: CompilerDescription, accelerator: str) -> bool:

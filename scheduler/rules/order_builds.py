@@ -37,7 +37,6 @@ from tinymlaas.scheduler.rules.compiler_choice import (
     missing_compiler_report,
     suits_accelerator,
 )
-from tinymlaas.scheduler.rules.former_names import means_native, without_slower
 from tinymlaas.scheduler.rules.updatable import choose_for_updatable, wants_updatable
 from tinymlaas.scheduler.work_items import WorkItem
 
@@ -63,10 +62,6 @@ def make_build_work_items(
     is_updatable = wants_updatable(order)
     if is_updatable:
         contenders, compiler_options = choose_for_updatable(order, contenders, device)
-    if means_native(
-        order.compiler, descriptions
-    ):  # the order has a former name of our own compiler
-        contenders = without_slower(contenders, inspection.summary, device.core, first=order.first)
 
     candidates: list[WorkItem | CandidateReport] = []
     # A compiler that the user has named is not filtered out: its rejection says what it lacks.
@@ -138,7 +133,10 @@ def _name_capable_compilers(
 ) -> tuple[str, ...]:
     """Return the compilers that can build the model's features, stream and state for the board."""
     for_board = (
-        compiler for compiler in compilers if suits_accelerator(compiler, device.accelerator)
+        compiler
+        for compiler in compilers
+        if suits_accelerator(compiler, device.accelerator)
+        and not compiler.unavailable.keys() >= set(compiler.kernels)
     )
     return tuple(
         sorted(compiler.name for compiler in for_board if not compiler.can.lacking(summary))

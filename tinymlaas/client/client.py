@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 
 from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
-from tinymlaas.client.jobs import module_download
+from tinymlaas.client.jobs import job_replay, module_download
 from tinymlaas.client.jobs.access import SOURCE, Farm, JobAccess
 from tinymlaas.client.jobs.events import EventKey, is_refusal
 from tinymlaas.client.jobs.job_watch import JobWatcher
@@ -356,7 +356,8 @@ class Client(JobClient):
         if not isinstance(details, JobEnded):
             return (None, ()) if details is None else (details.order, details.candidates)
         reports = details.data.result.candidates if details.data.result else ()
-        return details.data.order, tuple(
+        order = details.data.order
+        return order and job_replay.with_current_compiler(order, details.data.result), tuple(
             CandidateStanding(name=name_of(report), status=report.status, report=report)
             for report in reports
         )
@@ -385,8 +386,6 @@ class Client(JobClient):
             UnknownJob: there is no such job of this tenant.
             Rejection: the job has not ended, or its order is lost.
         """
-        from tinymlaas.client.jobs import job_replay
-
         sent: list[Job] = []
         job_replay.replay(
             self._access, self._access.job_key(job_id), lambda order: sent.append(self._send(order))

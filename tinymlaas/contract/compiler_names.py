@@ -1,4 +1,4 @@
-"""Resolves the values of ``--compiler``, including former names, to compilers and worker pools.
+"""Resolves the values of ``--compiler`` to compilers and worker pools.
 
 It also names the options, sections and marks that compilers share with the rest of tinymlaas. A
 text in triple quotes describes the constant, or the group of constants, above it.
@@ -69,6 +69,8 @@ TFLM_ARM = "cmsis-nn"
 TFLM_REFERENCE = "reference"
 TFLM_SOURCE = "source"
 """TFLM's kernels. Without a source tree it has only the last: a module that stays source code."""
+KERNELS_WITH_TREE = {f"{TFLM}/{TFLM_SOURCE}": TFLM_REFERENCE}
+"""With a source tree, the module of these kernels holds the source code that a choice asks for."""
 INSTEAD_OF_TFLM = (
     "compile without --compiler; if that gives a module of TFLM too, its notes say what to change"
 )
@@ -80,26 +82,17 @@ FORMER_POOLS = {"tvm": "generated", "cmsis-nn": PORTABLE}
 At first they ran it under their own name, and later on farms that had no pool `NATIVE`.
 """
 
-# Values of --compiler that used to select our compiler, each with the entries that are tried now.
-# These include our compiler, so that no order gets a worse module than before.
-_FORMER_CHOICES = {
-    "tvm": ("tvm", NATIVE),
-    "tvm/generated": ("tvm", NATIVE),
-    "cmsis-nn": ("cmsis-nn", f"{NATIVE}/{PORTABLE}"),
-    "cmsis-nn/portable": (f"{NATIVE}/{PORTABLE}",),
-    # For these two, our compiler is tried only while TFLM has no source tree.
-    TFLM: (TFLM, NATIVE),
-    f"{TFLM}/{TFLM_REFERENCE}": (TFLM, NATIVE),
-}
-# For each of those names, the value of --compiler that selects it without our compiler.
-_EXCLUSIVE_CHOICES = {"tvm": "tvm/alone", "cmsis-nn": "cmsis-nn/arm", TFLM: f"{TFLM}/{TFLM_SOURCE}"}
+VENDORS = ("tvm", CMSIS_NN, TFLM)
+"""The vendors' compilers that `NATIVE` can replace where they are missing."""
+USE_NATIVE = f"or use --compiler {NATIVE}"
 
 
-def expand_choice(choice: str) -> tuple[str, ...]:
-    """Expand a value of ``--compiler`` to the ``NAME`` or ``NAME/KERNELS`` entries to try."""
+def split_choice(choice: str) -> tuple[str, str | None]:
+    """Return the compiler that a value of ``--compiler`` names, and its kernels or None for all."""
     if choice == f"{NATIVE}/{WITH_TVM}":  # TVM's name is only for modules that need its layers
-        return (NATIVE,)
-    return _FORMER_CHOICES.get(choice, (choice,))
+        return NATIVE, None
+    name, slash, kernels = choice.partition("/")
+    return name, kernels if slash else None
 
 
 def predict_compiler(choice: str) -> str:
@@ -107,39 +100,9 @@ def predict_compiler(choice: str) -> str:
     return NATIVE if choice in RACES else choice
 
 
-def compilers_of(choice: str) -> tuple[str, ...]:
-    """Return the names of the compilers that a value of ``--compiler`` selects."""
-    return tuple(selection.partition("/")[0] for selection in expand_choice(choice))
-
-
-def choice_selecting_only(compiler: str) -> str:
-    """Return the value of ``--compiler`` that selects `compiler` and no other."""
-    return _EXCLUSIVE_CHOICES.get(compiler, compiler)
-
-
-def is_former_compiler_name(choice: str) -> bool:
-    """Return whether a value of ``--compiler`` used to select tinymlaas's own compiler."""
-    return choice in _FORMER_CHOICES
-
-
-def renamed_compiler_note(choice: str, *, lacks_tree: bool = False) -> str:
-    """Return the note for a user whose ``--compiler`` is a former name of the native compiler."""
-    name = choice.partition("/")[0]
-    if name == TFLM:
-        return (
-            f"{TFLM} has no source tree ('tinymlaas doctor' says how to name one), so {NATIVE} was "
-            f"tried; --compiler {TFLM}/{TFLM_SOURCE} makes source code for your own build of TFLM"
-        )
-    advice = f"for a module of {name} itself, use --compiler {choice_selecting_only(name)}"
-    if lacks_tree:
-        advice = (
-            f"{name} itself needs a source tree ('tinymlaas doctor' says how to name one), but "
-            f"--compiler {name}/{CMSIS_NN_SOURCE} makes source code for your own copy of CMSIS-NN"
-        )
-    return (
-        f"--compiler {choice} may give a module of tinymlaas's own compiler, now called {NATIVE}; "
-        f"{advice}"
-    )
+def compiler_of(choice: str) -> str:
+    """Return the name of the compiler, and so of the pool, that a value of ``--compiler`` names."""
+    return split_choice(choice)[0]
 
 
 def pools_of(compiler: str) -> tuple[str, ...]:

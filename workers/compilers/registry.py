@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
 
-from tinymlaas.contract.compiler_names import NATIVE, RACES, compilers_of
+from tinymlaas.contract.compiler_names import NATIVE, RACES, USE_NATIVE, VENDORS, compiler_of
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
 from tinymlaas.system import extras
 from tinymlaas.workers.compilers import external_compiler
@@ -59,7 +59,11 @@ class CompilerRegistry:
         """
         # RACES are the choices, such as "all", that compare several compilers.
         if choice not in RACES:
-            return {name: self.get(name) for name in compilers_of(choice)}
+            name = compiler_of(choice)
+            if name in VENDORS and name in self.unavailable:
+                lack = self.unavailable[name]
+                raise UsageError(f"compiler {name} cannot be used: {lack}; {USE_NATIVE}")
+            return {name: self.get(name)}
         if not self.compilers:
             raise UsageError(
                 f"no compiler can be used; install one with: {extras.install_command('laptop')}",

@@ -115,7 +115,7 @@ def test_a_frame_beyond_the_boards_ram_is_named_as_the_cause(cli, scenes) -> Non
     ("board", "compiler"),
     [
         ("rpi-pico", "native"),
-        ("nucleo-l4r5zi", "cmsis-nn"),
+        ("nucleo-l4r5zi", "native"),
         ("nucleo-l4r5zi", "tvm"),
         ("corstone-300-u55-128", "ethos-u"),
     ],

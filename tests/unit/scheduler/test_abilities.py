@@ -183,7 +183,7 @@ def test_first_mode_takes_an_emulation_only_if_integer_kernels_fail(choice, dies
     assert winner(world, compiler=choice, first=True).compiler == chosen
 
 
-def test_only_the_former_names_module_hard_codes_compiler_names():
+def test_no_file_of_the_scheduler_hard_codes_a_compilers_name():
     constants = {"NATIVE", "PORTABLE", "WITH_TVM", "TFLM", "TFLM_SOURCE", "FPGA", "GPU"}
     names, found = {*BUILT_IN, *FOR_ACCELERATORS}, set()
     for path in (ROOT / "scheduler").rglob("*.py"):
@@ -191,4 +191,4 @@ def test_only_the_former_names_module_hard_codes_compiler_names():
             imported = isinstance(node, ast.alias) and node.name in constants
             if imported or (isinstance(node, ast.Constant) and node.value in names):
                 found.add(path.name)
-    assert found == {"former_names.py"}
+    assert found == set()

@@ -1,27 +1,22 @@
-"""Who races: spares, compilers that sit out, and former names and pools of ours."""
+"""Who races: spares, compilers that sit out, and compilers that the order names."""
 
 import pytest
 
 from tests.support.scheduler import world as simulated
 from tests.support.scheduler.facts import compiler, inspection, summary_of
 from tests.support.scheduler.races import REAL, described, farm, notes, raced
-from tests.support.scheduler.world import START, World, request
+from tests.support.scheduler.world import World, request
 from tests.support.workers.compilers.tflm import fake_tree
 from tinymlaas.contract.device import Core, Fpu, Mve
-from tinymlaas.contract.job.jobs import Inspection, Outcome
-from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
-from tinymlaas.contract.models.model import ModelFormat, OperatorUse
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.abilities import Abilities
 from tinymlaas.contract.module.compiler import SitsOut
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.tensors import DType
-from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.dispatch.pools import KnownPools
-from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
-from tinymlaas.workers.compilers.native import plugin as native
 from tinymlaas.workers.compilers.tflm import plugin as real_tflm
 from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tvm import plugin as tvm
@@ -205,21 +200,25 @@ def test_a_job_with_a_module_names_only_installed_compilers_that_did_not_race():
     assert line.startswith("did not race: tvm (too slow); ")
 
 
-@pytest.mark.parametrize(
-    ("order", "racers"),
-    [
-        ({"compiler": "tvm"}, ["native/portable", "tvm/alone"]),
-        ({"compiler": "tvm/generated"}, ["native/portable", "tvm/alone"]),
-        ({"compiler": "tvm", "options": {"integer-onnx": "off"}}, ["native/portable", "tvm/alone"]),
-        ({"compiler": "tvm", "first": True}, ["native/portable"]),
-        ({"compiler": "cmsis-nn"}, ["cmsis-nn/arm", "native/portable"]),
-        ({"compiler": "cmsis-nn/portable", "options": {"in-place": "off"}}, ["native/portable"]),
-    ],
-)
-def test_a_former_name_of_our_compiler_still_gets_its_module(order, racers):
-    world = farm(pools=REAL)
-    assert raced(world, **order) == racers
-    assert "now called native" in notes(world)[0]
+def rejection(world: World, **order) -> str:
+    world.submit(request("t", "j", **order))
+    world.beats(2000)
+    world.run()
+    end = world.records["t", "j"].data
+    assert end.state == "rejected"
+    return " ".join(end.reasons)
+
+
+@pytest.mark.parametrize("first", [False, True])
+@pytest.mark.parametrize(("name", "racer"), [("tvm", "tvm/alone"), ("cmsis-nn", "cmsis-nn/arm")])
+def test_a_compilers_name_races_only_that_compiler(name, racer, first):
+    assert raced(farm(pools=REAL), compiler=name, first=first) == [racer]
+
+
+@pytest.mark.parametrize("name", ["tvm", "cmsis-nn", "tflm"])
+def test_order_for_a_vendors_pool_that_the_farm_lacks_names_native(name):
+    reason = rejection(farm(pools=("native",)), compiler=name)
+    assert reason.endswith(f"start the pool {name}, or use --compiler native")
 
 
 @pytest.mark.parametrize("choice", ["auto", "all", "cmsis-nn", "cmsis-nn/source"])
@@ -232,11 +231,14 @@ def test_cmsis_nn_source_races_only_where_it_is_named(choice):
             "unavailable": {"arm": "no tree"},
         },
     }
-    racers = raced(farm(changes, pools=("native", "cmsis-nn")), compiler=choice)
-    if choice == "cmsis-nn/source":
-        assert racers == [choice]
+    world = farm(changes, pools=("native", "cmsis-nn"))
+    if choice == "cmsis-nn":
+        reason = rejection(world, compiler=choice)
+        assert reason == "cmsis-nn: no tree, or use --compiler native or cmsis-nn/source"
+    elif choice == "cmsis-nn/source":
+        assert raced(world, compiler=choice) == [choice]
     else:
-        assert "cmsis-nn/source" not in racers
+        assert "cmsis-nn/source" not in raced(world, compiler=choice)
 
 
 def with_tflm(*kernels: str, **more) -> World:
@@ -248,20 +250,25 @@ def with_tflm(*kernels: str, **more) -> World:
 
 
 @pytest.mark.parametrize(
-    ("choice", "without", "with_tree", "note"),
+    ("choice", "without", "with_tree"),
     [
-        ("auto", "native/portable", "native/portable tflm/reference", ""),
-        ("all", "native/portable", "native/portable tflm/reference", ""),
-        ("tflm", "native/portable", "tflm/reference", "tflm has no source tree"),
-        ("tflm/reference", "native/portable", "tflm/reference", "tflm has no source tree"),
-        ("tflm/source", "tflm/source", "tflm/reference", ""),
+        ("auto", "native/portable", "native/portable tflm/reference"),
+        ("all", "native/portable", "native/portable tflm/reference"),
+        ("tflm/source", "tflm/source", "tflm/reference"),
     ],
 )
-def test_tflm_without_a_source_tree_is_built_only_on_request(choice, without, with_tree, note):
+def test_tflm_without_a_source_tree_is_built_only_on_request(choice, without, with_tree):
     world = with_tflm("source")
     assert set(raced(world, compiler=choice)) == {without}
-    assert [note in each for each in notes(world)] == [True] * bool(note)
+    assert notes(world) == []
     assert set(raced(with_tflm("reference"), compiler=choice)) == set(with_tree.split())
+
+
+@pytest.mark.parametrize("choice", ["tflm", "tflm/reference"])
+def test_order_for_tflm_needs_its_source_tree(choice):
+    reason = rejection(with_tflm("source"), compiler=choice)
+    assert reason == f"{choice}: no tree, or use --compiler native or tflm/source"
+    assert raced(with_tflm("reference"), compiler=choice) == ["tflm/reference"]
 
 
 def test_tflm_with_a_source_tree_is_built_on_request_or_as_last_resort(tmp_path, monkeypatch):
@@ -284,40 +291,9 @@ def test_tflm_with_a_source_tree_is_built_on_request_or_as_last_resort(tmp_path,
 def test_tflm_source_is_generated_for_a_model_that_native_refuses(first):
     world = with_tflm("source")
     for kernels in ("portable", "tvm"):
-        assert raced(world, kernels, compiler="tflm", first=first) == [f"native/{kernels}"]
+        assert raced(world, kernels, first=first) == [f"native/{kernels}"]
         refuse_all(world)
-    assert raced(world, "last", compiler="tflm", first=first)[-1] == "tflm/source"
-
-
-@pytest.mark.parametrize("choice", ["auto", "tvm", "tvm/generated", "cmsis-nn/portable"])
-def test_workers_older_than_the_native_compiler_still_compile(choice):
-    old = {"tvm": {"kernels": ("generated",)}, "cmsis-nn": {"kernels": ("portable",)}}
-    world = farm(old, pools=old)
-    assert all(
-        name.startswith(("tvm/gen", "cmsis-nn/por")) for name in raced(world, compiler=choice)
-    )
-    assert world.records["t", "j"].data.state == "done"
-    assert not notes(world)
-
-
-def heartbeat(pools: KnownPools, pool: str, **offer) -> None:
-    standing = WorkerStanding(
-        pool=pool, worker=pool, service="s", description=described(pool), **offer
-    )
-    sent = WorkerSeen(id="1", source="test", data=standing).to_json()
-    pools.on_heartbeat(parse(sent, WorkerSeen).data, 0.0, START)
-
-
-def test_older_worker_cannot_substitute_for_the_native_pool():
-    pools = KnownPools(("cmsis-nn", "native", "tvm"), "s")
-    for pool in ("cmsis-nn", "tvm"):
-        heartbeat(pools, pool, native=described("native"))
-    assert sorted(each.name for each in pools.all_compilers()) == ["cmsis-nn", "tvm"]
-    for choice in ("auto", "native", "tvm", "cmsis-nn/portable"):
-        assert pools.missing_pools_for(choice) == ["native"]
-    assert pools.missing_pools_for("tvm/alone") == []
-    heartbeat(pools, "native")
-    assert pools.missing_pools_for("auto") == []
+    assert raced(world, "last", first=first)[-1] == "tflm/source"
 
 
 def test_compilers_that_are_not_installed_are_named_only_without_a_module():
@@ -330,14 +306,3 @@ def test_compilers_that_are_not_installed_are_named_only_without_a_module():
     assert notes(world, "second")[-1:] == [
         "did not race: tvm (not installed: see 'tinymlaas doctor')"
     ]
-
-
-@pytest.mark.parametrize(("choice", "pools"), [("tvm", {"native"}), ("tvm/alone", {"tvm"})])
-def test_integer_onnx_model_is_not_raced_against_float_tvm(choice, pools):
-    use = OperatorUse(name="QLinearConv", dtype="int8", indices=(0,))
-    found = Inspection(
-        source_digest="a" * 64, static_digest="a" * 64, summary=summary_of(operators=(use,))
-    )
-    order, real = request("t", "j", compiler=choice).data, [native.describe(), tvm.describe()]
-    needs = make_build_work_items(order, found, real, catalog.get("nucleo-l4r5zi"), lambda _: "s")
-    assert {need.pool for need in needs} == pools

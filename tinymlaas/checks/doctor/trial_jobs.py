@@ -31,7 +31,6 @@ from tinymlaas.contract.compiler_names import (
     TFLM,
     TFLM_ARM,
     TFLM_SOURCE,
-    choice_selecting_only,
 )
 from tinymlaas.contract.errors import (
     Failure,
@@ -63,9 +62,10 @@ _POLL_SECONDS = 0.5
 _TRAINING_SECONDS = 120.0
 _TRAINING_EFFORT = 0.05
 _NO_TRAINING_LIBRARY = "scikit-learn is not installed"
-# The values of --compiler for the pools that give only source code without a vendor's source tree.
+# The values of --compiler for vendors' pools. Without a source tree, two give only source code.
 _CHOICES = {
-    CMSIS_NN: (choice_selecting_only(CMSIS_NN), f"{CMSIS_NN}/{CMSIS_NN_SOURCE}"),
+    "tvm": ("tvm/alone",),
+    CMSIS_NN: (f"{CMSIS_NN}/arm", f"{CMSIS_NN}/{CMSIS_NN_SOURCE}"),
     TFLM: (f"{TFLM}/{TFLM_ARM}", f"{TFLM}/{TFLM_SOURCE}"),
 }
 
@@ -346,4 +346,4 @@ class _PoolTester:
 
 def _choices_for(pool: str) -> Sequence[str]:
     """Return the values of ``--compiler`` to try, from the most that `pool` may do to the least."""
-    return _CHOICES.get(pool, (choice_selecting_only(pool),))
+    return _CHOICES.get(pool, (pool,))

@@ -6,9 +6,11 @@ from collections.abc import Callable
 
 from tinymlaas.client.jobs.access import JobAccess
 from tinymlaas.client.jobs.events import EventKey
+from tinymlaas.contract.compiler_names import FORMER_POOLS, NATIVE, VENDORS, split_choice
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.client_messages import CompileRequested
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.wire import MalformedMessage, loads, parse
 
 Send = Callable[[CompileOrder], None]
@@ -29,7 +31,7 @@ def replay(access: JobAccess, key: EventKey, send: Send) -> None:
             raise Rejection(
                 f"the record of job {key[1]} does not hold its request: submit the model again"
             )
-        send(_order_for_resubmission(record.data.order))
+        send(_order_for_resubmission(record.data.order, record.data.result))
         return
 
     def resend(letter: bytes, reason: str) -> None:
@@ -46,9 +48,29 @@ def replay(access: JobAccess, key: EventKey, send: Send) -> None:
         raise Rejection(f"job {key[1]} is {status.status}: only finished jobs can be replayed")
 
 
-def _order_for_resubmission(order: CompileOrder) -> CompileOrder:
+def _order_for_resubmission(
+    order: CompileOrder, result: CompileResult | None = None
+) -> CompileOrder:
     """Return a job's order without the deadline and reply queue of its first submission."""
-    return order.model_copy(update={"deadline": None, "reply": None})
+    return with_current_compiler(order, result).model_copy(update={"deadline": None, "reply": None})
+
+
+def with_current_compiler(order: CompileOrder, result: CompileResult | None) -> CompileOrder:
+    """Return a stored `order`, with `NATIVE` in place of a vendor's name that stood for it.
+
+    Up to 0.7.0, such a name also raced our compiler. It stays only if the vendor's module won.
+    """
+    name, kernels = split_choice(order.compiler)
+    if name not in VENDORS:
+        return order
+    reports = result.candidates if result else ()
+    if result and result.chosen is not None:
+        reports = (reports[result.chosen],)
+    builds = {(report.compiler, report.kernels) for report in reports} or {(name, kernels)}
+    if any(build[0] == NATIVE or build in FORMER_POOLS.items() for build in builds):
+        return order.model_copy(update={"compiler": NATIVE})
+    is_former_kernels = (name, kernels) in FORMER_POOLS.items()
+    return order.model_copy(update={"compiler": name}) if is_former_kernels else order
 
 
 def _belongs_to_job(letter: bytes, key: EventKey) -> bool:

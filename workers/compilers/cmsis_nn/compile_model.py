@@ -78,8 +78,5 @@ def build(
         if kernel.function in fallback_reasons
     )
     if not any(code.external for _, _, code in live_steps):
-        raise UnsupportedModel(
-            "CMSIS-NN would compute none of its layers: use --compiler native, or --compiler "
-            "cmsis-nn, which tries both"
-        )
+        raise UnsupportedModel("CMSIS-NN would compute none of its layers: use --compiler native")
     return CmsisNnModule(built, notes, kernels.reserved_buffers)

@@ -79,21 +79,21 @@ def test_sandbox_test_suites_pass_inside_a_restricted_pod(suite: str, tmp_path: 
         ("host", "host"),
     ],
 )
+@pytest.mark.parametrize("compiler", ["native", "tvm"])
 def test_every_build_step_runs_inside_a_restricted_pod(
-    board: str, simulator: str, tmp_path: Path
+    board: str, simulator: str, compiler: str, tmp_path: Path
 ) -> None:
     """TensorFlow quantises, TVM and our own compile, gcc and ld link, QEMU and simavr run, LiteRT,
     onnxruntime and TFLM compute the reference.
     """
-    given = ("--calibration", str(DIGITS / "calibration_digits.npz"), "--compiler", "tvm")
+    given = ("--calibration", str(DIGITS / "calibration_digits.npz"), "--compiler", compiler)
     command = ("python", "-m", "tinymlaas", "compile", str(DIGITS / "digits.onnx"), "--json")
     container = contained(*command, "--board", board, *given, "-o", "/tmp/out")
     status, said = run(container, tmp_path / "log", 900)
     assert status == 0, said[-4000:]
     report = json.loads(said[said.index("{") :])
     candidates = {(each["compiler"], each["status"]) for each in report["candidates"]}
-    assert ("native", "verified") in candidates
-    assert ("tvm", "verified") in candidates
+    assert (compiler, "verified") in candidates
     assert report["quantisation"] is not None
     chosen = report["candidates"][report["chosen"]]
     assert chosen["sandbox"] == "bubblewrap"

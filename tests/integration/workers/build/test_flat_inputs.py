@@ -251,7 +251,8 @@ def test_samples_that_are_all_answered_with_nan_do_not_count_as_agreement(tmp_pa
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("board", "compiler"), [("rpi-pico", "native"), ("nucleo-n657x0-q", "native"), ("host", "tvm")]
+    ("board", "compiler"),
+    [("rpi-pico", "native"), ("nucleo-n657x0-q", "native"), ("host", "native")],
 )
 def test_compiled_module_answers_flat_samples_as_tflm_does(board, compiler, tmp_path, monkeypatch):
     monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))

@@ -21,7 +21,7 @@ from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATOR
 TABLE = BUILT_IN | FOR_ACCELERATORS
 _BOARDS = {"ethos-u": "corstone-300-u55-128", "gpu": "gpu", "fpga": "colorlight-i5"}
 _BOARDS |= {"nncase": "canmv-k230", "xmos": "xk-evk-xu316"}
-_NEED_A_TREE = ("cmsis-nn",)
+_NEED_A_TREE = ("cmsis-nn", "tflm")
 _BROKEN = "it is not really here"
 
 
@@ -64,21 +64,12 @@ def test_without_the_vendors_code_no_module_has_its_name(name: str, cli: Cli, tm
     if name == "nncase":
         asked += ("--calibration", DIGITS / "calibration_digits.npz")
     ran = cli("compile", model, *asked, **hidden)
-    assert name not in made_by(ran)
-    if name not in ("tvm", "cmsis-nn"):
-        if name == "tflm":  # without a tree, ours serves this order
-            assert "native" in made_by(ran) or _BROKEN in ran.out + ran.err
-        else:
-            assert (ran.status != 0, _BROKEN in ran.out + ran.err) == (True, True), (
-                ran.out + ran.err
-            )
-        return
-    used, bill, provenance = records(cli, ran)  # these were our compiler's names
-    assert (used["name"], used["version"], bill["native"]) == ("native", __version__, __version__)
-    assert not {"tvm", "apache-tvm", "cmsis-nn"} & bill.keys()
-    assert "tvm" not in provenance
-    assert "cmsis" not in provenance
-    assert any("now called native" in note for note in ran.json["notes"])
+    assert ran.status != 0
+    assert not made_by(ran)
+    if name in _NEED_A_TREE:
+        assert f"_ROOT, or use --compiler native or {name}/source" in ran.out + ran.err
+    else:
+        assert _BROKEN in ran.out + ran.err
 
 
 def test_tvm_and_native_are_both_candidates_for_the_digits_model(cli: Cli) -> None:
@@ -86,7 +77,8 @@ def test_tvm_and_native_are_both_candidates_for_the_digits_model(cli: Cli) -> No
     verified = {c["compiler"] for c in ran.json["candidates"] if c["status"] == "verified"}
     assert verified >= {"native", "tvm"}
     assert "cmsis-nn" not in "".join(ran.json.get("notes", ()))  # it has no source tree here
-    alone = cli("compile", FLOAT, "--board", BOARD, "--compiler", "tvm/alone", "--json")
+    alone = cli("compile", FLOAT, "--board", BOARD, "--compiler", "tvm", "--json")
+    assert made_by(alone) == {"tvm", "alone"}
     used, bill, _ = records(cli, alone)
     assert used["name"] == "tvm"
     assert used["version"] == bill["tvm"] == metadata.version("apache-tvm")

@@ -73,18 +73,13 @@ def test_tflm_without_a_source_tree_gives_source_checked_on_the_host(cli, tmp_pa
     assert "source code without TFLM's interpreter" in tried.err
 
 
-def test_tflm_without_a_source_tree_falls_back_to_native(cli, tmp_path):
+@pytest.mark.parametrize("choice", ["tflm", "tflm/cmsis-nn"])
+def test_tflm_without_a_source_tree_names_the_tree_and_native(cli, tmp_path, choice):
     path = tmp_path / "tiny.tflite"
     path.write_bytes(model())
-    ran, result = compiled(cli, path, "tflm")
-    assert ran.status == 0, ran.err
-    assert {(c["compiler"], c["status"]) for c in result["candidates"]} == {("native", "verified")}
-    assert "tflm has no source tree" in result["notes"][0]
-    with zipfile.ZipFile(cli.home / result["module"]) as archive:
-        assert json.loads(archive.read("manifest.json"))["compiler"]["name"] == "native"
-    refused, _ = compiled(cli, path, "tflm/cmsis-nn")
+    refused, _ = compiled(cli, path, choice)
     assert refused.status == 2
-    assert f"no source tree: set {source_tree.VARIABLE}" in refused.err + refused.out
+    assert f"set {source_tree.VARIABLE}, or use --compiler native" in refused.err + refused.out
 
 
 def test_doctor_and_compilers_show_how_the_tflm_source_tree_is_set(cli, tmp_path):
