@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from tinymlaas.broker.link import Reconnector, SetupStep
-from tinymlaas.broker.lock import LockAttempt, LockQueues
+from tinymlaas.broker.lock import LockAttempt
 from tinymlaas.broker.pika_connection import DEATH_HEADER
 from tinymlaas.broker.queue_reader import QueueReader
 from tinymlaas.contract.job.delivery import AckToken, Delivery
@@ -68,7 +68,7 @@ class Consumer(Reconnector):
         name: str,
         subscriptions: Sequence[Subscription],
         *,
-        lock: LockQueues | None = None,
+        lock: str | None = None,
         purge: Sequence[str] = (),
         peek: str | None = None,
         sibling: Reconnector | None = None,

@@ -19,7 +19,6 @@ from tinymlaas.system.silent_processes import SilentProcesses
 # The routing key of reports. They go through the exchange to workers, which only schedulers may
 # write. The key has a dot, so it cannot be a pool's name.
 # A report that names an object goes through the exchange from workers, which workers may not read.
-# Earlier versions do not hear it there, and must not: they would answer without trying that object.
 _KEY = "scheduler.peers"
 _PREFETCH = 16
 _SILENT_SECONDS = 15.0
@@ -27,7 +26,7 @@ _SILENT_SECONDS = 15.0
 
 class _Report(Model):
     scheduler: str
-    has_store: bool | None = None  # None in a heartbeat, which earlier versions therefore ignore
+    has_store: bool | None = None  # None in a heartbeat
     is_leaving: bool = False
     unreadable: str | None = None  # what it cannot read although the store works
 

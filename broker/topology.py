@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 
-from tinymlaas.broker.lock import LockQueues
 from tinymlaas.broker.queue_reader import MAX_MESSAGES
 
 Argument = str | int | bool
@@ -155,11 +154,9 @@ class Names:
         return f"{self.prefix}dead.letters"
 
     @property
-    def scheduler_lock(self) -> LockQueues:
-        """Lock that the active scheduler holds."""
-        token = f"{self.prefix}scheduler.token"
-        former = f"{self.prefix}scheduler.active"
-        return LockQueues(token, former, self.control_queue)
+    def scheduler_lock(self) -> str:
+        """Queue of the one message that the active scheduler holds."""
+        return f"{self.prefix}scheduler.token"
 
     def pool_queue(self, name: str) -> str:
         """Queue of a pool's tasks."""
@@ -242,7 +239,7 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
             | {"x-overflow": "drop-head", "x-message-ttl": _HEARTBEAT_TTL_MILLISECONDS},
         ),
         Queue(
-            names.scheduler_lock.token,
+            names.scheduler_lock,
             "holds the lock of the active scheduler",
             _quorum_queue_arguments(_ENDLESS_DELIVERIES, 1)
             | {"x-overflow": "drop-head", "x-single-active-consumer": True},

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterable
-from functools import partial
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.load import PoolLoad
@@ -23,7 +22,6 @@ from tinymlaas.contract.job.pool_messages import (
     TaskStatus,
     WorkerStanding,
 )
-from tinymlaas.contract.job.task_adapter import is_dropped_by_older_workers
 from tinymlaas.contract.job.task_kinds import INSPECT
 from tinymlaas.scheduler.dispatch.lanes import LONG_TURN_SECONDS, Lane
 from tinymlaas.scheduler.dispatch.messages import (
@@ -419,13 +417,6 @@ class Actions:
         if not action.waiters:
             self._remove_action(digest)
             return None
-        make_end = partial(
-            TaskEnd, task_id=action.task_id, action=digest, pool=pool.name, worker="unknown"
-        )
-        # The empty name excludes no worker.
-        capable = pool.workers.other_capable_workers(action.item, "")
-        if is_dropped_by_older_workers(action.item.kind) and len(capable) < pool.workers.count():
-            return make_end(status=TaskStatus.STALE)
         # `unseen` counts the sendings in a row that no worker has begun.
         action.unseen += 1
         if action.is_overtaken and action.unseen > _MAX_PROMPT_SENDINGS:
@@ -433,7 +424,14 @@ class Actions:
                 f"the task was sent {action.unseen} times and no idle worker of {pool.name} "
                 "started it: see the dead letters of the pool"
             )
-            return make_end(status=TaskStatus.FAILED, reasons=(reason,))
+            return TaskEnd(
+                task_id=action.task_id,
+                action=digest,
+                pool=pool.name,
+                worker="unknown",
+                status=TaskStatus.FAILED,
+                reasons=(reason,),
+            )
         self._meter.count_lost_task(pool.name)
         self._requeue(action)
         return None

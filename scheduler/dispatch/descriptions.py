@@ -43,7 +43,7 @@ class Descriptions:
         """
         digest = heartbeat.description_digest
         pool = heartbeat.pool
-        if digest is None:  # the worker has no compiler, or is of an earlier version
+        if digest is None:  # the worker has no compiler
             return heartbeat
         pool_cache = self._known[pool]
         was_short = heartbeat.description is None
@@ -70,13 +70,3 @@ class Descriptions:
             self._relay_times[pool, has_store] = now
             message = heartbeat_request_message(pool, now, (*self._known[pool],), has_store)
             self._effects.append(PollWorkers(pool, message))
-
-    def closing_roll_calls(self, now: float) -> list[PollWorkers]:
-        """Return the requests that make workers send full heartbeats again.
-
-        The next scheduler may be of an older version, which cannot read short ones.
-        """
-        return [
-            PollWorkers(pool, heartbeat_request_message(pool, now))
-            for pool in self._roll_call_times
-        ]

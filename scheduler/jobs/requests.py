@@ -133,8 +133,6 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
 def _with_resolved_board(order: CompileOrder) -> CompileOrder:
     """Return the order with its board's own name, or with the profile that is made for it.
 
-    Released clients read no other spelling in a job's record.
-
     Raises:
         MalformedMessage: the text means no board.
     """

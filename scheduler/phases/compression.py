@@ -25,7 +25,6 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
     CompressedForm,
     Compressing,
-    CompressionOutcome,
     Measuring,
     TaskEnd,
     TaskStatus,
@@ -59,8 +58,8 @@ _CALIBRATED = (
 
 
 def failure_reasons(end: TaskEnd) -> tuple[str, ...]:
-    """Return why a ``--max-loss`` task failed; by default, that its workers are too old."""
-    return end.reasons or (f"the workers of pool {end.pool} are too old for --max-loss",)
+    """Return why a ``--max-loss`` task failed."""
+    return end.reasons or (f"a worker of pool {end.pool} returned no result",)
 
 
 @dataclass(eq=False)
@@ -223,7 +222,7 @@ class Compress(BudgetedPhase):
         plan = self.plan
         self.round_ended = True
         self.last = None
-        if end.compression is None or not _was_understood(plan.order, end.compression):
+        if end.compression is None:
             is_our_fault = end.status is not TaskStatus.DONE or not end.refused
             status = CandidateStatus.FAILED if is_our_fault else CandidateStatus.REJECTED
             plan.table.append(_compression_failure_row(status, failure_reasons(end)))
@@ -334,21 +333,8 @@ class Compress(BudgetedPhase):
         return plan.order.wants_fastest and bool(self.forms)
 
 
-def _has_front_end_or_state(order: CompileOrder) -> bool:
-    """Return whether the module does more than run the network: features, a window or state."""
-    return order.features is not None or order.streaming is not None
-
-
 def _is_generated(student: Student | None) -> bool:
     return student is not None and student.generated
-
-
-def _was_understood(order: CompileOrder, outcome: CompressionOutcome) -> bool:
-    """Return whether the worker supported all of the order's options; old workers ignore some."""
-    used_student = order.student is None or all(
-        compressed.form.student for compressed in outcome.forms
-    )
-    return used_student and (outcome.played or not _has_front_end_or_state(order))
 
 
 def _compression_failure_row(status: CandidateStatus, reasons: tuple[str, ...]) -> CandidateRow:
@@ -371,12 +357,7 @@ def _apply_measured_loss(plan: Plan, end: TaskEnd) -> None:
     report = row.report
     measured = end.loss
     assert report is not None  # noqa: S101 - for the type checker
-    original_outputs = plan.model.original_outputs
-    # Older workers ignore features and streams. `played` confirms that they were applied.
-    understood = not _has_front_end_or_state(plan.order) or (
-        measured and measured.played and original_outputs and original_outputs.played
-    )
-    if measured is None or end.check is None or not understood:
+    if measured is None or end.check is None:
         failed = {"status": CandidateStatus.FAILED, "reasons": failure_reasons(end)}
         row.report = report.model_copy(update=failed)
         return

@@ -121,7 +121,7 @@ def finishing_work_item(plan: Plan, result: CompileResult, *, always: bool) -> W
 
     - There is no winner.
     - There are no facts to add, and `always` is false.
-    - The worker is too old for this task, which shows in a missing `built_digest`.
+    - The winner's report names no `built_digest`.
     """
     if result.chosen is None:
         return None
@@ -257,7 +257,7 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
         kind = QUANTISED
         form: dict[str, object] = {}
         if row.quantisation.int8_weights:  # the job may have added this form by itself
-            fitted = row.quantisation.fitted_layers  # an older worker leaves it out
+            fitted = row.quantisation.fitted_layers
             form = {"int8_weights": True, "input_factors": fitted is not None, "data": None}
             if not fitted:  # then the model depends on no samples
                 form["samples"] = None

@@ -43,13 +43,7 @@ def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
     # There is nothing to time, or stored times already cover all the modules.
     if all(r.milliseconds for r in plan.reports() if r.module_digest in modules):
         return None
-    # Workers too old to describe `added_cores` do not know the task of timing either.
-    capable_pools = {
-        compiler.name for compiler in pools.all_compilers() if compiler.added_cores
-    } & {*modules.values()}
-    if not capable_pools:
-        return None
-    return pools.work_item(TimeTask(modules=tuple(modules)), min(capable_pools))
+    return pools.work_item(TimeTask(modules=tuple(modules)), min(modules.values()))
 
 
 def apply_measured_times(plan: Plan, end: TaskEnd) -> None:

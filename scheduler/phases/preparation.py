@@ -95,9 +95,6 @@ class TrainModel(JobPhase):
         outcome = decode_result(TRAIN, end)
         if outcome is not None and outcome.trained is not None:
             self._take_model(outcome.trained)
-        elif outcome is None and end.refused:  # an old worker has read the recordings as a model
-            reasons = (Code.CANNOT_TRAIN(part="workers are"),)
-            _fail_job(self, end.model_copy(update={"refused": False, "reasons": reasons}))
         else:
             _fail_job(self, end)
 
@@ -247,7 +244,7 @@ class CompareWithFramework(JobPhase):
 
     def _on_compared(self, _: WorkItem, end: TaskEnd) -> None:
         self.plan.model.compared_samples = end.compared_samples or 0
-        if end.compared_samples is None and end.inspection is None:  # older workers only inspect
+        if end.compared_samples is None:
             _fail_job(self, end)
 
 

@@ -63,7 +63,6 @@ def is_outpaced(task: CompileTask) -> bool:
 
     Without an FPU, TVM calls the C library for each operation, and `native` has integer kernels.
     With Thumb-2's fast library or any FPU, even Helium, TVM can win on layers with few channels.
-    This is not a rule of TVM's description, since earlier schedulers know none about cores.
     """
     target = task.target
     if target.core.hosted or target.core.small:

@@ -161,7 +161,7 @@ def _report_winner_loss(plan: Plan, result: CompileResult, winner_index: int) ->
     too_lossy = next((report for report in evaluated if report is not winner), None)
     if winner.compression is None and plan.order.always_compresses:
         plan.notes += (Code.NOT_COMPRESSED(why=_explain_no_gain(plan, too_lossy)),)
-    if winner.compression is not None and winner.loss is not None:  # older clients show only this
+    if winner.compression is not None and winner.loss is not None:
         plan.notes += (Code.COMPRESSED(loss=loss_text(winner.loss)),)
         plan.notes += (
             *describe_student(winner.compression.student, winner.compression.feature_share),

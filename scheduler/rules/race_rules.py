@@ -80,7 +80,7 @@ def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str
                 :_LOST_PARTS
             ]
         elif limits.metrics:
-            yield "the workers are too old to measure what --limit names: upgrade them"
+            yield "what --limit names was not measured"
     # The remaining limits also apply without --max-loss.
     error = error_against_original(report)
     chip_arithmetic = report.own_arithmetic

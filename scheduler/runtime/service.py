@@ -186,8 +186,6 @@ class Service:
                 self._stop_on_internal_error(error)
         self._close_budgets()
         ports.source.stop()
-        for roll_call in self._core.descriptions.closing_roll_calls(ports.clock.seconds()):
-            self._perform_pool_effect(roll_call)
         self._upload_threads.shutdown()
         self._queries.close()
 

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 import pika
 
 from tinymlaas.broker.consumer import Consumer, Subscription
-from tinymlaas.broker.lock import LockQueues
 from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.contract.job.delivery import Delivery
 
@@ -35,7 +34,7 @@ class Received:
         *queues: str,
         ack: bool = True,
         prefetch: int = 100,
-        lock: LockQueues | None = None,
+        lock: str | None = None,
     ) -> None:
         self.deliveries: queue.Queue[Delivery] = queue.Queue()
         wanted = [Subscription(name, prefetch) for name in queues]

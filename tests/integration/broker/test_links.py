@@ -366,36 +366,6 @@ def test_connection_survives_arbitrary_client_headers(
         assert received.consumer.epoch == epoch
 
 
-def test_stale_legacy_lock_of_a_lost_node_does_not_block_the_scheduler(
-    amqp_url: str, names: Names
-) -> None:
-    """A cluster on Khepri keeps it; to us that is a queue locked by somebody who never answers."""
-    with pika.BlockingConnection(pika.URLParameters(amqp_url)) as lost:
-        lost.channel().queue_declare(names.scheduler_lock.former, exclusive=True)
-        with Received(amqp_url, names.control_queue, lock=names.scheduler_lock) as scheduler:
-            until(lambda: scheduler.consumer.is_ready)
-
-
-def test_first_release_and_current_schedulers_lock_each_other_out(
-    amqp_url: str, names: Names
-) -> None:
-    old = pika.BlockingConnection(pika.URLParameters(amqp_url))
-    channel = old.channel()
-    channel.queue_declare(names.scheduler_lock.former, exclusive=True)
-    channel.basic_consume(names.control_queue, lambda *_: None)
-    with Received(amqp_url, names.control_queue, lock=names.scheduler_lock) as ours:
-        for _ in range(30):  # longer than it takes to believe that a node is lost
-            old.process_data_events(0.1)
-            assert not ours.consumer.is_ready
-        old.close()
-        until(lambda: ours.consumer.is_ready)
-        with (
-            pika.BlockingConnection(pika.URLParameters(amqp_url)) as later,
-            pytest.raises(pika.exceptions.ChannelClosedByBroker, match="RESOURCE_LOCKED"),
-        ):
-            later.channel().queue_declare(names.scheduler_lock.former, exclusive=True)
-
-
 def test_lock_holder_steps_down_once_another_holds_the_lock(
     amqp_url: str, names: Names, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -46,10 +46,10 @@ def what(task: PoolTask) -> str:
 
 @dataclass
 class Farm(World):
-    """Its forms lose `losses`. The workers for the steps in `old` know nothing of compression."""
+    """Its forms lose `losses`. The steps `without_result` end with no result of their kind."""
 
     losses: dict[str, float] = field(default_factory=dict)
-    old: tuple[str, ...] = ()
+    without_result: tuple[str, ...] = ()
     evaluations: dict[str, Evaluation] = field(default_factory=dict)
 
     @property
@@ -65,7 +65,7 @@ class Farm(World):
             numbers["coverage"] = Coverage.model_construct(inputs=5, references=("r",))
             report = outcome.report.model_copy(update=numbers)
             facts["outcome"] = outcome.model_copy(update={"report": report})
-        elif step in self.old or step not in ("check", "compress", "measure"):
+        elif step in self.without_result or step not in ("check", "compress", "measure"):
             return super()._done(worker)
         elif step == "measure":
             value = self.losses.get(name, 0.0)

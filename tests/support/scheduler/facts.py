@@ -3,6 +3,7 @@
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary, OperatorUse
+from tinymlaas.contract.module.abilities import Abilities
 from tinymlaas.contract.module.compiler import CompilerDescription, OperatorSupport
 from tinymlaas.contract.results.quantisation import OutputError, QuantisationReport
 from tinymlaas.contract.tensors import DType
@@ -45,6 +46,22 @@ def inspection(facts: ModelSummary) -> Inspection:
     return Inspection(source_digest="a" * 64, static_digest=facts.digest, summary=facts)
 
 
+_ABILITIES = {
+    "native": Abilities(
+        features=True,
+        streams=True,
+        state=True,
+        ram_limit=True,
+        packed_weights=True,
+        drops_weights=True,
+        sizes_compression=True,
+        spare_kernels={"tvm": "portable"},
+        quick=True,
+    ),
+    "tflm": Abilities(source_kernels=("source",)),
+}
+
+
 def compiler(name: str = "cc", **changes: object) -> CompilerDescription:
     support = OperatorSupport(
         format=ModelFormat.ONNX, dtype=DType.FLOAT32, operators=("Relu", "Add")
@@ -52,7 +69,7 @@ def compiler(name: str = "cc", **changes: object) -> CompilerDescription:
     whole = CompilerDescription(
         name=name, version="1", build="b", cores=(Core.CORTEX_M4,), operators=(support,)
     )
-    return whole.model_copy(update=changes)
+    return whole.model_copy(update={"abilities": _ABILITIES.get(name)} | changes)
 
 
 def quantisation(*errors: float) -> QuantisationReport:

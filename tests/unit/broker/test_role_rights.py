@@ -49,6 +49,6 @@ def test_role_cannot_act_as_the_scheduler(role: str) -> None:
     rights = ROLES[role]
     for exchange in ("amq.default", NAMES.results, NAMES.kill_exchange, NAMES.dead_exchange):
         assert not re.search(rights.write, exchange)
-    for queue in (NAMES.compile_queue, NAMES.outcome_queue, NAMES.scheduler_lock.token):
+    for queue in (NAMES.compile_queue, NAMES.outcome_queue, NAMES.scheduler_lock):
         assert not re.search(rights.read, queue)
         assert not re.search(rights.configure, queue)

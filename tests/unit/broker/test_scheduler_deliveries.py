@@ -18,7 +18,7 @@ from tinymlaas.broker.topology import Names
 from tinymlaas.contract.job.delivery import Delivery
 
 NAMES = Names()
-TOKEN = NAMES.scheduler_lock.token
+TOKEN = NAMES.scheduler_lock
 KEY = "compile.acme"
 
 

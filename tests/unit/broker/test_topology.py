@@ -15,7 +15,7 @@ def test_work_is_in_quorum_queues_with_limits_and_dead_letters() -> None:
         # and expired requests are among the dead letters too.
         names = Names()
         recent = {names.heartbeat_queue, names.cancellation_queue}
-        if queue.name in {*recent, names.scheduler_lock.token, names.expired_queue}:
+        if queue.name in {*recent, names.scheduler_lock, names.expired_queue}:
             assert queue.arguments["x-overflow"] == "drop-head"
             continue
         assert queue.arguments["x-overflow"] == "reject-publish"

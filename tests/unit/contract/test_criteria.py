@@ -1,4 +1,4 @@
-"""The options of the evaluation reach the order and its tasks, and older versions are spared."""
+"""The options of the evaluation reach the order and its tasks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""An option with a wire type is checked in messages, enters digests, and spares older readers."""
+"""An option with a wire type is checked in messages, and enters digests."""
 
 import json
 
@@ -13,7 +13,7 @@ from tinymlaas.contract.wire import MalformedMessage, parse
 
 def test_a_request_is_checked_by_the_options_reader() -> None:
     sent = CompileRequested(id="j", source="s", data=order(weights_section=".qspi")).to_json()
-    assert json.loads(sent)["data"]["weights_section"] == ".qspi"  # older schedulers refuse it
+    assert json.loads(sent)["data"]["weights_section"] == ".qspi"
     with pytest.raises(MalformedMessage, match="weights_section: write a name"):
         parse(sent.replace(b".qspi", b"a))) int x; //"), CompileRequested)
 

@@ -38,7 +38,7 @@ def test_scheduler_role_may_declare_and_publish_its_topology(prefix: str) -> Non
     power = build_roles(POOLS, [], names)["scheduler"].broker
     whole = with_webhook_queues(topology(POOLS, names), names)
     declared = (*whole.exchanges, *whole.queues)
-    for each in (*(one.name for one in declared), names.scheduler_lock.former):
+    for each in (one.name for one in declared):
         assert may(power.configure, each)
         assert may(power.write, each)
         assert may(power.read, each)

@@ -13,7 +13,7 @@ from tests.support.scheduler.races import raced
 from tests.support.scheduler.world import World, request
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.module.abilities import Abilities, default_abilities
+from tinymlaas.contract.module.abilities import Abilities
 from tinymlaas.contract.module.compiler import CompilerDescription, ConditionalVariant
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, Objective
@@ -77,13 +77,6 @@ def test_refusal_names_the_capable_compilers():
     described = [able("a", streams=True), able("b", streams=True), compiler("old")]
     (refusal,) = needs(STREAM, described, compiler="old")
     assert refusal.reasons == ("makes no streams: --stream needs --compiler a or b",)
-
-
-def test_description_without_abilities_gets_defaults_by_compiler_name():
-    assert [need.pool for need in needs(STREAM, [compiler("native"), compiler("tvm")])] == [
-        "native"
-    ]
-    assert default_abilities("acme") == Abilities()
 
 
 def test_any_compiler_may_take_a_limit_on_ram():

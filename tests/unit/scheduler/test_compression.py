@@ -96,15 +96,14 @@ def test_smallest_variant_is_measured_if_none_fits() -> None:
 
 @dataclass
 class FasterForms(Farm):
-    """Its forms come fastest first, and are students if `teaches`; smaller modules are faster."""
+    """Its forms come fastest first, and are students; smaller modules are faster."""
 
-    teaches: bool = True
     expected: float | None = None  # of every form; otherwise the slower ones lose less
 
     def end(self, worker: Worker, status: TaskStatus, **facts: Any) -> None:
         step, _, name = what(worker.task).partition(" ")
         if step == "compress":
-            student = Student(samples=2000, generated=True) if self.teaches else None
+            student = Student(samples=2000, generated=True)
             forms = []
             for each in map(_form, ("coarse", "middle", "fine")):
                 more = {"student": student, "cycles": FLASH[each.form.name]}
@@ -145,15 +144,13 @@ def test_larger_students_are_measured_although_they_are_not_expected_to_lose_les
     assert candidates[end.result.chosen].compression.name == "fine"
 
 
-@pytest.mark.parametrize("teaches", [True, False])
-def test_given_student_reaches_the_worker_and_one_that_ignores_it_is_named(teaches: bool) -> None:
-    farm = FasterForms(teaches=teaches)
+def test_given_student_reaches_the_worker() -> None:
+    farm = FasterForms()
     farm.submit(lossy("1", 9000, student=Payload.of(b"student", "a")))
     end, candidates = ended(farm)
     (task,) = (task for _, _, task in farm.started if what(task) == "compress")
     assert task.work.compressing.student.digest == sha256(b"student")
-    assert (candidates[end.result.chosen].compression is not None) == teaches
-    assert any("too old" in each for each in farm.events[0].user_notes) != teaches
+    assert candidates[end.result.chosen].compression is not None
 
 
 @dataclass
@@ -227,14 +224,14 @@ def test_compression_gets_the_boards_timing_unless_instructions_are_limited(
 
 
 def test_rejection_for_size_suggests_max_loss() -> None:
-    farm = Farm(judged={"check": SampleCheck()}, old=("measure",))
+    farm = Farm(judged={"check": SampleCheck()}, without_result=("measure",))
     farm.submit(lossy("1", 3000, loss=None))
     assert ended(farm)[0].state is JobState.REJECTED
     assert suggest_compressing() in farm.events[0].user_notes
 
 
 def test_max_loss_is_not_suggested_where_it_would_be_refused() -> None:
-    farm = Farm(judged={"check": SampleCheck()}, old=("measure",))
+    farm = Farm(judged={"check": SampleCheck()}, without_result=("measure",))
     farm.submit(lossy("1", 3000, loss=None, sequence=True))
     assert ended(farm)[0].state is JobState.REJECTED
     assert suggest_compressing() not in farm.events[0].user_notes
@@ -280,14 +277,6 @@ def test_accelerator_is_the_nearest_miss_if_no_module_fits(ram_bytes: int) -> No
     order = CompileOrder(tenant="acme", model=Payload.of(b"model", "acme"), board="host")
     plan = Plan(order, table=[CandidateRow(report=on_cpu), CandidateRow(report=on_chip)])
     assert find_nearest_miss(plan).report is on_chip
-
-
-def test_max_loss_job_fails_on_workers_too_old_for_streams() -> None:
-    farm = Farm()
-    farm.submit(lossy("1", 9000, state={}))
-    end, _ = ended(farm)
-    assert end.state is JobState.FAILED
-    assert any("too old for --max-loss" in reason for reason in end.reasons)
 
 
 def test_originals_with_the_same_compressed_model_share_no_module() -> None:
@@ -340,12 +329,12 @@ def test_time_budget_stops_a_compression() -> None:
 
 
 @pytest.mark.parametrize("step", ["check", "compress", "measure"])
-def test_old_worker_cannot_satisfy_a_loss_limit(step: str) -> None:
-    farm = Farm(old=(step,))
+def test_an_answer_without_a_result_cannot_satisfy_a_loss_limit(step: str) -> None:
+    farm = Farm(without_result=(step,))
     farm.submit(lossy("1", 5000))
     end, _ = ended(farm)
     assert end.state is JobState.FAILED
-    assert any("too old for --max-loss" in reason for reason in end.reasons)
+    assert any("returned no result" in reason for reason in end.reasons)
 
 
 def test_the_messages_of_a_compression_are_read_as_they_were_sent() -> None:

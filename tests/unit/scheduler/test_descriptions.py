@@ -145,9 +145,3 @@ def test_workers_that_start_together_cause_one_roll_call(wire: Wire) -> None:
     wire.beat()
     assert len(wire.roll_calls) == 1
     assert not any(wire.beat())
-
-
-def test_heartbeats_are_full_once_the_scheduler_has_stopped(wire: Wire) -> None:
-    (roll_call,) = wire.core.descriptions.closing_roll_calls(wire.now)
-    wire.workers[0].handle_control_message(roll_call.body)
-    assert wire.beat(3, heard=False) == [True] * 3

@@ -7,7 +7,6 @@ from tests.support.scheduler.world import Worker, World, built, ended, request
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
-from tinymlaas.contract.module.compiler import FIRST_CORES
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.phases.measured_times import with_stored_times
@@ -34,7 +33,8 @@ class Native(World):
             self.end(worker, TaskStatus.DONE, times=TIMES)
 
 
-def raced(cores=tuple(Core), **order) -> Native:
+def raced(**order) -> Native:
+    cores = tuple(Core)
     world = Native(pools={"cc": 1, "dd": 1}, described=lambda name: compiler(name, cores=cores))
     world.submit(request("a", "1", **order))
     return world
@@ -89,11 +89,6 @@ def test_failed_timing_is_reported_and_loses_no_module():
     world.broken = True
     assert ended(world)[0].state == "done"
     assert "could not be timed: no space left" in world.events[0].notes
-
-
-def test_older_workers_get_no_timing_task():
-    world = raced(FIRST_CORES)
-    assert (ended(world)[0].state, len(world.started)) == ("done", 2)
 
 
 def test_a_heartbeat_has_all_cores_of_its_compiler():

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.scheduler.facts import quantisation
-from tests.support.scheduler.world import MODEL, World, ended, request
+from tests.support.scheduler.world import World, ended, request
 from tests.unit.scheduler.calibrated_jobs import SAMPLES, calibrated
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
@@ -54,7 +54,6 @@ def test_quantised_only_builds_no_float_candidate() -> None:
     ("compared", "state"),
     [
         ({"compared_samples": 7}, JobState.DONE),
-        ({"inspection": MODEL}, JobState.DONE),  # of an older worker
         ({"refused": True, "reasons": ("on your samples: it differs",)}, JobState.REJECTED),
     ],
 )

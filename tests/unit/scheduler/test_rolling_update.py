@@ -7,8 +7,7 @@ from typing import Any
 import pytest
 
 from tests.support.scheduler.facts import compiler
-from tests.support.scheduler.world import SERVICE, Worker, World, ended, request
-from tests.unit.scheduler.finishing_farm import Finishing
+from tests.support.scheduler.world import SERVICE, World, ended, request
 from tests.unit.scheduler.updating_farm import NEW, Updating
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
@@ -98,38 +97,3 @@ def test_another_build_of_the_compiler_counts_as_another_version() -> None:
     world.end(world.workers[0], TaskStatus.STALE)
     world.settle()
     assert world.started[-1][2].work.build == "another"
-
-
-class UpdatingFromRelease(Updating, Finishing):
-    """Its old workers do not know the last step, and set such a task aside without an answer."""
-
-    def _start(self, worker: Worker) -> None:
-        assert worker.task is not None
-        if worker.service == SERVICE and worker.task.work.kind == "finish":
-            worker.task = None
-            self._hello(worker)
-        else:
-            super()._start(worker)
-
-    def _done(self, worker: Worker) -> None:
-        assert worker.task is not None
-        (World if worker.task.service == SERVICE else Finishing)._done(self, worker)
-
-
-@pytest.mark.parametrize(("old", "new"), [(1, 0), (15, 1)])
-def test_a_last_step_that_meets_older_workers_fails_no_job(old: int, new: int) -> None:
-    world = UpdatingFromRelease(pools={"cc": old + new})
-    pool = [worker for worker in world.workers if worker.pool == "cc"]
-
-    def set_versions(number_of_new: int) -> None:
-        for number, worker in enumerate(pool):
-            worker.service = NEW if number < number_of_new else SERVICE
-        world.beat()
-
-    set_versions(old + new)
-    world.beats(1000)
-    world.submit(request("a", "1"))
-    world.settle()
-    set_versions(new)  # while the first worker builds
-    world.run()
-    assert [event.data.state for event in world.events] == [JobState.DONE]

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from tests.support.scheduler.training_farm import TRAINED, TrainingFarm, trains
 from tests.support.scheduler.world import ended, request
-from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
-from tinymlaas.contract.job.training import TrainingOutcome
 
 
 def test_the_trained_model_is_compiled_and_the_record_keeps_the_order_as_given() -> None:
@@ -54,14 +52,9 @@ def test_cancelling_stops_the_training() -> None:
     assert not any(each.task for each in farm.workers)
 
 
-def test_a_refusal_by_an_earlier_worker_is_told_from_one_of_the_recordings() -> None:
-    refusal = {"refused": True, "reasons": ("it is no model",)}
-    old, new = (
-        TrainingFarm(answer=refusal),
-        TrainingFarm(answer=refusal | {"training": TrainingOutcome()}),
-    )
-    for farm in (old, new):
-        farm.submit(request("a", "1", training={}))
-    (failed, _), (rejected, _) = ended(old), ended(new)
-    assert (failed.state, *map(Code.CANNOT_TRAIN.matches, failed.reasons)) == ("failed", True)
+def test_recordings_that_a_worker_refuses_are_rejected() -> None:
+    refusal = {"refused": True, "reasons": ("they have no labels",)}
+    farm = TrainingFarm(answer=refusal)
+    farm.submit(request("a", "1", training={}))
+    rejected, _ = ended(farm)
     assert (rejected.state, rejected.reasons) == ("rejected", refusal["reasons"])

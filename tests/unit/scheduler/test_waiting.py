@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 from collections import defaultdict
 from dataclasses import replace
 
@@ -182,8 +181,6 @@ def test_each_running_build_has_its_own_stage_and_log() -> None:
         ("packing", "cc works", "begun\ncc works"),
         ("building the library", "other works", "begun\nother works"),
     ]
-    older = json.loads(event.to_json())["data"]["details"]["candidates"]
-    assert {key for each in older for key in each} == {"name", "status", "running"}
     assert JobChanged.model_validate_json(event.to_json()).data == event.data
 
 

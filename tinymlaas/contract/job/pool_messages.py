@@ -118,8 +118,8 @@ class CompressedForm(Model):
 class CompressionOutcome(CodedModel):
     """The result of compressing a model: its variants (`forms`), the most accurate first.
 
-    The blob `checking` has the original's outputs. `played` confirms that the task's features and
-    stream were applied. `plain` is the variant that is only quantised.
+    The blob `checking` has the original's outputs. `played` tells schedulers of 0.7 that the task's
+    features and stream were applied. `plain` is the variant that is only quantised.
     """
 
     checking: Sha256
@@ -142,7 +142,7 @@ class Measuring(Model):
 class MeasuredLoss(CodedModel):
     """A module's loss, and its largest difference from the original as a share of the range.
 
-    `played` confirms that the module's features and stream were taken into account.
+    `played` tells schedulers of 0.7 that the module's features and stream were taken into account.
     """
 
     loss: Loss
@@ -463,9 +463,9 @@ class TaskProgressed(Event):
 class WorkerStanding(Model):
     """A live worker and the `action` that it runs, None if it is idle.
 
-    `leaving` marks its last heartbeat: it drains and takes no more tasks. `native` is ignored:
-    earlier workers offered with it to build for that pool. `waits_for` names a service that is away
-    for it. `signer` is the fingerprint of its signing key. A worker that cannot start sends a
+    `leaving` marks its last heartbeat: it drains and takes no more tasks.
+    `waits_for` names a service that is away for it.
+    `signer` is the fingerprint of its signing key. A worker that cannot start sends a
     single heartbeat, with `leaving` and the `fault`. A worker that owns a `board` reports `leaving`
     for as long as the board does not work. With `description_digest`, it offers to leave its
     `description` out; see `RollCall`. A paused worker reports `leaving` and its machine's `fault`.
@@ -481,8 +481,6 @@ class WorkerStanding(Model):
     service: str
     # What its compiler can do.
     description: CompilerDescription | None = None
-    # Ignored; earlier workers sent it.
-    native: CompilerDescription | None = omittable(None)
     # The action that it runs; None if it is idle.
     action: Sha256 | None = None
     # The dispatch of that action.
@@ -576,8 +574,6 @@ class PoolDescription(Model):
     service: str
     # What its compiler can do.
     description: CompilerDescription | None = None
-    # As in `WorkerStanding`.
-    native: CompilerDescription | None = omittable(None)
     # The real board that its worker owns.
     board: BoardOffer | None = omittable(None)
     # The pool's signature over `service` and `description`.

@@ -1,8 +1,8 @@
 """Converts between the declared kinds of work and the messages that carry them.
 
-Released messages have seven types of task for eleven kinds, and a field for each type of result.
-They keep that form, so that older schedulers and workers understand them. Any further kind travels
-as a `NamedTask`, with its result in `TaskEnd.result`, and needs no change here.
+Messages have seven types of task for eleven kinds, and a field for each type of result. Workers of
+0.7 take these kinds in no other form. Any further kind travels as a `NamedTask`, with its result in
+`TaskEnd.result`, and needs no change here.
 """
 
 from __future__ import annotations
@@ -18,7 +18,6 @@ from tinymlaas.contract.job import task_kinds as kinds
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
-    BuildTask,
     Compressing,
     InspectTask,
     NamedTask,
@@ -41,8 +40,8 @@ from tinymlaas.contract.job.training import TrainingGoal, TrainingOutcome
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.contract.wire import parse_stored
 
-# The kinds that have a released form, each with the fields of `TaskEnd` that hold its result.
-_RELEASED: dict[TaskKind[Any, Any], tuple[str, ...]] = {
+# The kinds that are no `NamedTask`, each with the fields of `TaskEnd` that hold its result.
+_FIELDS_BY_KIND: dict[TaskKind[Any, Any], tuple[str, ...]] = {
     kinds.TRAIN: ("training",),
     kinds.INSPECT: ("inspection",),
     kinds.QUANTISE: ("quantisation",),
@@ -55,11 +54,11 @@ _RELEASED: dict[TaskKind[Any, Any], tuple[str, ...]] = {
     kinds.MEASURE: ("board_times",),
     kinds.FINISH: ("outcome",),
 }
-_RESULT_FIELDS = {"result"}.union(*_RELEASED.values())
+_RESULT_FIELDS = {"result"}.union(*_FIELDS_BY_KIND.values())
 
 
 def encode_task(task: Model) -> Work:
-    """Convert `task` to its wire type: one that older workers know, or else a `NamedTask`."""
+    """Convert `task` to the type that carries it in a message."""
     match task:
         case TrainTask():
             return InspectTask(model=task.recordings, training=task.goal)
@@ -74,11 +73,7 @@ def encode_task(task: Model) -> Work:
             )
         case CompressTask():
             return QuantiseTask(**dict(task))
-        case BuildTask(job=job) if job.sensor and job.sensor.windows:
-            # Workers of 0.5 would skip `windows` in a `BuildTask`, even if `must_understand` listed
-            # it, and then cut the recordings differently. They refuse the task in this form.
-            return NamedTask(name=kinds.BUILD.name, inputs=task.model_dump_json())
-    if (kind := kind_of(task)) in _RELEASED:
+    if (kind := kind_of(task)) in _FIELDS_BY_KIND:
         return cast("Work", task)
     return NamedTask(name=kind.name, inputs=task.model_dump_json())
 
@@ -112,7 +107,7 @@ def decode_task(work: Work) -> tuple[TaskKind[Any, Any], Model]:
 
 def _decode_named_task(work: NamedTask) -> tuple[TaskKind[Any, Any], Model]:
     for kind in kinds.KINDS.values():
-        if kind.name == work.name and (kind is kinds.BUILD or kind not in _RELEASED):
+        if kind.name == work.name:
             with suppress(ValidationError):
                 return kind, parse_stored(work.inputs.encode(), kind.inputs)
     # It comes from another version. This kind has no handler, so the worker reports a failure.
@@ -124,18 +119,13 @@ def logged_name(work: Work) -> str:
     return work.name if isinstance(work, NamedTask) else work.kind
 
 
-def is_dropped_by_older_workers(kind: TaskKind[Any, Any]) -> bool:
-    """Return whether a worker of an older version may drop such a task without an answer."""
-    return kind is kinds.FINISH or kind not in _RELEASED
-
-
 def encode_result(kind: TaskKind[Any, Result], result: Result) -> dict[str, object]:
     """Return the fields of the `TaskEnd` that reports `result`."""
-    if kind not in _RELEASED:
+    if kind not in _FIELDS_BY_KIND:
         return {"result": to_json(result).decode()}
     if isinstance(result, SampleResults):
         return dict(result)
-    fields: dict[str, object] = dict.fromkeys(_RELEASED[kind], result)
+    fields: dict[str, object] = dict.fromkeys(_FIELDS_BY_KIND[kind], result)
     if isinstance(result, Outcome):
         fields["cached"] = result.report.cached
         if result.report.status is CandidateStatus.FAILED:
@@ -146,8 +136,8 @@ def encode_result(kind: TaskKind[Any, Result], result: Result) -> dict[str, obje
 def refusal_fields(work: Work) -> dict[str, object]:
     """Return extra fields for the `TaskEnd` with which a worker refuses the task `work`.
 
-    A training task gets an empty ``training`` outcome, and other tasks get nothing. That tells a
-    real refusal from one by an older worker, which mistakes the recordings for a model.
+    A training task gets an empty ``training`` outcome, without which a scheduler of 0.7 would
+    blame the worker and not the recordings.
     """
     kind, _ = decode_task(work)
     return {"training": TrainingOutcome()} if kind is kinds.TRAIN else {}
@@ -155,12 +145,12 @@ def refusal_fields(work: Work) -> dict[str, object]:
 
 def decode_result(kind: TaskKind[Any, Result], end: TaskEnd) -> Result | None:
     """Return the result in `end`, or None if it has no valid result of this `kind`."""
-    if kind not in _RELEASED:
+    if kind not in _FIELDS_BY_KIND:
         try:
             return TypeAdapter(kind.result).validate_json(end.result or "", extra="ignore")
         except ValidationError:
             return None
-    fields = {name: getattr(end, name) for name in _RELEASED[kind]}
+    fields = {name: getattr(end, name) for name in _FIELDS_BY_KIND[kind]}
     if all(value is None for value in fields.values()):
         return None
     # Only `SampleResults` is spread over several fields. Any other result is the one field itself.
@@ -169,7 +159,7 @@ def decode_result(kind: TaskKind[Any, Result], end: TaskEnd) -> Result | None:
 
 def has_result_of_other_kind(kind: TaskKind[Any, Any], end: TaskEnd) -> bool:
     """Return whether `end` holds a result that work of this `kind` does not give."""
-    foreign_fields = _RESULT_FIELDS.difference(_RELEASED.get(kind, ("result",)))
+    foreign_fields = _RESULT_FIELDS.difference(_FIELDS_BY_KIND.get(kind, ("result",)))
     return any(getattr(end, name) is not None for name in foreign_fields)
 
 

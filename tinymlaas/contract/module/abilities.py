@@ -7,7 +7,6 @@ from typing import Annotated
 from pydantic import Field, model_validator
 
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, TFLM, TFLM_SOURCE, WITH_TVM
 from tinymlaas.contract.models.model import ModelSummary
 
 
@@ -141,28 +140,4 @@ class Abilities(Model):
         return self.emulates_integers and summary.quantised
 
 
-# The abilities of compilers on older workers, which declare none; see `default_abilities`.
-_UNDECLARED = {
-    NATIVE: Abilities.model_construct(
-        features=True,
-        streams=True,
-        state=True,
-        ram_limit=True,
-        packed_weights=True,
-        drops_weights=True,
-        sizes_compression=True,
-        spare_kernels={WITH_TVM: PORTABLE},
-        quick=True,
-    ),
-    TFLM: Abilities.model_construct(source_kernels=(TFLM_SOURCE,)),
-}
 NONE = Abilities.model_construct()
-
-
-def default_abilities(compiler: str) -> Abilities:
-    """Return the abilities of a compiler whose description has none.
-
-    Workers from before abilities were declared still run in farms that are being upgraded, and
-    schedulers then knew two compilers by their names. This table never grows.
-    """
-    return _UNDECLARED.get(compiler, NONE)

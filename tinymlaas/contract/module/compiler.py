@@ -17,7 +17,7 @@ from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.contract.front_ends.features import AnyFrontEnd
 from tinymlaas.contract.front_ends.stream import Stream
 from tinymlaas.contract.models.model import QUANTISED_TYPES, ModelFormat, ModelSummary, OperatorUse
-from tinymlaas.contract.module.abilities import Abilities, default_abilities
+from tinymlaas.contract.module.abilities import NONE, Abilities
 from tinymlaas.contract.requests.wire_options import BuildOptions
 from tinymlaas.contract.tensors import DType, TensorSpec
 
@@ -110,7 +110,7 @@ class CompilerDescription(Model):
     tries each of `variants` (or every ``objective`` if there are none), and the
     `conditional_variants` that apply. `unavailable` maps kernel libraries to the reason why this
     installation cannot use them. `estimates` says that ``estimate`` is supported, `taps` that a
-    `tapped` `CompileTask` is. Cores that older schedulers would refuse are moved from `cores` to
+    `tapped` `CompileTask` is. Cores beyond `FIRST_CORES` are moved from `cores` to
     `added_cores`. Where one of `sits_out` holds, an automatic choice tries the compiler only if no
     other takes the model. `custom_cores` are cores that tinymlaas does not know. `runs` says that
     ``run`` is supported: it is called for boards with an accelerator or a custom core.
@@ -145,7 +145,7 @@ class CompilerDescription(Model):
     estimates: bool = False
     # Whether it can make a debug module, which a `tapped` task asks for.
     taps: bool = False
-    # Further cores, which older schedulers would refuse in `cores`.
+    # Further cores. They stay apart from `cores`, since stored descriptions are signed that way.
     added_cores: tuple[str, ...] | None = omittable(None)
     # The cases in which it is tried only if no other compiler takes the model.
     sits_out: Annotated[tuple[SitsOut, ...], Field(max_length=16)] | None = omittable(None)
@@ -159,7 +159,7 @@ class CompilerDescription(Model):
     @property
     def can(self) -> Abilities:
         """The compiler's declared `abilities`, or the defaults for one that declares none."""
-        return default_abilities(self.name) if self.abilities is None else self.abilities
+        return self.abilities or NONE
 
     def has_core(self, target: CapabilityClass) -> bool:
         """Return whether the compiler supports the processor core of `target`."""

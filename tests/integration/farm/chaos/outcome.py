@@ -100,7 +100,7 @@ def check_queues(outcome: Outcome, url: str, names: Names, pools: Sequence[str])
         channel = connection.channel()
         for queue in topology(pools, names).queues:
             count = channel.queue_declare(queue.name, passive=True).method.message_count
-            if count != (queue.name == names.scheduler_lock.token):
+            if count != (queue.name == names.scheduler_lock):
                 outcome.problems.append(f"{count} messages are left in {queue.name}")
 
 

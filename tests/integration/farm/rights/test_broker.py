@@ -143,7 +143,7 @@ def test_each_role_consumes_only_from_its_own_queue(broker: Broker, role: str) -
     queues = {names.compile_queue, names.control_queue, names.outcome_queue, names.heartbeat_queue}
     queues |= {
         names.dead_letters,
-        names.scheduler_lock.token,
+        names.scheduler_lock,
         names.pool_queue("cc"),
         names.pool_queue("tvm"),
         names.pool_queue("prepare"),
@@ -163,8 +163,7 @@ def test_other_roles_cannot_declare_or_delete_farm_queues(broker: Broker, role: 
     names = broker.names
     for do in (
         lambda channel: channel.queue_declare(f"{names.prefix}pool.own", durable=True),
-        lambda channel: channel.queue_declare(names.scheduler_lock.former, exclusive=True),
-        lambda channel: channel.queue_purge(names.scheduler_lock.token),
+        lambda channel: channel.queue_purge(names.scheduler_lock),
         lambda channel: channel.queue_delete(names.pool_queue("cc")),
         lambda channel: channel.queue_purge(names.compile_queue),
         lambda channel: channel.exchange_delete(names.results),

@@ -15,7 +15,6 @@ import pytest
 from tests.support.scheduler.facts import BOARD
 from tests.support.scheduler.world import World, request
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.front_ends.sensor import Sensor, TrainedWindows
 from tinymlaas.contract.job import task_kinds as kinds
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import (
@@ -91,19 +90,13 @@ def test_kinds_that_share_a_message_keep_their_released_form_and_label(
     assert (item.label, item.is_long) == (label, is_long)
 
 
-def test_a_build_with_trained_windows_has_a_form_that_older_workers_refuse() -> None:
+def test_a_build_is_read_from_the_named_task_that_release_0_7_may_send() -> None:
     sent = json.loads((Path(__file__).parents[4] / "docs/reference/examples.json").read_text())
     example = next(x for x in sent.values() if x.get("type") == TaskSent.TYPE)
     build = parse(json.dumps(example).encode(), TaskSent).data.work
     assert isinstance(build, BuildTask)
-
-    def with_sensor(sensor: Sensor) -> BuildTask:
-        return build.model_copy(update={"job": build.job.model_copy(update={"sensor": sensor})})
-
-    assert isinstance(encode_task(with_sensor(Sensor(rate=50))), BuildTask)
-    task = with_sensor(Sensor(windows=TrainedWindows(is_raw=True, min_take_share=0.5)))
-    assert isinstance(encode_task(task), NamedTask)
-    assert decode_task(encode_task(task)) == (kinds.BUILD, task)
+    named = NamedTask(name="build", inputs=build.model_dump_json())
+    assert decode_task(named) == (kinds.BUILD, build)
 
 
 @pytest.mark.parametrize("name", ["of-the-future", "build"])
