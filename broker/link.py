@@ -71,6 +71,7 @@ class Reconnector(ABC):
         self._times_open = 0
         self._is_suspended = False
         self._has_done_work = False  # on the current connection
+        self.is_closing = False  # this side has given the current connection up
 
     @property
     def standing(self) -> tuple[bool, int]:
@@ -206,6 +207,7 @@ class Reconnector(ABC):
         with self._guard:
             self._ready.clear()
             self._has_done_work = False
+            self.is_closing = False
             self._open = False
             self.alarm = None
             self._connection = self._channel = None
@@ -269,4 +271,5 @@ class Reconnector(ABC):
     def _close_connection(self) -> None:
         connection = self._connection
         if connection is not None and not (connection.is_closing or connection.is_closed):
+            self.is_closing = True
             connection.close()

@@ -110,7 +110,8 @@ class SchedulerSource:
     @property
     def is_ready(self) -> bool:
         """Whether this scheduler is the active one and receives requests."""
-        return self._control.is_ready and self._requests.is_working
+        # A node that hangs delays the closing, while a successor is active already.
+        return self.has_lock and not self._control.is_closing and self._requests.is_working
 
     def start(
         self, deliver: Callable[[Delivery], None], active: Callable[[], None] = lambda: None

@@ -9,18 +9,25 @@ meanwhile may come both from that scan and from `add`, so whichever *claims* it 
 
 A job is *doubtful* if its record was found in the store, so that it may be in the history already.
 
+Only one writer can store each version of a ledger. A scheduler *takes a ledger over* by storing a
+version that adds nothing, after which no batch of another scheduler can be counted. A writer that
+finds its next version taken leaves its jobs to a new scan, since the other may have counted them.
+
+Each tenant has its own queue and its own retries, so a folder that fails delays no other tenant.
+
 A job's *record* is its stored result, and its *line* is the summary in the history. A *segment* is
 a stored file of such lines. A *finisher* is a standby scheduler that writes for the active one.
 """
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import secrets
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import groupby, islice
@@ -43,8 +50,12 @@ from tinymlaas.system.recent_values import RecentValues
 
 _PAUSE_SECONDS = 1.0
 _AFTER_A_FAULT_SECONDS = 5.0
+# A tenant whose writes fail slowly pauses so many times longer than they took, up to the limit.
+_SLOW_FAULT_FACTOR = 4
+_MAX_FAULT_SECONDS = 60.0
 _URGENT_JOBS = 150  # so many are written at once, as a scheduler remembers only 200 for its lists
 _MAX_QUEUED_JOBS = 20_000  # beyond that they are read from their records later
+_MAX_QUEUED_AFTER_A_FAULT = 1000  # likewise, for one tenant
 # S3 refuses a client whose clock is further from its own.
 _MAX_CLOCK_SKEW = timedelta(minutes=15)
 _MAX_SORTED_RECORDS = 20_000  # the scan sorts so many records by time at once
@@ -53,6 +64,9 @@ _SIZES_BYTES = 4 << 20  # of the cache of files' sizes
 _CLAIM_SECONDS = 60.0  # a finisher's answer may come after the scan has found its record
 _MAX_DOUBTFUL_AGE = timedelta(days=1)  # retention may have removed an older job from the history
 _log = logging.getLogger(__name__)
+
+_ListedJobs = dict[str, datetime | None]  # see `_read_listed_jobs`
+_DatedRecord = tuple[str, str, datetime]  # the tenant, the job id, and the time of writing
 
 
 class _Entry(NamedTuple):
@@ -67,13 +81,71 @@ class _Entry(NamedTuple):
 class _Batch:
     """Finished jobs of one tenant that are written to the history together, with retries."""
 
-    tenant: str
     entries: list[_Entry]
     # If set, the history is complete up to this time once the batch is written.
     whole_until: datetime | None = None
     name: str = field(default_factory=lambda: secrets.token_hex(8))
     # The files to write. They are made once, so that a retry writes the same.
     segments: dict[keys.Key, bytes] | None = None
+
+
+@dataclass(eq=False)
+class _Account:
+    """What remains to be written for one tenant, and how far that has come.
+
+    Attributes:
+        added: The jobs that `HistoryWriter.add` has queued.
+        doubtful: The jobs that may be in the history already.
+        missing: The jobs that the history is known to lack.
+        batch: The jobs whose write has begun, but has not succeeded.
+        ledger: The version that was last written here; None until the ledger is taken over.
+        taken_over_at: When that was, if another scheduler may have counted jobs until then.
+        scanned_until: The start of a scan that is complete, until a batch records that.
+        needs_scan: Whether some jobs can be found only in the tenant's records.
+        scan: The scan of only this tenant's records, while it is under way.
+        claimed: The claimed jobs, by job id and time.
+        claim_until: Until this monotonic time, jobs are still claimed although `scan` has ended.
+        fault: The text of the last error, if no write has succeeded since.
+        retry_at: The monotonic time at which the pause after that error ends.
+    """
+
+    tenant: str
+    added: list[_Entry] = field(default_factory=list)
+    doubtful: list[_Entry] = field(default_factory=list)
+    missing: list[_Entry] = field(default_factory=list)
+    batch: _Batch | None = None
+    ledger: UsageLedger | None = None
+    taken_over_at: datetime | None = None
+    scanned_until: datetime | None = None
+    needs_scan: bool = False
+    scan: Iterator[bool] | None = None
+    claimed: set[tuple[str, datetime]] = field(default_factory=set)
+    claim_until: float = 0.0
+    fault: str = ""
+    retry_at: float = 0.0
+
+    @property
+    def is_catching_up(self) -> bool:
+        return self.needs_scan or self.scan is not None
+
+    @property
+    def has_unbatched_work(self) -> bool:
+        return bool(self.added or self.missing or self.scanned_until)
+
+    @property
+    def has_work(self) -> bool:
+        return self.has_unbatched_work or self.is_catching_up or bool(self.batch or self.doubtful)
+
+    def claim(self, line: EndLine) -> bool:
+        """Claim a job for the history; return False if `add` or a scan already has."""
+        name = line.job_id, line.time
+        is_first = name not in self.claimed
+        self.claimed.add(name)
+        return is_first
+
+
+class _AccountDropped(Exception):
+    """An account's jobs are left to a later scan, as another scheduler may have counted them."""
 
 
 class HistoryWriter:
@@ -99,27 +171,24 @@ class HistoryWriter:
         self._active = active
         self._appender = job_history.HistoryAppender(store)
         self._changed = threading.Condition()
-        # A job waits here by its tenant, and then in `_batches` until its write has succeeded.
-        self._waiting: dict[str, list[_Entry]] = defaultdict(list)
-        self._batches: list[_Batch] = []
-        # How many jobs have been queued, and how many of those are written or dropped.
-        self._added = self._written = 0
-        self._ledgers: dict[str, UsageLedger] = {}
+        self._accounts: dict[str, _Account] = {}
+        # How many jobs have been queued, and for how many of those a write has been tried.
+        self._added = self._tried = 0
+        self._ledgers: dict[str, UsageLedger] = {}  # the latest that are known, for quotas
         self._sizes = RecentValues[str, int](_SIZES_BYTES)
+        # These three are about the scan of all tenants, as those of `_Account` are about one's.
         self._needs_scan = True
-        self._scan: Iterator[_Batch] | None = None
-        self._claimed: set[tuple[str, str, datetime]] = set()  # by tenant, job id and time
-        # Until this monotonic time, jobs are still claimed although the scan has ended.
+        self._scan: Iterator[bool] | None = None
         self._claim_until = 0.0
-        self._doubtful: list[_Entry] = []  # jobs that may be in the history already
-        # `_urgent` ends the thread's pause, and `_fault` is the text of its last write error.
+        # `_urgent` ends the thread's pause, and `_fault` is the last error that is no one tenant's.
         self._urgent = self._closed = False
         self._fault = ""
 
     def schedule_catch_up_scan(self) -> None:
         """Schedule a scan for finished jobs that an earlier scheduler left out of the history."""
         with self._changed:
-            self._needs_scan = self._urgent = True
+            self._drop_accounts()
+            self._urgent = True
             self._ledgers.clear()
             self._changed.notify_all()
 
@@ -132,17 +201,29 @@ class HistoryWriter:
         now = datetime.now(UTC)
         entry = _entry_from_record(record, now)
         with self._changed:
-            if self._added - self._written + len(self._doubtful) >= _MAX_QUEUED_JOBS:
-                self._needs_scan = True
+            account = self._open_account(entry.line.tenant)
+            if self._is_queue_full(account):
+                account.needs_scan = True
             elif not is_new:
                 if record.time is not None and now - record.time < _MAX_DOUBTFUL_AGE:
-                    self._doubtful.append(entry)
-            elif not self._needs_claims or self._claim_job(entry.line):
-                self._waiting[entry.line.tenant].append(entry)
+                    account.doubtful.append(entry)
+            elif not self._needs_claims(account) or account.claim(entry.line):
+                account.added.append(entry)
                 self._added += 1
-            if self._added - self._written == _URGENT_JOBS:
+            if self._added - self._tried == _URGENT_JOBS:
                 self._urgent = True
                 self._changed.notify_all()
+
+    def _open_account(self, tenant: str) -> _Account:
+        with self._changed:
+            if tenant not in self._accounts:
+                self._accounts[tenant] = _Account(tenant)
+            return self._accounts[tenant]
+
+    def _is_queue_full(self, account: _Account) -> bool:
+        if account.fault:
+            return len(account.added) + len(account.doubtful) >= _MAX_QUEUED_AFTER_A_FAULT
+        return self._added - self._tried + len(account.doubtful) >= _MAX_QUEUED_JOBS
 
     def remember_sizes(self, sizes: Mapping[str, int]) -> None:
         """Keep the sizes of tenants' files by their paths, which saves asking the store."""
@@ -165,10 +246,9 @@ class HistoryWriter:
         """
         with self._changed:
             ledger = self._ledgers.get(tenant)
-            entries = [*self._waiting.get(tenant, ())]
-            entries += (
-                e for batch in self._batches if batch.tenant == tenant for e in batch.entries
-            )
+            account = self._open_account(tenant)
+            entries = [*account.added, *account.missing]
+            entries += account.batch.entries if account.batch else ()
         entries = [job for job in entries if month_of(job.line.time) == month]
         unwritten_usage = Amounts(
             jobs=len(entries), build_seconds=sum(job.build_seconds for job in entries)
@@ -180,12 +260,15 @@ class HistoryWriter:
         )
 
     def wait_until_written(self, seconds: float, *, waiting: bool = True) -> None:
-        """Wait up to `seconds` until missing jobs, and with `waiting` queued ones, are written."""
+        """Wait up to `seconds` until missing jobs, and with `waiting` queued ones, are written.
+
+        A tenant whose writes fail is not waited for.
+        """
         with self._changed:
             added = self._added if waiting else 0
 
             def settled() -> bool:
-                is_complete = self._written >= added and not self._is_catching_up
+                is_complete = self._tried >= added and not self._has_missing_jobs()
                 return is_complete or bool(self._fault) or not self._active()
 
             if not settled():
@@ -198,17 +281,24 @@ class HistoryWriter:
 
         The next scheduler adds any that remain.
         """
-        if not self._is_catching_up:
+        if not self._has_missing_jobs():
             self.wait_until_written(_PAUSE_SECONDS)
         self._closed = True
 
     def run(self) -> None:
         """Write finished jobs to the history about once a second, until `close` is called."""
         while not self._closed:
+            now = time.monotonic()
+            pausing = {
+                account.tenant for account in self._list_accounts() if now < account.retry_at
+            }
             try:
-                has_more = self.write_pending_jobs()
+                has_more = self.write_pending_jobs(pausing)
             except Exception as error:
-                self._log_write_failure(error)
+                with self._changed:
+                    self._fault = _log_failure(error, self._fault)
+                    self._changed.notify_all()
+                time.sleep(_AFTER_A_FAULT_SECONDS)
                 continue
             with self._changed:
                 self._fault = ""
@@ -218,130 +308,188 @@ class HistoryWriter:
                     self._changed.wait_for(lambda: self._urgent, pause)
                 self._urgent = False
 
-    def _log_write_failure(self, error: Exception) -> None:
-        if str(error) != self._fault:
-            is_internal_error = not isinstance(error, StoreError)
-            _log.warning(
-                "the job history cannot be written",
-                extra={"reason": str(error)},
-                exc_info=is_internal_error,
-            )
-        with self._changed:
-            self._fault = str(error) or type(error).__name__
-            self._changed.notify_all()
-        time.sleep(_AFTER_A_FAULT_SECONDS)
+    def write_pending_jobs(self, skipped_tenants: Collection[str] = ()) -> bool:
+        """Write the queued jobs to the history, and advance each scan by one batch.
 
-    def write_pending_jobs(self) -> bool:
-        """Write queued jobs to the history, plus one batch of those an earlier scheduler missed.
-
-        Return whether more missed jobs may remain.
+        Return whether more missing jobs may remain. The error of one tenant is only logged, and
+        its jobs stay queued.
 
         Raises:
-            StoreError: it is to be called again.
+            StoreError: the records cannot be listed, so it is to be called again.
         """
         with self._changed:
             if not self._active():
-                self._drop_unwritten_jobs()
+                self._drop_accounts()
                 return False
             if self._needs_scan:
-                self._needs_scan, self._scan = False, self._missing_from_history()
+                self._needs_scan = False
+                self._scan = self._scan_all_tenants()
             added = self._added
-            complete_until = None if self._scan else datetime.now(UTC)
-            self._batches += (_Batch(*pair, complete_until) for pair in self._waiting.items())
-            self._waiting.clear()
-            doubtful = len(self._doubtful)
-        self._write_batches()
-        self._written = added
-        if self._scan is None:
-            self._write_doubtful_jobs(doubtful)
-            if not self._needs_claims:
-                self._claimed.clear()
-            return False
-        try:
-            batch = next(self._scan, None)
-        except Exception:
-            self._needs_scan = True
-            raise
-        if batch is None:
+        for account in self._list_accounts():
+            if account.has_work and account.tenant not in skipped_tenants:
+                with self._isolate_failure(account):
+                    self._serve_account(account)
+            if account.claimed and not self._needs_claims(account):
+                account.claimed.clear()
+        self._tried = added
+        if self._scan is not None and not next(self._scan, False):
             self._claim_until = time.monotonic() + _CLAIM_SECONDS
             self._scan = None
-            return False
-        self._batches.append(batch)
-        self._write_batches()
-        return True
+        scans = (account.scan for account in self._list_accounts() if not account.fault)
+        return self._scan is not None or any(scans)
 
-    def _drop_unwritten_jobs(self) -> None:
-        """Leave all queued jobs to the active scheduler, whose scan would count them again."""
+    def _list_accounts(self) -> list[_Account]:
         with self._changed:
-            self._waiting.clear()
-            self._batches.clear()
-            self._doubtful.clear()
-            self._claimed.clear()
-            self._written = self._added
-            self._needs_scan = True
-            self._scan = None
+            return list(self._accounts.values())
+
+    def _drop_accounts(self) -> None:
+        """Leave all queued jobs to the next scan, whichever scheduler does it."""
+        self._accounts.clear()
+        self._tried = self._added
+        self._needs_scan = True
+
+    def _check_not_dropped(self, account: _Account) -> None:
+        with self._changed:
+            if not self._active():
+                self._drop_accounts()
+            if self._accounts.get(account.tenant) is not account:
+                raise _AccountDropped
 
     @property
     def _is_catching_up(self) -> bool:
         return self._needs_scan or self._scan is not None
 
-    @property
-    def _needs_claims(self) -> bool:
-        return self._is_catching_up or time.monotonic() < self._claim_until
+    def _has_missing_jobs(self) -> bool:
+        accounts = (account for account in self._list_accounts() if not account.fault)
+        return self._is_catching_up or any(account.is_catching_up for account in accounts)
 
-    def _write_doubtful_jobs(self, count: int) -> None:
-        """Write those of the first `count` doubtful jobs that are not in the history."""
-        for entry in self._doubtful[: min(count, _MAX_READ_RECORDS)]:
-            line = entry.line
-            if not self._is_in_history(line) and self._claim_job(line):
-                self._batches.append(_Batch(line.tenant, [entry]))
-            del self._doubtful[0]
-        self._write_batches()
+    def _needs_claims(self, account: _Account) -> bool:
+        claim_until = max(self._claim_until, account.claim_until)
+        return self._is_catching_up or account.is_catching_up or time.monotonic() < claim_until
 
-    def _claim_job(self, line: EndLine) -> bool:
-        """Claim a job for the history; return False if `add` or the catch-up scan already has."""
-        name = line.tenant, line.job_id, line.time
-        with self._changed:
-            first = name not in self._claimed
-            self._claimed.add(name)
-        return first
+    @contextlib.contextmanager
+    def _isolate_failure(self, account: _Account) -> Iterator[None]:
+        """Log an error in the work for one tenant, and let only that tenant pause."""
+        began = time.monotonic()
+        try:
+            yield
+        except _AccountDropped:
+            pass
+        except Exception as error:
+            now = time.monotonic()
+            pause = max(_AFTER_A_FAULT_SECONDS, _SLOW_FAULT_FACTOR * (now - began))
+            account.retry_at = now + min(pause, _MAX_FAULT_SECONDS)
+            account.fault = _log_failure(error, account.fault, tenant=account.tenant)
 
-    def _write_batches(self) -> None:
-        """Write each batch's segments and its tenant's next ledger, in order."""
-        while self._batches:
-            batch = self._batches[0]
-            batch_usage = self._usage_by_month(batch.entries)
-            if batch.segments is None:
-                lines = (job.line for job in batch.entries)
-                batch.segments = self._appender.make_segments(batch.tenant, lines)
-            ledger = self._ledgers.get(batch.tenant) or read_ledger(self._store, batch.tenant)
-            # A ledger names the last batch that it counts, so a retry counts nothing twice.
-            # If another writer has taken the next version, the batch is added on top of that.
-            while ledger.batch != batch.name:
-                if not self._active():  # that writer may be a successor, which counts these jobs
-                    self._drop_unwritten_jobs()
-                    return
-                months = {
-                    m: ledger.months.get(m, Amounts()) + amounts
-                    for m, amounts in batch_usage.items()
-                }
-                ledger = UsageLedger(
-                    number=ledger.number + 1,
-                    months=dict(sorted((ledger.months | months).items(), reverse=True)),
-                    limits=self.limits(batch.tenant),
-                    whole_until=batch.whole_until or ledger.whole_until,
-                    batch=batch.name,
-                )
-                work = StoreHistory(
-                    segments={key.path: data for key, data in batch.segments.items()},
-                    ledger_path=keys.usage_ledger_key(batch.tenant, ledger.number).path,
-                    ledger=ledger.model_dump_json().encode(),
-                )
-                if not self._finish(work).written:
-                    ledger = read_ledger(self._store, batch.tenant)
+    def _serve_account(self, account: _Account) -> None:
+        """Write a tenant's queued jobs, then look for its doubtful and its missing ones."""
+        doubtful_count = min(len(account.doubtful), _MAX_READ_RECORDS)
+        self._write_queued_jobs(account)
+        if not (self._is_catching_up or account.is_catching_up):
+            self._write_doubtful_jobs(account, doubtful_count)
+        if account.needs_scan:
+            account.scan = self._scan_one_tenant(account)
+            account.needs_scan = False
+        if account.scan is not None and not next(account.scan, False):
+            account.claim_until = time.monotonic() + _CLAIM_SECONDS
+            account.scan = None
+        account.fault = ""
+
+    def _write_doubtful_jobs(self, account: _Account, count: int) -> None:
+        """Write those of a tenant's first `count` doubtful jobs that are not in the history."""
+        if count and account.ledger is None:
+            self._take_over_ledger(account)
+        for entry in account.doubtful[:count]:
+            is_missing = not self._is_in_history(entry.line)
             with self._changed:
-                self._ledgers[batch.tenant] = ledger
-                del self._batches[0]
+                if is_missing and account.claim(entry.line):
+                    account.missing.append(entry)
+                del account.doubtful[0]
+        if account.missing:
+            self._write_queued_jobs(account)
+
+    def _write_queued_jobs(self, account: _Account) -> None:
+        """Repeat the tenant's batch that has failed, if any, and write its other jobs as one."""
+        if account.batch is not None:
+            self._write_batch(account, account.batch)
+        if not account.has_unbatched_work:
+            return
+        if account.ledger is None:
+            self._take_over_ledger(account)
+        added = account.added.copy()
+        uncounted = self._leave_out_counted(account, added)
+        with self._changed:
+            is_complete = not (self._is_catching_up or account.is_catching_up)
+            whole_until = datetime.now(UTC) if is_complete else account.scanned_until
+            batch = account.batch = _Batch(uncounted + account.missing, whole_until)
+            del account.added[: len(added)]
+            account.missing = []
+            account.scanned_until = None
+        self._write_batch(account, batch)
+
+    def _leave_out_counted(self, account: _Account, entries: list[_Entry]) -> list[_Entry]:
+        """Return `entries` without the jobs that another scheduler's scan has counted."""
+        earliest = min((entry.line.time for entry in entries), default=None)
+        if earliest is None or account.taken_over_at is None or earliest > account.taken_over_at:
+            return entries
+        lines = job_history.summaries_since(self._store, account.tenant, earliest)
+        counted_jobs = {(line.job_id, line.time) for line in lines}
+        return [job for job in entries if (job.line.job_id, job.line.time) not in counted_jobs]
+
+    def _take_over_ledger(self, account: _Account, ledger: UsageLedger | None = None) -> bool:
+        """Store a version that adds nothing; return whether it has followed `ledger` directly."""
+        is_direct = ledger is not None
+        ledger = ledger or read_ledger(self._store, account.tenant)
+        batch = _Batch([])
+        while (ledger := self._store_version(account, ledger, batch)).batch != batch.name:
+            is_direct = False
+        if ledger.number > 1:
+            account.taken_over_at = datetime.now(UTC)
+        account.ledger = self._ledgers[account.tenant] = ledger
+        return is_direct
+
+    def _write_batch(self, account: _Account, batch: _Batch) -> None:
+        """Write a batch on top of the account's ledger, or else drop the account."""
+        assert account.ledger is not None  # noqa: S101 - it is taken over before the first batch
+        ledger = self._store_version(account, account.ledger, batch)
+        with self._changed:
+            self._ledgers[account.tenant] = ledger
+            # A ledger names the last batch that it counts, so a retry counts nothing twice.
+            if ledger.batch == batch.name:
+                account.ledger = ledger
+                account.batch = None
+                return
+            # The pause lets a former scheduler notice that it is no longer the active one.
+            retry_at = time.monotonic() + _AFTER_A_FAULT_SECONDS
+            self._accounts[account.tenant] = _Account(
+                account.tenant, needs_scan=True, retry_at=retry_at
+            )
+        raise _AccountDropped
+
+    def _store_version(self, account: _Account, ledger: UsageLedger, batch: _Batch) -> UsageLedger:
+        """Try to store `batch` as the version after `ledger`, and return the latest version."""
+        tenant = account.tenant
+        months = {
+            month: ledger.months.get(month, Amounts()) + amounts
+            for month, amounts in self._usage_by_month(batch.entries).items()
+        }
+        if batch.segments is None:
+            lines = (job.line for job in batch.entries)
+            batch.segments = self._appender.make_segments(tenant, lines)
+        next_ledger = UsageLedger(
+            number=ledger.number + 1,
+            months=dict(sorted((ledger.months | months).items(), reverse=True)),
+            limits=self.limits(tenant),
+            whole_until=batch.whole_until or ledger.whole_until,
+            batch=batch.name,
+        )
+        work = StoreHistory(
+            segments={key.path: data for key, data in batch.segments.items()},
+            ledger_path=keys.usage_ledger_key(tenant, next_ledger.number).path,
+            ledger=next_ledger.model_dump_json().encode(),
+        )
+        self._check_not_dropped(account)
+        return next_ledger if self._finish(work).written else read_ledger(self._store, tenant)
 
     def _usage_by_month(self, entries: Iterable[_Entry]) -> dict[str, Amounts]:
         monthly_usage: dict[str, Amounts] = defaultdict(Amounts)
@@ -356,55 +504,89 @@ class HistoryWriter:
             self._sizes.put(path, size := info.size)
         return size or 0
 
-    def _missing_from_history(self) -> Iterator[_Batch]:
-        """Yield the jobs whose records are not in the history; this lists all records once."""
+    def _scan_all_tenants(self) -> Iterator[bool]:
+        """Write the jobs that are not in the history, and yield True after each batch.
+
+        This lists all records once. A tenant for which that fails gets a scan of its own.
+        """
         began = datetime.now(UTC)
-        records = (
-            (keys.parse_job_key(info.key), write_time)
-            for info, write_time in self._store.list_dated(keys.JOBS)
-        )
-        # Each pair is ((tenant, job id), time of writing), and the listing is sorted by tenant.
-        for tenant, tenant_records in groupby(records, key=lambda pair: pair[0][0]):
-            ledger = self._ledgers[tenant] = read_ledger(self._store, tenant)
+        for tenant, records in groupby(self._list_all_records(), key=lambda record: record[0]):
+            account = self._open_account(tenant)
+            steps = self._scan_records(account, records, began)
+            has_more = True
+            while has_more:
+                has_more = False
+                if account.fault and account.scan is None:
+                    account.needs_scan = True
+                if not account.is_catching_up:
+                    with self._isolate_failure(account):
+                        has_more = next(steps, False)
+                    yield True
+        for account in self._list_accounts():
+            is_new = account.ledger is not None and account.ledger.whole_until is None
+            if is_new and not account.is_catching_up:
+                account.scanned_until = began  # its first job has ended meanwhile
+
+    def _list_all_records(self) -> Iterator[_DatedRecord]:
+        try:
+            yield from self._list_records(keys.JOBS)
+        except Exception:
+            self._needs_scan = True
+            raise
+
+    def _list_records(self, prefix: str) -> Iterator[_DatedRecord]:
+        for info, write_time in self._store.list_dated(prefix):
+            yield *keys.parse_job_key(info.key), write_time
+
+    def _scan_one_tenant(self, account: _Account) -> Iterator[bool]:
+        records = self._list_records(f"{keys.JOBS}{account.tenant}/")
+        return self._scan_records(account, records, datetime.now(UTC))
+
+    def _scan_records(
+        self, account: _Account, records: Iterator[_DatedRecord], began: datetime
+    ) -> Iterator[bool]:
+        """Write those of a tenant's `records` that its history lacks; yield True after each batch.
+
+        Their listing `began` then. After an error the tenant needs another scan.
+        """
+        with self._changed:
+            for queued_job in account.added:  # those from before claims were needed
+                account.claim(queued_job.line)
+        try:
+            ledger = account.ledger or read_ledger(self._store, account.tenant)
+            self._ledgers[account.tenant] = ledger
             since = ledger.whole_until and ledger.whole_until - _MAX_CLOCK_SKEW
-            listed_jobs = self._read_listed_jobs(tenant, since)
-            # A finisher may still hold a batch of the previous scheduler. An empty batch takes the
-            # ledger's next version, after which that batch can no longer be counted.
-            self._batches.append(_Batch(tenant, []))
-            self._write_batches()
-            if self._ledgers.get(tenant, ledger).number != ledger.number + 1:
-                # The finisher has written first, so the history has grown.
-                listed_jobs = self._read_listed_jobs(tenant, since)
+            listed_jobs = self._read_listed_jobs(account.tenant, since)
+            if account.ledger is None and not self._take_over_ledger(account, ledger):
+                # A batch of the previous scheduler has come first, so the history has grown.
+                listed_jobs = self._read_listed_jobs(account.tenant, since)
             # In `listed_jobs`, None marks a job that cannot run again. It needs no look.
             doubtful = (
                 (write_time, job_id)
-                for (_, job_id), write_time in tenant_records
+                for _, job_id, write_time in records
                 if (since is None or write_time >= since)
                 and listed_jobs.get(job_id, began) is not None
             )
             while chunk := sorted(islice(doubtful, _MAX_SORTED_RECORDS), reverse=True):
                 for start in range(0, len(chunk), _MAX_READ_RECORDS):
-                    entries = (
-                        self._read_job(tenant, *time_and_id)
-                        for time_and_id in chunk[start : start + _MAX_READ_RECORDS]
-                    )
-                    unwritten_entries = [
-                        e
-                        for e in entries
-                        if e and self._is_unwritten(e.line, listed_jobs, since, began)
-                    ]
-                    yield _Batch(tenant, unwritten_entries)
-            yield _Batch(tenant, [], began)
-        for tenant, ledger in self._ledgers.copy().items():
-            if ledger.number and ledger.whole_until is None:
-                yield _Batch(tenant, [], began)  # its first job has ended meanwhile
+                    for write_time, job_id in chunk[start : start + _MAX_READ_RECORDS]:
+                        entry = self._read_job(account.tenant, write_time, job_id)
+                        if entry and not self._is_listed(entry.line, listed_jobs, since):
+                            self._queue_missing_job(account, entry, began)
+                    self._write_queued_jobs(account)
+                    yield True
+            account.scanned_until = began
+            self._write_queued_jobs(account)
+        except Exception:
+            account.needs_scan = True
+            raise
 
-    def _read_listed_jobs(self, tenant: str, since: datetime | None) -> dict[str, datetime | None]:
+    def _read_listed_jobs(self, tenant: str, since: datetime | None) -> _ListedJobs:
         """Return the ids of the jobs in the history.
 
         Each has the time of its latest end if the job can run again, and else None.
         """
-        listed_jobs: dict[str, datetime | None] = {}
+        listed_jobs: _ListedJobs = {}
         for line in job_history.summaries_since(
             self._store, tenant, since and since - _MAX_CLOCK_SKEW
         ):
@@ -423,22 +605,22 @@ class HistoryWriter:
             return None
         return job if (job.line.tenant, job.line.job_id) == (tenant, job_id) else None
 
-    def _is_unwritten(
-        self,
-        line: EndLine,
-        listed_jobs: dict[str, datetime | None],
-        since: datetime | None,
-        began: datetime,
-    ) -> bool:
-        """Return whether the scan that `began` must add this job, and claim a recent one."""
+    def _is_listed(self, line: EndLine, listed_jobs: _ListedJobs, since: datetime | None) -> bool:
+        """Return whether a job is in the history, whose `listed_jobs` go back to `since`."""
         if listed_jobs.get(line.job_id) == line.time:
-            return False
-        if since is not None and line.time < since - _MAX_CLOCK_SKEW and self._is_in_history(line):
-            return False  # stored long after its end: the store was away, or the bucket was copied
+            return True
+        # A record may be stored long after its end: the store was away, or the bucket was copied.
+        is_old = since is not None and line.time < since - _MAX_CLOCK_SKEW
+        return is_old and self._is_in_history(line)
+
+    def _queue_missing_job(self, account: _Account, entry: _Entry, began: datetime) -> None:
+        """Queue a job for the scan that `began` then, unless it is claimed. Claim a recent one."""
+        line = entry.line
         with self._changed:
-            if line.time < began - _MAX_CLOCK_SKEW:
-                return (line.tenant, line.job_id, line.time) not in self._claimed
-            return self._claim_job(line)
+            if (line.job_id, line.time) not in account.claimed:
+                account.missing.append(entry)
+                if line.time >= began - _MAX_CLOCK_SKEW:
+                    account.claim(line)
 
     def _is_in_history(self, line: EndLine) -> bool:
         position = job_history.Position.from_summary(line)
@@ -448,6 +630,18 @@ class HistoryWriter:
             self._store, line.tenant, JobFilter(since=line.time), just_after, 1
         )
         return [job_history.Position.from_summary(summary) for summary in page.lines] == [position]
+
+
+def _log_failure(error: Exception, last_fault: str, **fields: str) -> str:
+    """Log an error unless its text is `last_fault`, and return that text."""
+    fault = str(error) or type(error).__name__
+    if fault != last_fault:
+        _log.warning(
+            "the job history cannot be written",
+            extra={"reason": fault, **fields},
+            exc_info=None if isinstance(error, StoreError) else error,
+        )
+    return fault
 
 
 def _entry_from_record(record: JobEnded, written: datetime) -> _Entry:

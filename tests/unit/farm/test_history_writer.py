@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
@@ -14,6 +15,7 @@ from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
+from tinymlaas.farm import history_writer
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.scheduler.jobs.admission import Admission, Policy, Quota
 from tinymlaas.scheduler.runtime.finisher import StoreWriter
@@ -22,7 +24,7 @@ from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import damage, job_history, keys, retention
 from tinymlaas.storage.ledger import read_ledger
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.storage.port import StoreUnavailable
+from tinymlaas.storage.port import ObjectInfo, StoreUnavailable
 
 MODEL = Payload.of(b"model", "acme")
 
@@ -46,9 +48,10 @@ class Flaky(MemoryStore):
             raise StoreUnavailable("away")
 
 
-def record(job_id: str, state: str = "done", days: int = 0) -> JobEnded:
-    order = CompileOrder(tenant="acme", model=MODEL, board="host").by_reference()
-    end = JobEnd(tenant="acme", job_id=job_id, state=state, order=order)
+def record(job_id: str, state: str = "done", days: int = 0, tenant: str = "acme") -> JobEnded:
+    model = Payload.of(b"model", tenant)
+    order = CompileOrder(tenant=tenant, model=model, board="host").by_reference()
+    end = JobEnd(tenant=tenant, job_id=job_id, state=state, order=order)
     time = datetime.now(UTC) - timedelta(days=days)
     return JobEnded(id=job_id, source="test", time=time, data=end, buildmilliseconds=1500)
 
@@ -65,8 +68,8 @@ def listed(store: MemoryStore) -> list[str]:
     return [f"{each.job_id} {each.state}" for each in lines]
 
 
-def counted(store: MemoryStore) -> Amounts:
-    return sum(read_ledger(store, "acme").months.values(), Amounts())
+def counted(store: MemoryStore, tenant: str = "acme") -> Amounts:
+    return sum(read_ledger(store, tenant).months.values(), Amounts())
 
 
 @pytest.mark.parametrize("fails", range(26))
@@ -150,6 +153,87 @@ def test_batch_whose_slow_write_outlasts_the_lock_is_counted_once() -> None:
     assert (listed(store), counted(store).jobs) == (["a done"], 1)
 
 
+@pytest.mark.parametrize("has_written_before", [True, False])
+@pytest.mark.parametrize("ends_before_takeover", [True, False])
+def test_former_scheduler_that_still_feels_active_counts_nothing_twice(
+    has_written_before: bool, ends_before_takeover: bool
+) -> None:
+    store = Flaky()
+    former = settled(HistoryWriter(store))
+    if has_written_before:
+        FarmStore(store, recorded=former.add).save_final(record("earlier"))
+        settled(former)
+    ended = FarmStore(store).save_final(record("a"))
+    if ends_before_takeover:
+        former.add(ended)
+    successor = settled(HistoryWriter(store))
+    if not ends_before_takeover:
+        former.add(ended)
+    settled(former)
+    FarmStore(store, recorded=successor.add).save_final(record("b"))
+    settled(successor)
+    assert listed(store)[:2] == ["b done", "a done"]
+    assert counted(store).jobs == 2 + has_written_before
+
+
+class Locked(Flaky):
+    """Refuses one kind of request below a folder."""
+
+    def __init__(self) -> None:
+        self.refused = ("", "")
+        super().__init__()
+
+    def check(self, verb: str, path: str) -> None:
+        if verb == self.refused[0] and path.startswith(self.refused[1]):
+            raise StoreError(f"cannot {verb} {path}")
+
+    def put_if_absent(self, key: keys.Key, data: bytes) -> bool:
+        self.check("write", key.path)
+        return super().put_if_absent(key, data)
+
+    def get(self, key: keys.Key) -> bytes:
+        self.check("read", key.path)
+        return super().get(key)
+
+    def list_after(self, prefix: str, after: str) -> Iterator[ObjectInfo]:
+        self.check("list", prefix)
+        return super().list_after(prefix, after)
+
+
+@pytest.mark.parametrize("is_restarted", [True, False])
+@pytest.mark.parametrize(
+    "refused",
+    [
+        ("write", "tenants/abc/"),
+        ("write", "tenants/abc/history/"),
+        ("write", "tenants/abc/usage/"),
+        ("read", "tenants/abc/"),
+        ("list", "tenants/abc/"),
+        ("read", "jobs/abc/"),
+    ],
+)
+def test_one_tenants_folder_stops_no_other_and_catches_up(
+    refused: tuple[str, str], is_restarted: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(history_writer, "_MAX_QUEUED_AFTER_A_FAULT", 2)
+    store = Locked()
+    writer = settled(HistoryWriter(store))
+    FarmStore(store, recorded=writer.add).save_final(record("first", tenant="abc"))
+    settled(writer)
+    if is_restarted:
+        for tenant in ("abc", "acme"):
+            FarmStore(store).save_final(record("missed", tenant=tenant))
+        writer = HistoryWriter(store)
+    store.refused = refused
+    for job_id, tenant in itertools.product("abcde", ("abc", "acme")):
+        FarmStore(store, recorded=writer.add).save_final(record(job_id, tenant=tenant))
+        settled(writer)
+    assert counted(store).jobs == len(listed(store)) == 5 + is_restarted
+    store.refused = ("", "")
+    settled(writer)
+    assert counted(store, "abc").jobs == 6 + is_restarted
+
+
 @pytest.mark.parametrize("earlier_writes", range(3))
 def test_batch_that_a_finisher_stores_during_the_takeover_is_counted_once(
     earlier_writes: int,
@@ -160,6 +244,8 @@ def test_batch_that_a_finisher_stores_during_the_takeover_is_counted_once(
     writes = itertools.count()
 
     def send_and_die(work: Work) -> Receipt:
+        if not work.segments:
+            return finisher.perform(work)
         in_flight.append(work)
         raise SystemExit
 
