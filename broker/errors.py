@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from tinymlaas.contract.errors import Failure
 
 ACCESS_REFUSED = 403
+NOT_FOUND = 404
 _PRECONDITION_FAILED = 406
 
 

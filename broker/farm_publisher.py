@@ -53,6 +53,11 @@ class FarmPublisher:
             observing(self._observe, "task", confirmed),
         )
 
+    def wake(self, pool: str, body: bytes) -> None:
+        """Send a task unless one waits in the pool's queue already. It may be lost."""
+        queue = self._names.pool_queue(pool)
+        self._publisher.call_if_empty(queue, lambda: self.send(pool, body, lambda _: None))
+
     def purge(self, pool: str) -> None:
         """Drop the tasks that wait in the pool's queue."""
         self._publisher.purge(self._names.pool_queue(pool))

@@ -8,10 +8,12 @@ import time
 import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import partial
 from typing import Any
 
 from tinymlaas.broker.errors import (
     ACCESS_REFUSED,
+    NOT_FOUND,
     BrokerBlocked,
     BrokerError,
     BrokerUnavailable,
@@ -152,6 +154,33 @@ class Publisher(Reconnector):
                 self._channel.queue_purge(queue)
 
         self.call_on_io_thread(send)
+
+    def call_if_empty(self, queue: str, action: Callable[[], None]) -> None:
+        """Call `action` unless a message waits in `queue`, or there is no connection or an alarm.
+
+        The messages are counted on a channel of their own, which RabbitMQ closes if the queue is
+        missing.
+        """
+
+        def open_channel() -> None:
+            if self.is_ready and self.alarm is None and self._connection.is_open:
+                self._connection.channel(on_open_callback=count_messages)
+
+        def count_messages(channel: Any) -> None:
+            channel.add_on_close_callback(on_closed)
+            channel.queue_declare(queue, passive=True, callback=partial(on_counted, channel))
+
+        def on_counted(channel: Any, frame: Any) -> None:
+            if channel.is_open:
+                channel.close()
+            if not frame.method.message_count:
+                action()
+
+        def on_closed(_: Any, reason: Exception) -> None:
+            if getattr(reason, "reply_code", None) in (NOT_FOUND, ACCESS_REFUSED):
+                action()
+
+        self.call_on_io_thread(open_channel)
 
     def check_alarm(self, seconds: float) -> None:
         """Raise `BrokerBlocked` if an alarm has blocked this publisher for `seconds`."""

@@ -53,6 +53,7 @@ from tinymlaas.scheduler.effects import (
     DeadLetter,
     Effect,
     JobKey,
+    PlanningRead,
     ReadPools,
     SendAnswer,
     StorePool,
@@ -309,6 +310,14 @@ class Core:
 
     # Answers of the store
 
+    def awaits(self, read: PlanningRead) -> bool:
+        """Return whether a job still waits for the answer to `read`.
+
+        If not, the answer must be dropped: a later plan or try of the job would take it as its own.
+        """
+        job = self._term.jobs.get(read.key)
+        return job is not None and job.plan is not None and job.plan.store_read is read
+
     def on_order_facts_read(self, key: JobKey, facts: OrderFacts) -> None:
         """Continue planning a job with the cached facts about its model that the store returned."""
         with self._current.mark_in_progress(key):
@@ -325,7 +334,9 @@ class Core:
         """Process the record of a job that had ended before its request was delivered again."""
         with self._current.mark_in_progress(key):
             job = self._end_store_read(key, Phase.BUILDING, Phase.FINISHING)
-            if job is not None:
+            if job is not None and retries_failure(job, record):  # a retry has joined meanwhile
+                self._term.lifecycle.on_stored_outcomes_read(job, {}, ())
+            elif job is not None:
                 self._end_with_stored_record(job, record)
 
     def _end_with_stored_record(self, job: FarmJob, record: JobEnded) -> None:
@@ -345,12 +356,12 @@ class Core:
             if job is not None:
                 self._term.lifecycle.on_stored_outcomes_read(job, outcomes, races)
 
-    def on_times_read(self, key: JobKey, action: str, stored: Mapping[str, BoardTime]) -> None:
-        """Process the stored measurements of the modules that `action` would time on a board."""
+    def on_times_read(self, key: JobKey, stored: Mapping[str, BoardTime]) -> None:
+        """Process the stored measurements of the modules that a job would time on a board."""
         with self._current.mark_in_progress(key):
             job = self._end_store_read(key, Phase.TIMING_ON_BOARD)
             if job is not None:
-                self._term.lifecycle.on_times_read(job, action, stored)
+                self._term.lifecycle.on_times_read(job, stored)
 
     def on_job_record_saved(self, key: JobKey, record: JobEnded) -> bool:
         """Note that a job's final `record` is stored, and return whether to publish it."""
@@ -649,7 +660,7 @@ class Core:
         job = self._term.jobs.get(key)
         if job is None or job.phase not in phases or not plan_of(job).reads_store:
             return None
-        plan_of(job).reads_store = False
+        plan_of(job).store_read = None
         self._term.planning_queue.on_store_read_finished(key)
         return job
 

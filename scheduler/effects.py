@@ -134,7 +134,6 @@ class ReadBoardTimes:
     """
 
     key: JobKey
-    action: str
     pool: str
     modules: tuple[str, ...]
     conditions: tuple[TimingConditions, ...]
@@ -143,6 +142,14 @@ class ReadBoardTimes:
 @dataclass(frozen=True, slots=True)
 class SendTask:
     """Send a task to a pool, and repeat that until the broker has it."""
+
+    pool: str
+    body: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class WakePool:
+    """Send a wake-up call to a pool if its queue is empty. It is best effort."""
 
     pool: str
     body: bytes
@@ -228,6 +235,7 @@ class SaveFinalRecord:
     correlation_id: str | None = None
 
 
+PlanningRead = ReadOrderFacts | ReadOutcomes | ReadBoardTimes
 Effect = (
     Ack
     | DeadLetter
@@ -237,10 +245,9 @@ Effect = (
     | ReplyBusy
     | ReadJobRecord
     | StoreFiles
-    | ReadOrderFacts
-    | ReadOutcomes
-    | ReadBoardTimes
+    | PlanningRead
     | SendTask
+    | WakePool
     | KillTask
     | PurgePool
     | PollWorkers

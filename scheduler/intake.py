@@ -55,6 +55,8 @@ _TOO_LATE = (
 )
 _ID_REUSED = "job id {} was used by a different request: choose another id"
 
+_Request = tuple[Delivery, FarmJob, tuple[bytes, ...]]  # with the files inside its message
+
 
 class _Cancellation(NamedTuple):
     key: JobKey
@@ -85,10 +87,10 @@ class RequestIntake:
         self._finished_jobs = finished_jobs
         self._admission = Admission(shared.policy, quota)
         self._backlog = TakeoverBacklog(shared.clock)
-        # Requests that wait until their job's record is read, each with its job and its files.
-        self._awaiting_record: dict[AckToken, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
-        # Retries that wait until the failure of their job's earlier try is published.
-        self._deferred_retries: dict[JobKey, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
+        # Requests that wait until their job's record is read.
+        self._awaiting_record: dict[AckToken, _Request] = {}
+        # Requests that wait while another with their id ends: a failing try, or a different order.
+        self._deferred_requests: dict[JobKey, list[_Request]] = {}
         self._doubtful_cancellations: dict[AckToken, _Cancellation] = {}
         # Of those, the token under which a job's saved ones wait together.
         self._saved_doubtful_tokens: dict[JobKey, AckToken] = {}
@@ -108,8 +110,10 @@ class RequestIntake:
             self._add_or_merge_job(delivery, job, files)
 
     def reconsider_request(self, token: AckToken, record: JobEnded | None) -> None:
-        """Decide on a request that came while the farm was full, or after a cancellation, given its
-        job's stored `record`. Likewise on a cancellation that may be meant for another try.
+        """Decide on a request that was put aside, given its job's stored `record`.
+
+        It came while the farm was full, after a cancellation, or while a different request with its
+        id was open. Likewise decide on a cancellation that may be meant for another try.
         """
         if token in self._doubtful_cancellations:
             order = self._doubtful_cancellations.pop(token)
@@ -121,6 +125,13 @@ class RequestIntake:
             return
         delivery, job, files = self._awaiting_record.pop(token)
         with self._shared.current.mark_in_progress(job.key):
+            # The record tells which of two different requests owns their id.
+            rival = self._shared.jobs.get(job.key)
+            if rival and record and _owns_id(job, rival, record):
+                if rival.phase is Phase.ENDING:  # it is refused when its end cannot be stored
+                    self._defer_request(delivery, job, files)
+                    return
+                self.refuse_reused_id(rival)
             # An earlier try that is delivered again says nothing about the next one's cancellation.
             if record is not None and retries_failure(job, record):
                 self._cancellations.drop_if_late(job, record)
@@ -145,7 +156,10 @@ class RequestIntake:
         `has_read_record` says that the store was already asked for the job's record.
         """
         existing_job = self._shared.jobs.get(job.key)
-        if existing_job is not None and existing_job.order_digest != job.order_digest:
+        has_rival = existing_job is not None and existing_job.order_digest != job.order_digest
+        if has_rival and not has_read_record:
+            self._read_record(delivery, job, files)
+        elif has_rival:
             self._refuse_request(
                 delivery,
                 (
@@ -167,9 +181,9 @@ class RequestIntake:
         elif (
             _may_retry(job, existing_job)
             and _is_failing(existing_job)
-            and job.key not in self._deferred_retries
+            and job.key not in self._deferred_requests
         ):
-            self._deferred_retries[job.key] = delivery, job, files
+            self._defer_request(delivery, job, files)
         else:
             if _may_retry(job, existing_job):
                 self._extend_deadline(existing_job, job.times.deadline)
@@ -187,9 +201,13 @@ class RequestIntake:
             if deadline is not None:
                 self._deadlines.add(deadline, job.key)
 
-    def _resume_deferred_retry(self, key: JobKey) -> None:
-        if key not in self._shared.jobs and key in self._deferred_retries:
-            self._add_or_merge_job(*self._deferred_retries.pop(key))
+    def _defer_request(self, delivery: Delivery, job: FarmJob, files: tuple[bytes, ...]) -> None:
+        self._deferred_requests.setdefault(job.key, []).append((delivery, job, files))
+
+    def _resume_deferred_requests(self, key: JobKey) -> None:
+        if key not in self._shared.jobs:
+            for delivery, job, files in self._deferred_requests.pop(key, ()):
+                self._add_or_merge_job(delivery, job, files)
 
     def _refuse_request(self, delivery: Delivery, reasons: tuple[str, ...]) -> None:
         self._shared.meter.count_invalid_request()
@@ -218,7 +236,7 @@ class RequestIntake:
                 self._emit(Refuse(token, reply, refused_event(job, (reason,))))
             else:
                 self._emit(DeadLetter(token, reason))
-        self._resume_deferred_retry(job.key)
+        self._resume_deferred_requests(job.key)
 
     def _reject_as_busy(self, delivery: Delivery, job: FarmJob, busy: FarmBusy) -> None:
         """Tell the client that the farm is busy. Nothing is stored, so the job id stays free."""
@@ -354,7 +372,7 @@ class RequestIntake:
         if (
             job is None
             or _has_failed(job)
-            or cancellation.key in self._deferred_retries
+            or cancellation.key in self._deferred_requests
             or (record and not retries_failure(job, record))
         ):
             self._remember_cancellation(cancellation)
@@ -403,10 +421,15 @@ class RequestIntake:
         if not state.repeatable:
             self._cancellations.on_ended_permanently(key)
         self._shared.ending.forget_finished_job(key, state, self._admission)
-        self._resume_deferred_retry(key)
+        self._resume_deferred_requests(key)
 
     def _emit(self, effect: Effect) -> None:
         self._shared.effects.append(effect)
+
+
+def _owns_id(job: FarmJob, rival: FarmJob, record: JobEnded) -> bool:
+    """Return whether the `record` under the id of two jobs is that of `job`, and not of `rival`."""
+    return has_same_order(job, record) and not has_same_order(rival, record)
 
 
 def _has_failed(job: FarmJob) -> bool:

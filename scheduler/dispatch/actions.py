@@ -43,7 +43,14 @@ from tinymlaas.scheduler.dispatch.task_state import Action, TaskState
 from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter
 from tinymlaas.scheduler.dispatch.wake_calls import WakeCalls
 from tinymlaas.scheduler.dispatch.worker_deaths import heartbeat_to_progress
-from tinymlaas.scheduler.effects import Effect, KillTask, PollWorkers, PurgePool, SendTask
+from tinymlaas.scheduler.effects import (
+    Effect,
+    KillTask,
+    PollWorkers,
+    PurgePool,
+    SendTask,
+    WakePool,
+)
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob
 from tinymlaas.scheduler.work_items import WorkItem
@@ -257,7 +264,6 @@ class Actions:
         """Record that a worker has reported working on `action`, so its task is not lost."""
         action.seen_at = now
         action.unseen = 0
-        action.was_begun = True
         if action.state is TaskState.QUEUED:  # an earlier scheduler has sent it
             action.adopt(task_id, now)
             self.pool(action.item.pool).out.add(action.item.digest)
@@ -299,7 +305,9 @@ class Actions:
             pool.record_task_duration(action.item, end.seconds)
         if not action.waiters:
             self._remove_action(digest)
-        elif status is TaskStatus.SUSPECT or is_returned_after_another_worker(action, end):
+        elif status is TaskStatus.SUSPECT or (
+            not is_of_earlier_task and is_returned_after_another_worker(action, end)
+        ):
             self._suspects.add(action, now)
         elif not self._retries.schedule(action, end, now):
             self._remove_action(digest)
@@ -308,7 +316,6 @@ class Actions:
 
     def _on_wake_call_taken(self, pool: Pool, task_id: str, now: float) -> None:
         """Mark a task as overtaken if a worker has taken the wake-up call queued behind it."""
-        pool.wake_calls.on_taken(now)
         for action in self.sent_to(pool):
             if make_wake_call_id(action.task_id) == task_id:
                 action.is_overtaken = True
@@ -355,16 +362,15 @@ class Actions:
         return [end for end in (*lost, *suspect_ends) if end is not None]
 
     def _has_orphaned_task(self, pool: Pool, now: float) -> bool:
-        """Return whether a pool's last worker has gone during a task.
+        """Return whether a pool without workers has a task whose message may be gone.
 
-        If that task ran twice, its message has left the queue with the copy that was stopped.
+        The queue may have been deleted or emptied. And if the task ran twice, its message has left
+        the queue with the copy that was stopped.
         """
         if pool.workers.count():
             return False
-        started_actions = (
-            action for action in self.sent_to(pool) if action.was_begun and action.waiters
-        )
-        return any(now - action.seen_at > self._policy.unseen_seconds for action in started_actions)
+        needed_actions = (action for action in self.sent_to(pool) if action.waiters)
+        return any(now - action.seen_at > self._policy.unseen_seconds for action in needed_actions)
 
     def _withdraw_if_unneeded(self, pool: Pool, now: float, *, cut_off: bool) -> None:
         """Empty the queue of a pool without workers, once no job has needed it for a while.
@@ -448,7 +454,9 @@ class Actions:
         for pool in self.pools.values():
             if pool.wake_calls.is_wanted:  # its tasks may come from an unsigned description
                 if pool.wake_calls.claim_if_due(now):
-                    self._publish(pool, wake_message(pool.name, f"{pool.name} {now!r}"), now)
+                    pool.needed_at = now
+                    wake_call = wake_message(pool.name, f"{pool.name} {now!r}")
+                    self._effects.append(WakePool(pool.name, wake_call))
                 continue
             self._release_siblings(pool)
             max_sent = max(pool.workers.count(), 1) * self._policy.per_worker
@@ -613,7 +621,7 @@ class Actions:
             name: PoolLoad(
                 pool.workers.count(),
                 pool.workers.count() - pool.workers.count_idle(),
-                max(waiting[name], int(pool.wake_calls.is_queued)),
+                max(waiting[name], int(pool.wake_calls.is_queued and not pool.out)),
                 len(pool.out),
                 oldest.get(name, 0.0),
             )

@@ -31,13 +31,14 @@ _LATE_SECONDS = 1.0  # a message may arrive this late, after later ones from oth
 
 
 def is_returned_after_another_worker(action: Action, end: TaskEnd) -> bool:
-    """Return whether a worker that lacks a service returns a task that another one had begun.
+    """Return whether a worker that lacks a service or a version returns what another one had begun.
 
     That one may have died. A new task would start the count of deliveries again, so that a task
-    which kills every healthy worker would never become suspect.
+    which kills every worker that can do it would never become suspect.
     """
     earlier_reports = (report for worker, report in action.begun.items() if worker != end.worker)
-    is_returned = end.status is TaskStatus.RETRY and end.waits_for is not None
+    lacks_service = end.status is TaskStatus.RETRY and end.waits_for is not None
+    is_returned = lacks_service or end.status is TaskStatus.STALE
     return is_returned and any(map(has_begun, earlier_reports))
 
 

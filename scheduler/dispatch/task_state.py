@@ -37,7 +37,6 @@ class Action:
         tries: The tasks that count against `Policy.retries`.
         killed: Whether the workers were told to give the task up.
         begun: The last report of each worker that has begun the task.
-        was_begun: Whether any worker has, even one that has left since.
         died: The last report of each worker that died during this work.
         suspicions: How often a worker has returned it untried, after too many deliveries.
         deliveries: The deliveries of those tasks together.
@@ -65,7 +64,6 @@ class Action:
     killed: bool = False
     begun: dict[str, TaskStanding] = field(default_factory=dict)
     died: dict[str, TaskStanding] = field(default_factory=dict)
-    was_begun: bool = False
     suspicions: int = 0
     deliveries: int = 0
     patience: int = DEATHS
@@ -93,7 +91,6 @@ class Action:
         self.adopt(task_id, now)
         self.tries += 1
         self.begun = {}
-        self.was_begun = False
         self.patience = 1 if self.is_crash_suspect else DEATHS
 
     def adopt(self, task_id: str, now: float) -> None:

@@ -16,7 +16,7 @@ from tinymlaas.scheduler.dispatch.actions import Actions
 from tinymlaas.scheduler.dispatch.board_pools import BoardPools
 from tinymlaas.scheduler.dispatch.pools import KnownPools
 from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter
-from tinymlaas.scheduler.effects import Effect, JobKey
+from tinymlaas.scheduler.effects import Effect, JobKey, PlanningRead
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, plan_of
@@ -136,9 +136,9 @@ class JobPhase:
         ends_at = self.job.times.budget_ends_at
         return ends_at is not None and self.shared.clock.seconds() >= ends_at
 
-    def read_store(self, request: Effect) -> None:
+    def read_store(self, request: PlanningRead) -> None:
         """Queue a read of the object store. The job stays in this phase until the answer comes."""
-        self.plan.reads_store = True
+        self.plan.store_read = request
         self.shared.effects.append(request)
 
     def wait_for(self, item: WorkItem, on_end: OnTaskEnd) -> None:

@@ -94,18 +94,17 @@ class TimeOnBoard(JobPhase):
         # Only the worker that has stored a time can authenticate it.
         if conditions and not may_record_time(self.plan):
             self.update_public_state()
-            self.read_store(ReadBoardTimes(self.job.key, action, pool, task.modules, conditions))
+            self.read_store(ReadBoardTimes(self.job.key, pool, task.modules, conditions))
         else:
             self._sign_and_time(self.attempt)
 
     def _has_workers(self, pool: str) -> bool:
         return self.shared.actions.pool(pool).workers.count() > 0
 
-    def on_stored_times_read(self, action: str, stored: Mapping[str, BoardTime]) -> None:
+    def on_stored_times_read(self, stored: Mapping[str, BoardTime]) -> None:
         """Use the stored times if they cover all modules, or else have the modules timed."""
-        if self.attempt is None or self.attempt.item.digest != action:
-            self.plan.reads_store = True  # this answers a question of an earlier plan
-        elif stored.keys() >= set(self.attempt.task.modules):
+        assert self.attempt is not None  # noqa: S101 - for the type checker: it has asked
+        if stored.keys() >= set(self.attempt.task.modules):
             self._apply_timings(
                 self.attempt.task, BoardTimes(timed=dict(stored), stored=tuple(stored))
             )

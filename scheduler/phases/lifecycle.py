@@ -224,9 +224,9 @@ class Lifecycle:
         _present_phase(job).on_stored_outcomes_read(outcomes, races)
         self._advance(job)
 
-    def on_times_read(self, job: FarmJob, action: str, stored: Mapping[str, BoardTime]) -> None:
-        """Give the `stored` board timings for the task `action` to the job's phase, and move on."""
-        _runner_as(plan_of(job), TimeOnBoard).on_stored_times_read(action, stored)
+    def on_times_read(self, job: FarmJob, stored: Mapping[str, BoardTime]) -> None:
+        """Give the `stored` board timings to the job's phase, and move on."""
+        _runner_as(plan_of(job), TimeOnBoard).on_stored_times_read(stored)
         self._advance(job)
 
     def on_task_begun(self, job: FarmJob) -> None:

@@ -221,7 +221,7 @@ class Plan:
         core: the kind of core, for the race history; empty until a worker is asked for a build.
         awaited_tasks: the actions that the job waits for, each with the callback for its end.
         progress: the last report of each action that has begun, the most recent one last.
-        reads_store: whether the job waits for an answer of the store.
+        store_read: the request to the store whose answer the job waits for, if any.
         is_outdated: whether the candidates follow a description that has turned out to be wrong.
         runner: runs the phase that the job is in; only `Lifecycle` uses it.
         resumable_runners: the runners of the phases that the job may return to.
@@ -243,10 +243,15 @@ class Plan:
 
     awaited_tasks: dict[str, OnTaskEnd] = field(default_factory=dict)
     progress: dict[str, TaskStanding] = field(default_factory=dict)
-    reads_store: bool = False
+    store_read: object | None = None
     is_outdated: bool = False
     runner: PhaseRunner | None = None
     resumable_runners: tuple[PhaseRunner, ...] = ()
+
+    @property
+    def reads_store(self) -> bool:
+        """Whether the job waits for an answer of the store."""
+        return self.store_read is not None
 
     @property
     def has_given_order(self) -> bool:

@@ -79,6 +79,7 @@ class Ports:
         away: Tells which services are away.
         read_usage: Makes a tenant's usage known to the core's quota. It may wait for the store.
         purge_pool: Empties a pool's queue.
+        wake_pool: Sends a wake-up call to a pool whose queue is empty.
     """
 
     source: MessageSource
@@ -91,6 +92,7 @@ class Ports:
     away: Callable[[], Unreachable] = Unreachable
     read_usage: Callable[[str], None] = lambda _: None
     purge_pool: Callable[[str], None] = lambda _: None
+    wake_pool: Callable[[str, bytes], None] = lambda *_: None
 
 
 class Service:
@@ -277,27 +279,8 @@ class Service:
                 self._perform_refusal(effect)
             case do.StoreFiles():
                 self._store_request_files(effect)
-            case do.ReadOrderFacts(key, order, repair):
-                # Inspections are stored under their worker's version, which may not be ours.
-                version = self._core.known.service_version(PREPARE_POOL)
-                self._queries.query_cached(
-                    lambda store: store.read_facts(key[0], key[1], order, version, repair),
-                    partial(self._on_order_facts_read, key),
-                    partial(self._core.fail_job, key),
-                    key,
-                )
-            case do.ReadOutcomes():
-                failed = partial(self._core.fail_job, effect.key)
-                self._queries.query_cached(
-                    partial(self._read_outcomes, effect),
-                    lambda answer: answer(),
-                    failed,
-                    effect.key,
-                )
-            case do.ReadBoardTimes(key, action):
-                read = partial(self._read_board_times, effect)
-                answer = partial(self._core.on_times_read, key, action)
-                self._queries.query(read, answer, partial(self._core.fail_job, key), key)
+            case do.ReadOrderFacts() | do.ReadOutcomes() | do.ReadBoardTimes():
+                self._read_for_plan(effect)
             case do.StoreRaceRecord(key, core, record):
                 is_new = bool(self._model_is_new.get(key))
                 self._queries.write_best_effort(
@@ -305,6 +288,7 @@ class Service:
                 )
             case (
                 do.SendTask()
+                | do.WakePool()
                 | do.KillTask()
                 | do.PollWorkers()
                 | do.PurgePool()
@@ -319,6 +303,28 @@ class Service:
             case do.SaveFinalRecord():
                 log_defects(effect.event.data.result)
                 self._records.save_and_publish(effect)
+
+    def _read_for_plan(self, effect: do.PlanningRead) -> None:
+        """Read the store for a job's plan, but only for as long as that plan lasts."""
+        key = effect.key
+        query = partial(
+            self._queries.query_cached,
+            broken=partial(self._core.fail_job, key),
+            job=key,
+            is_wanted=partial(self._core.awaits, effect),
+        )
+        match effect:
+            case do.ReadOrderFacts(_, order, repair):
+                # Inspections are stored under their worker's version, which may not be ours.
+                version = self._core.known.service_version(PREPARE_POOL)
+                query(
+                    lambda store: store.read_facts(key[0], key[1], order, version, repair),
+                    partial(self._on_order_facts_read, key),
+                )
+            case do.ReadOutcomes():
+                query(partial(self._read_outcomes, effect), lambda answer: answer())
+            case do.ReadBoardTimes():
+                query(partial(_read_board_times, effect), partial(self._core.on_times_read, key))
 
     def _settle_message(
         self, effect: do.Ack | do.DeadLetter | do.Requeue | do.SaveCancellation
@@ -437,6 +443,7 @@ class Service:
     def _perform_pool_effect(
         self,
         effect: do.SendTask
+        | do.WakePool
         | do.KillTask
         | do.PollWorkers
         | do.PurgePool
@@ -447,6 +454,8 @@ class Service:
         match effect:
             case do.SendTask():
                 self._send_task(effect)
+            case do.WakePool(pool, body):
+                ports.wake_pool(pool, body)
             case do.KillTask(pool, body) | do.PollWorkers(pool, body):
                 ports.pools.kill(pool, body)
             case do.PurgePool(pool):
@@ -480,10 +489,6 @@ class Service:
         self._queries.query(
             partial(self._calls.call_in_term, self._calls.term, write), store_next, store_next
         )
-
-    def _read_board_times(self, request: do.ReadBoardTimes) -> Mapping[str, BoardTime]:
-        read = partial(self._ports.store.read_board_times, request.pool, request.modules)
-        return max(map(read, request.conditions), key=len)
 
     def _on_order_facts_read(self, key: do.JobKey, facts: OrderFacts) -> None:
         self._record_was_read.put(key, facts.record_was_read)
@@ -552,3 +557,8 @@ class Service:
                 self._calls.retry_later(tries, lambda: self._send_task(effect, tries + 1))
 
         self._ports.pools.send(effect.pool, effect.body, self._calls.make_callback(confirmed))
+
+
+def _read_board_times(request: do.ReadBoardTimes, store: SchedulerStore) -> Mapping[str, BoardTime]:
+    read = partial(store.read_board_times, request.pool, request.modules)
+    return max(map(read, request.conditions), key=len)

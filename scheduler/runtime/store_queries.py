@@ -42,6 +42,7 @@ class _Query:
     term: int | None  # in which it may run; None for any
     submit: _Submit | None
     make_room: _MakeRoom | None
+    is_wanted: Callable[[], bool]
     failures: int = 0
     is_stuck: bool = False
 
@@ -75,6 +76,7 @@ class StoreQueries:
         job: do.JobKey,
         submit: _Submit | None = None,
         make_room: _MakeRoom | None = None,
+        is_wanted: Callable[[], bool] = lambda: True,
     ) -> None:
         """Answer a store query from the in-memory cache if possible, or else like `query`.
 
@@ -82,12 +84,13 @@ class StoreQueries:
         """
         if self._memory is not None:
             with contextlib.suppress(Exception):  # `CacheMiss`, or one that `query` will report
-                deliver_answer = partial(contextvars.copy_context().run, answer, ask(self._memory))
+                call = partial(_call_if, is_wanted, partial(answer, ask(self._memory)))
+                deliver_answer = partial(contextvars.copy_context().run, call)
                 self._calls.inbox.put(
                     partial(self._calls.call_in_term, self._calls.term, deliver_answer)
                 )
                 return
-        self.query(lambda: ask(self.store), answer, broken, job, submit, make_room)
+        self.query(lambda: ask(self.store), answer, broken, job, submit, make_room, is_wanted)
 
     def query(
         self,
@@ -97,6 +100,7 @@ class StoreQueries:
         job: do.JobKey | None = None,
         submit: _Submit | None = None,
         make_room: _MakeRoom | None = None,
+        is_wanted: Callable[[], bool] = lambda: True,
     ) -> None:
         """Call `ask` in another thread, and then `answer` with its result in the loop.
 
@@ -104,7 +108,7 @@ class StoreQueries:
         is lost meanwhile. A refusal that lasts is a fault, which the status of the `job` names. For
         any other exception `broken` is called with a reason. If the lock is lost, a `job`'s query
         is dropped, or its result would be published by two schedulers. `submit` replaces the usual
-        threads.
+        threads. Once `is_wanted` is false, the query is neither repeated nor answered.
 
         A query that fails while the store works is *stuck*. Then its job is set aside, or
         `make_room` is called once. Unless that gives it up, it is repeated on threads that other
@@ -113,7 +117,7 @@ class StoreQueries:
         if make_room is None and job is not None:
             make_room = partial(self._core.set_job_aside, job)
         term = None if job is None else self._calls.term
-        self._try(_Query(ask, answer, broken, job, term, submit, make_room))
+        self._try(_Query(ask, answer, broken, job, term, submit, make_room, is_wanted))
 
     def _try(self, query: _Query) -> None:
         """Run `query` once on a thread, and hand its answer or its failure to the main loop."""
@@ -123,10 +127,8 @@ class StoreQueries:
         in_term = partial(self._calls.call_in_term, query.term)
 
         def hand_to_loop(call: Callable[[], None], fault: Fault | None = None) -> None:
-            if query.failures >= _FAULT_TRIES:
-                set_fault = partial(self._set_fault, query.job or query.ask, fault)
-                self._calls.inbox.put(partial(in_term, set_fault))
-            self._calls.inbox.put(partial(loop_context.run, in_term, call))
+            conclude = partial(self._conclude_try, query, call, fault)
+            self._calls.inbox.put(partial(loop_context.run, in_term, conclude))
 
         def ask_in_thread() -> None:
             try:
@@ -146,6 +148,12 @@ class StoreQueries:
 
         threads = self._stuck_threads if query.is_stuck else self.threads
         (query.submit or threads.submit)(partial(thread_context.run, in_term, ask_in_thread))
+
+    def _conclude_try(self, query: _Query, call: Callable[[], None], fault: Fault | None) -> None:
+        """Note the `fault` that a try has met, if any, and go on with `call`."""
+        if query.failures >= _FAULT_TRIES:
+            self._set_fault(query.job or query.ask, fault if query.is_wanted() else None)
+        _call_if(query.is_wanted, call)
 
     def _retry_later(self, query: _Query) -> None:
         # In an outage, other jobs would only take this one's place and fail too.
@@ -180,3 +188,8 @@ class StoreQueries:
         self._stuck_threads.shutdown(wait=False, cancel_futures=True)
         self.threads.shutdown(wait=True, cancel_futures=True)
         self._stuck_threads.shutdown(wait=True)
+
+
+def _call_if(is_wanted: Callable[[], bool], call: Callable[[], None]) -> None:
+    if is_wanted():
+        call()

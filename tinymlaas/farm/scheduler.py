@@ -391,6 +391,7 @@ class _Scheduler:
             self._unavailable_services,
             self._history.read_usage,
             purge_pool=sender.purge,
+            wake_pool=sender.wake,
         )
         self._service = Service(core, ports, name=own_name)
         # Connect the status page and the HTTP API, which uses the farm as any client does.

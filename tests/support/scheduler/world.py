@@ -259,16 +259,19 @@ class World:
                     core.on_stored_outcomes_read(
                         key, known, [r for c, r in self.races if c == wanted]
                     )
-            case do.ReadBoardTimes(key, action, _, modules, conditions):
+            case do.ReadBoardTimes(key, _, modules, conditions):
                 kept = (self.board_times.get(module) for module in modules)
                 found = {
                     module: each
                     for module, each in zip(modules, kept, strict=True)
                     if each and each.clock_hz in [known.clock_hz for known in conditions]
                 }
-                core.on_times_read(key, action, found)
+                core.on_times_read(key, found)
             case do.StoreRaceRecord(_, where, record):
                 self.races.append((where, record))
+            case do.WakePool(pool, body):
+                if not self.queues.get(pool):
+                    self._do(do.SendTask(pool, body))
             case do.SendTask(pool, body):
                 task = parse(body, TaskSent, MAX_TRUSTED_BYTES).data
                 self.queues.setdefault(pool, deque()).append((task, 0))

@@ -510,3 +510,41 @@ def test_a_first_try_is_cancelled_by_a_client_whose_clock_is_behind() -> None:
     cancel(world, 1)
     world.run()
     assert world.records["a", "1"].data.state is JobState.CANCELLED
+
+
+@pytest.mark.parametrize("is_rival_ending", [False, True])
+def test_repeated_request_gets_its_result_while_a_different_one_with_its_id_is_open(
+    is_rival_ending: bool,
+) -> None:
+    world = World()
+    world.submit(request("a", "1"))
+    world.run()
+    world.submit(request("a", "1", name="other"), "reply.wrong")
+    if is_rival_ending:
+        world.core.fail_job(("a", "1"), "an error")
+    held_effects = world.core.drain_effects()
+    for _ in range(2):
+        world.submit(request("a", "1"), REPLY)
+    world.settle()
+    for effect in held_effects:
+        world._do(effect)
+    world.run()
+    ends = {(queue, event.data.state) for queue, event in world.replies if queue != "topic"}
+    assert ends == {(REPLY, JobState.DONE), ("reply.wrong", JobState.REJECTED)}
+    assert not world.unacked
+
+
+def test_retry_does_not_await_the_read_of_its_failed_try() -> None:
+    world = World()
+
+    def send_until_read(second: int) -> ReadOrderFacts:
+        world.submit(sent(second))
+        world.core.on_files_stored(("a", "1"))
+        (read,) = (e for e in world.core.drain_effects() if isinstance(e, ReadOrderFacts))
+        return read
+
+    first_read = send_until_read(0)
+    world.core.fail_job(("a", "1"), "an error")
+    world.settle()
+    second_read = send_until_read(1)
+    assert (world.core.awaits(first_read), world.core.awaits(second_read)) == (False, True)

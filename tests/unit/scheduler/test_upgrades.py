@@ -145,7 +145,7 @@ def test_a_dead_pool_is_waited_for_once_by_each_release(world: Upgrading) -> Non
     assert world.told["cc"].overdue_for is None
 
 
-def test_a_lost_wake_up_call_is_repeated_but_few_pile_up(world: Upgrading) -> None:
+def test_a_lost_wake_up_call_is_repeated_but_none_pile_up(world: Upgrading) -> None:
     world.restart_asleep(NEW)
     world.send("after", name="new")
     world.queues.clear()
@@ -155,7 +155,7 @@ def test_a_lost_wake_up_call_is_repeated_but_few_pile_up(world: Upgrading) -> No
     wait(world, 20, step=10)
     assert len(world.queues["cc"]) == 1
     wait(world, 24 * 3600, step=600)
-    assert 1 < len(world.queues["cc"]) < 10
+    assert len(world.queues["cc"]) == 1
 
 
 @pytest.mark.parametrize("release", [NEW, SERVICE], ids=["wake-up calls", "a task"])

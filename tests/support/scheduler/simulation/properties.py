@@ -236,6 +236,9 @@ class Properties:
                 complaints.update(self._find_overdue_jobs())
                 limit = _MAX_CALM_SECONDS if self.is_calm else _MAX_LEFTOVER_SECONDS
                 complaints.update((leftover, limit) for leftover in self.find_leftovers())
+        if world.faults and all(f.folder.startswith("tenants/z/") for f in world.schedule.faults):
+            wrong_usage = self.find_wrong_usage(skipped_tenant="z")
+            complaints.update((text, _MAX_CALM_SECONDS) for text in wrong_usage)
         if self.is_calm:
             unanswered = (c.job.job_id for c in world.clients.values() if c.awaits_state)
             complaints.update(
@@ -435,11 +438,11 @@ class Properties:
             if load.workers != sum(process.role == pool for process in running):
                 yield f"the workers of {pool} are miscounted"
 
-    def find_wrong_usage(self) -> Iterator[str]:
+    def find_wrong_usage(self, skipped_tenant: str = "") -> Iterator[str]:
         """Yield the tenants whose usage does not count each of their results once."""
         world = self._world
         bucket = world.s3.buckets[BUCKET]
-        for tenant in sorted({job.tenant for job in world.schedule.jobs}):
+        for tenant in sorted({job.tenant for job in world.schedule.jobs} - {skipped_tenant}):
             clients = [client for client in world.clients.values() if client.job.tenant == tenant]
             results = sum(len(client.record_ids) for client in clients)
             # After a takeover, the history misses a failure that a retry has replaced meanwhile.

@@ -269,6 +269,16 @@ def block_one_tenant(rng: random.Random, schedule: Schedule) -> Schedule:
     return replace(schedule, jobs=(*blocked, *jobs), faults=(refusal,), policy=policy)
 
 
+def block_one_tenants_history(rng: random.Random, schedule: Schedule) -> Schedule:
+    """The jobs of one tenant end, but its history or its usage cannot be stored."""
+    blocked = Job(1.0, "z", "z", "z", 0.3)
+    jobs = [replace(job, at=job.at + 10, cancel_at=None) for job in schedule.jobs[:4]]
+    last = Job(jobs[-1].at + 40, "a", "last", "last", 0.3)
+    folder = f"tenants/z/{rng.choice(('history', 'usage'))}/"
+    refusal = Fault(0.0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder=folder)
+    return replace(schedule, jobs=(blocked, *jobs, last), faults=(refusal,))
+
+
 def block_one_tenants_models(rng: random.Random, schedule: Schedule) -> Schedule:
     """The models inside one tenant's requests cannot be stored, and would fill the memory."""
     blocked = []
@@ -338,7 +348,8 @@ THEMES: dict[Theme, float] = {
     break_one_process: 24,
     crowd_the_workers: 5,
     limit_tenants: 6,
-    block_one_tenant: 3,
+    block_one_tenant: 2,
+    block_one_tenants_history: 1,
     block_one_tenants_models: 2,
     lose_the_store: 1.5,
     fill_the_memory: 2.5,

@@ -262,3 +262,45 @@ def test_a_deadly_task_is_quarantined_beside_a_worker_that_returns_it() -> None:
     world = play([job], [Fault(at=4, seconds=math.inf, kind=Kind.NO_SIGNER, target="cc-0")])
     assert list_states(world, job) == ["quarantined"]
     assert world.crashes == 2
+
+
+@pytest.mark.parametrize("upgraded", ["cc-0", "cc-1"])
+def test_a_deadly_task_is_quarantined_beside_a_worker_of_another_version(upgraded: str) -> None:
+    job = replace(SHORT_JOB, at=30, kills_worker=True)
+    world = play([job], [Fault(8, 1, Kind.UPGRADE, upgraded)])
+    assert list_states(world, job) == ["quarantined"]
+    assert world.crashes == 2
+
+
+def test_one_tenants_usage_that_cannot_be_stored_stops_no_others() -> None:
+    blocked_job = replace(SHORT_JOB, at=1, tenant="z")
+    jobs = [blocked_job, replace(SHORT_JOB, at=10), replace(SHORT_JOB, at=20, job_id="last")]
+    play(jobs, [Fault(0, math.inf, Kind.REFUSE, EVERYBODY, "store", folder="tenants/z/usage/")])
+
+
+@pytest.mark.parametrize("deleted_at", [20, 50])
+def test_a_sleeping_pool_is_woken_for_a_task_that_its_queue_has_lost(deleted_at: float) -> None:
+    job = replace(SHORT_JOB, at=15, job_id="later", model="m1")
+    sleeps = Fault(10, deleted_at, Kind.SLEEP, "cc")
+    deleted = Fault(deleted_at, 1, Kind.QUEUE_DELETED, EVERYBODY, folder="pool.cc")
+    world = play([SHORT_JOB, job], [sleeps, deleted])
+    assert list_states(world, job) == ["done"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(910326, id="a retry gets the answer to its first try's read"),
+        pytest.param(910767, id="the same in a storm of faults"),
+        pytest.param(910189, id="a sleeping pool's queue is deleted"),
+        pytest.param(910933, id="a former leader adds to its successor's usage"),
+        pytest.param(1534, id="the same after other faults"),
+        pytest.param(1514, id="a former leader scans the records"),
+        pytest.param(7300590, id="a repeated request meets a wrong one"),
+        pytest.param(7300654, id="a deadly task meets two versions"),
+        pytest.param(7301211, id="the same with three workers"),
+    ],
+)
+def test_a_seed_that_once_failed_passes(seed: int) -> None:
+    FaultyWorld(make_scenario(seed)).play()

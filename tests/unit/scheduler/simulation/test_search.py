@@ -29,6 +29,7 @@ from tinymlaas.scheduler.core import Core
         pytest.param(5, scenarios.crowd_the_workers, marks=pytest.mark.slow),
         pytest.param(6, scenarios.limit_tenants, marks=pytest.mark.slow),
         pytest.param(8, scenarios.block_one_tenant, marks=pytest.mark.slow),
+        pytest.param(12, scenarios.block_one_tenants_history, marks=pytest.mark.slow),
         pytest.param(10, scenarios.block_one_tenants_models, marks=pytest.mark.slow),
         pytest.param(11, scenarios.lose_the_store, marks=pytest.mark.slow),
         pytest.param(9, scenarios.fill_the_memory, marks=pytest.mark.slow),
