@@ -332,7 +332,7 @@ VARIABLES = (
         "TINYMLAAS_STORE",
         "command line",
         "folder for finished work; a repeated request is answered from there without compiling",
-        "`~/.cache/tinymlaas/store`",
+        "`~/.local/share/tinymlaas/store`",
     ),
     Variable("TINYMLAAS_TENANT", "clients", "tenant whose jobs are sent and shown", "`default`"),
     Variable(
@@ -374,7 +374,7 @@ A process of a farm checks its environment when it starts.
 It names everything that is wrong or missing, and ends with status 2.
 
 `farm` stands for scheduler, workers and `tinymlaas farm`.
-`XDG_CACHE_HOME` and `XDG_CONFIG_HOME` are honoured.
+`XDG_CACHE_HOME`, `XDG_CONFIG_HOME` and `XDG_DATA_HOME` are honoured.
 [Connections](connections.md) has the variables for proxies, and those of other programs for CAs.
 Without a home folder that can be written, only `TINYMLAAS_KEYS` must name a folder that can.
 Commands then do without their caches, and say so.

@@ -170,10 +170,11 @@ def verdict(plain: Side, integer: Side) -> list[str]:
 
 
 def replace_read_only_home(directory: Path) -> str:
-    """If home cannot be written, keep key and cache in `directory`; return the shell's setting."""
+    """If home cannot be written, keep all files in `directory`; return the shell's setting."""
     if os.access(os.path.expanduser("~"), os.W_OK):
         return ""
     os.environ.setdefault("XDG_CACHE_HOME", str(directory.absolute() / "cache"))
+    os.environ.setdefault("XDG_DATA_HOME", str(directory.absolute() / "data"))
     keys = os.environ.setdefault("TINYMLAAS_KEYS", str(directory.absolute() / "keys"))
     print(f"note: your home cannot be written, so the signing key is in {keys}", file=sys.stderr)
     return f"TINYMLAAS_KEYS={shlex.quote(keys)} "

@@ -196,6 +196,8 @@ def _environment(
         "HOME": str(folder),
         "PYTHONPATH": str(ROOT),
         "XDG_CACHE_HOME": os.environ.get("XDG_CACHE_HOME") or str(Path.home() / ".cache"),
+        # Else a store in that cache, which is the developer's, would be moved to this home.
+        "TINYMLAAS_STORE": str(folder / "own-store"),
         "TINYMLAAS_AMQP_URL": amqp_url or running.amqp_url(),
         "TINYMLAAS_S3_BUCKET": f"farm-{secrets.token_hex(8)}",
         "TINYMLAAS_QUEUE_PREFIX": names.prefix,

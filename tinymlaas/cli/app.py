@@ -239,7 +239,7 @@ def root(
         if variable := find_disabling_variable():
             flag = UNSAFE_FLAG if variable == UNSAFE_VARIABLE else sandbox_choice.FLAG
             output.notices([Code.NO_SANDBOX(flag=flag)])
-    output.notices(writable_cache.ensure_writable_cache(ending))
+    output.notices(writable_cache.ensure_writable_folders(ending))
 
 
 def main() -> NoReturn:

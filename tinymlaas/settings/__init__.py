@@ -11,6 +11,7 @@ from pathlib import Path
 from tinymlaas.contract import patterns
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import TENANT
+from tinymlaas.settings.store_move import move_store
 from tinymlaas.system.secret_variables import is_set, read_secret
 
 STORE_VARIABLE = "TINYMLAAS_STORE"
@@ -63,14 +64,18 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Settings:
     """Read the user's store, cache, key and compiler folders from environment variables.
 
     Without a home, the default folders do not exist; only what writes there is refused.
+    A store that still lies in the cache folder is moved to its default place.
 
     Raises:
-        UsageError: Windows names no home folder.
+        UsageError: Windows names no home folder, or the store cannot be moved.
     """
     cache = _xdg_folder(environment, CACHE_VARIABLE, ".cache")
     folders = environment.get(COMPILERS_VARIABLE, "").split(os.pathsep)
+    store = store_folder(environment)
+    if not environment.get(STORE_VARIABLE):
+        move_store(cache / "store", store)
     return Settings(
-        store=Path(environment.get(STORE_VARIABLE) or cache / "store"),
+        store=store,
         toolchain_cache=cache / "toolchain",
         keys=Path(
             environment.get(KEYS_VARIABLE) or _xdg_folder(environment, "XDG_CONFIG_HOME", ".config")
@@ -79,6 +84,13 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Settings:
         signer=_optional_path(environment.get(SIGNER_VARIABLE)),
         keyring=_optional_path(environment.get(KEYRING_VARIABLE)),
     )
+
+
+def store_folder(environment: Mapping[str, str]) -> Path:
+    """Return the folder of the user's store. It holds devices' keys, so it is not in a cache."""
+    if named_folder := environment.get(STORE_VARIABLE):
+        return Path(named_folder)
+    return _xdg_folder(environment, "XDG_DATA_HOME", ".local/share") / "store"
 
 
 def cache_folder(environment: Mapping[str, str]) -> Path | None:

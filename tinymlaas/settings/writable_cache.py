@@ -1,4 +1,4 @@
-"""Replaces a cache folder that cannot be written by a temporary one."""
+"""Replaces a cache folder, or a default store, that cannot be written by a temporary one."""
 
 from __future__ import annotations
 
@@ -11,6 +11,21 @@ from tinymlaas import settings
 from tinymlaas.settings import CACHE_VARIABLE, STORE_VARIABLE
 
 
+def ensure_writable_folders(
+    ending: ExitStack, environment: MutableMapping[str, str] = os.environ
+) -> tuple[str, ...]:
+    """Do as `ensure_writable_cache`, and the same for a store that the user has not named."""
+    has_home = settings.cache_folder(environment) is not None
+    store = settings.store_folder(environment) if has_home else None
+    if store is not None and _is_writable(store):
+        # This moves a store out of the cache folder, before a temporary cache would hide it.
+        settings.from_environment(environment)
+    warnings = ensure_writable_cache(ending, environment)
+    if environment.get(STORE_VARIABLE) or (store is not None and _is_writable(store)):
+        return warnings
+    return (_use_temporary_folder(ending, environment, STORE_VARIABLE, store),)
+
+
 def ensure_writable_cache(
     ending: ExitStack, environment: MutableMapping[str, str] = os.environ
 ) -> tuple[str, ...]:
@@ -19,30 +34,31 @@ def ensure_writable_cache(
     Returns:
         A warning for the user, or nothing if the usual folder is writable.
     """
-    usual_folder = settings.cache_folder(environment)
-    if usual_folder is not None and all(
-        map(_is_writable, (usual_folder, usual_folder / "store", usual_folder / "toolchain"))
-    ):
+    cache = settings.cache_folder(environment)
+    if cache is not None and _is_writable(cache) and _is_writable(cache / "toolchain"):
         return ()
+    return (_use_temporary_folder(ending, environment, CACHE_VARIABLE, cache),)
+
+
+def _use_temporary_folder(
+    ending: ExitStack, environment: MutableMapping[str, str], variable: str, usual: Path | None
+) -> str:
+    """Point `variable` at a temporary folder in place of the `usual` one; return a warning."""
     from tinymlaas.system import guardian
 
-    before = environment.get(CACHE_VARIABLE)
-    environment[CACHE_VARIABLE] = str(ending.enter_context(guardian.scratch_folder("cache")))
-    ending.callback(_restore_cache_variable, environment, before)
-    problem = (
-        "there is no home folder" if usual_folder is None else f"{usual_folder} cannot be written"
-    )
-    variable_name = CACHE_VARIABLE if environment.get(STORE_VARIABLE) else STORE_VARIABLE
-    return (
-        f"{problem}: intermediate files are not cached; set {variable_name} to a writable folder",
-    )
+    ending.callback(_restore_variable, environment, variable, environment.get(variable))
+    environment[variable] = str(ending.enter_context(guardian.scratch_folder("cache")))
+    problem = "there is no home folder" if usual is None else f"{usual} cannot be written"
+    return f"{problem}: intermediate files are not cached; set {variable} to a writable folder"
 
 
-def _restore_cache_variable(environment: MutableMapping[str, str], before: str | None) -> None:
-    if before is None:
-        environment.pop(CACHE_VARIABLE, None)
+def _restore_variable(
+    environment: MutableMapping[str, str], variable: str, value: str | None
+) -> None:
+    if value is None:
+        environment.pop(variable, None)
     else:
-        environment[CACHE_VARIABLE] = before
+        environment[variable] = value
 
 
 def _is_writable(folder: Path) -> bool:

@@ -27,10 +27,10 @@ def test_unwritable_cache_folder_falls_back_to_a_temporary_one(
     monkeypatch.setattr(os, "access", lambda path, mode: path != tmp_path)
     environment = {"HOME": str(tmp_path), "TINYMLAAS_KEYS": "/keys"}
     with ExitStack() as ending:
-        (told,) = writable_cache.ensure_writable_cache(ending, environment)
+        (told,) = writable_cache.ensure_writable_folders(ending, environment)
         store = from_environment(environment).store
-        store.mkdir(parents=True)
-        assert f"{tmp_path}/.cache/tinymlaas cannot be written" in told
+        assert store.is_dir()
+        assert f"{tmp_path}/.local/share/tinymlaas/store cannot be written" in told
         assert "set TINYMLAAS_STORE to a writable folder" in told
     assert not store.exists()
     assert environment == {"HOME": str(tmp_path), "TINYMLAAS_KEYS": "/keys"}
@@ -62,7 +62,7 @@ def test_command_runs_with_one_note_when_the_cache_is_unwritable(tmp_path: Path)
         pytest.skip(optional("nothing can be mounted here"))
     tmp_path.chmod(0o500)
     environment = os.environ | {"HOME": str(tmp_path)}
-    for name in ("TINYMLAAS_STORE", "XDG_CACHE_HOME"):
+    for name in ("TINYMLAAS_STORE", "XDG_CACHE_HOME", "XDG_DATA_HOME"):
         environment.pop(name, None)
     done = subprocess.run(
         [*before, sys.executable, "-m", "tinymlaas", "compilers"],

@@ -5,7 +5,7 @@ from tinymlaas.settings import from_environment
 
 def test_default_folders_are_under_home() -> None:
     found = from_environment({"HOME": "/h"})
-    assert found.store == Path("/h/.cache/tinymlaas/store")
+    assert found.store == Path("/h/.local/share/tinymlaas/store")
     assert found.toolchain_cache == Path("/h/.cache/tinymlaas/toolchain")
     assert found.keys == Path("/h/.config/tinymlaas")
     assert found.compilers == ()
