@@ -215,7 +215,7 @@ def write(wanted: SecretsSpec, folder: Path) -> Path:
         UsageError: credentials of a role are missing, or the folder cannot be used.
     """
     try:
-        files.make_private_folder(folder)
+        files.make_secret_folder(folder)
         state = _State(folder / _STATE)
         wanted = replace(wanted, tenants=state.tenants(wanted))
         keys = folder / _KEYS

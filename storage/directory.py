@@ -49,6 +49,7 @@ class DirectoryStore:
         if read_only:
             return
         with self._translate_os_errors("open", "."):
+            files.make_secret_folder(root)  # a fleet has its devices' keys here
             files.make_private_folder(self._scratch)
             self._remove_stale_temp_files(stale_seconds)
 

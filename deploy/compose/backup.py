@@ -36,7 +36,7 @@ def back_up(compose: Compose, state_folder: Path, folder: Path) -> None:
         Failure: the store cannot be copied whole.
         OSError: a file cannot be copied.
     """
-    files.make_private_folder(folder)
+    files.make_secret_folder(folder)
     for path in _list_originals(state_folder):
         _copy(state_folder / path, folder / _STATE / path)
     for path in SETTINGS_FILES:

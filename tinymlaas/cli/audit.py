@@ -50,7 +50,7 @@ def evidence(
 ) -> None:
     """Test and rebuild a module; put the results in one signed file."""
     from tinymlaas.checks.audit import evidence as audit
-    from tinymlaas.outputs.delivery import check_file, write_file
+    from tinymlaas.outputs.delivery import choose_output, write_file
     from tinymlaas.rebuild.model_origin import GivenFiles
     from tinymlaas.running import modules
     from tinymlaas.settings import from_environment
@@ -67,8 +67,8 @@ def evidence(
         if module.name.endswith(".evidence.zip"):
             raise UsageError(f"{module.name} is an evidence file: --verify checks it")
         checked = modules.verify(module, key)
-        file = file or module.with_suffix(".evidence.zip")
-        check_file(file, keep=(module, model, calibration, data, student))
+        inputs = (module, model, calibration, data, student, index, key)
+        file = choose_output(file, module.with_suffix(".evidence.zip"), inputs)
         source_files = GivenFiles(model, calibration, data, student, file_pattern, index)
         signer = UserSigner(from_environment())
         with output.progress() as progress:

@@ -56,6 +56,14 @@ ReportOption = Annotated[
     Path | None,
     typer.Option("--report", metavar="FILE.html", readable=False, help="Write an HTML report."),
 ]
+ReportDataOption = Annotated[
+    bool,
+    typer.Option(
+        "--report-data",
+        rich_help_panel=MORE_OUTPUT,
+        help="Show rows, pictures and names of your data in the report.",
+    ),
+]
 ExportOption = Annotated[
     list[str] | None, typer.Option(metavar="SYSTEM", help=f"Pack it for {SYSTEMS}.")
 ]
@@ -85,6 +93,7 @@ def compile(
         ),
     ] = None,
     report_file: ReportOption = None,
+    report_data: ReportDataOption = False,
     export: ExportOption = None,
     directory: OutputOption = Path(),
     farm_url: FarmOption = None,
@@ -141,8 +150,8 @@ def compile(
             raise typer.Exit(
                 _compare_boards(farm, model, boards, directory, options, output, details=details)
             )
-        check_plot_path(plot)
-        check_report_file(report_file)
+        check_plot_path(plot, options.list_files())
+        check_report_file(report_file, with_data=report_data)
         device = catalog.get(board, Overrides.of(options))
         systems = resolve_build_systems(export or (), device.core)
         if attached is not None:
@@ -187,7 +196,9 @@ def compile(
             result,
             board,
             lambda: draw_plot(plot, result, f"{model.name} on {board}"),
-            lambda: write_report(output, report_file, outcome, farm, (model, board, options)),
+            lambda: write_report(
+                output, report_file, outcome, farm, (model, board, options), with_data=report_data
+            ),
             lambda: exports.show(output),
             device=device,
             details=details,
@@ -350,12 +361,14 @@ def _point_to_details(result: CompileResult) -> str:
     return advice
 
 
-def check_report_file(file: Path | None) -> None:
-    """Raise UsageError if the file of ``--report`` cannot be written."""
+def check_report_file(file: Path | None, *, with_data: bool) -> None:
+    """Raise UsageError if the file of ``--report`` cannot be written, or is missing."""
     from tinymlaas.outputs.delivery import check_report_path
 
     if file is not None:
         check_report_path(file, "--report")
+    elif with_data:
+        raise UsageError("--report-data needs a report: give --report FILE.html")
 
 
 def write_report(
@@ -364,6 +377,8 @@ def write_report(
     done: CompileOutcome,
     farm: HttpClient | None,
     job_arguments: tuple[Path, str, Options],
+    *,
+    with_data: bool,
 ) -> None:
     """Write a job's HTML report, if a `file` is named.
 
@@ -377,7 +392,7 @@ def write_report(
 
     typed = find_typed_values(*job_arguments)
     job = JobRecord(done.result, done.order, typed, done.layer_names, farm, done.job_id)
-    write_file(file, job.render_report())
+    write_file(file, job.render_report(with_data=with_data))
     if not output.as_json:
         output.line(f"report      {file}")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -73,9 +74,8 @@ def compress(
     Ctrl-C keeps the best so far.
     """
     from tinymlaas.cli import compression_plot
-    from tinymlaas.cli.plot import check_plot_path
     from tinymlaas.model_preparation import compression
-    from tinymlaas.model_preparation.quantisation import write_model
+    from tinymlaas.outputs.delivery import write_model
     from tinymlaas.reports.render import compression as render
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
@@ -91,8 +91,7 @@ def compress(
         console.notices(board_match.remarks)
     options_as_given = options
     options = with_class_names(options, console)
-    target = output or Path(f"{model.stem}_compressed.tflite")
-    check_plot_path(plot)
+    target = _choose_outputs(model, output, plot, (model, student, *options_as_given.list_files()))
     request = compression.make_compression_request(
         model, profile, options, target, student, effort, plot is not None
     )
@@ -137,3 +136,14 @@ def compress(
     if not report.met:
         console.reasons("rejected", report.reasons)
         raise typer.Exit(2)
+
+
+def _choose_outputs(
+    model: Path, output: Path | None, plot: Path | None, inputs: Sequence[object]
+) -> Path:
+    """Check the files that the command writes against its `inputs`; return that of the model."""
+    from tinymlaas.cli.plot import check_plot_path
+    from tinymlaas.outputs.delivery import choose_output
+
+    check_plot_path(plot, inputs)
+    return choose_output(output, Path(f"{model.stem}_compressed.tflite"), inputs)

@@ -94,9 +94,10 @@ def write(
     """Write the features of a folder of recordings to an .npz file, for training."""
     from tinymlaas.contract.python_interface import with_cli_flags
     from tinymlaas.features.training_files import write_features
+    from tinymlaas.outputs.delivery import choose_output
 
     console = Output(as_json)
-    target = output or Path(f"{folder.resolve().name}.npz")
+    target = choose_output(output, Path(f"{folder.resolve().name}.npz"), [folder, features_file])
     with console.progress() as progress:
         report = with_cli_flags(write_features)(
             features_file,

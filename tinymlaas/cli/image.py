@@ -57,6 +57,7 @@ def image(
     New weights must meet the module's limits, unless you give others.
     """
     from tinymlaas.devices import images
+    from tinymlaas.outputs.delivery import choose_output
     from tinymlaas.running import modules
 
     printer = Output(as_json)
@@ -64,7 +65,8 @@ def image(
         slot = None if address is None else int(address, 0)
     except ValueError:
         raise UsageError("--address takes a number, as in 0x10000 or 65536") from None
-    target = output or module.with_suffix(".tmi")
+    inputs = (module, code, key, sign_with, *options.list_files())
+    target = choose_output(output, module.with_suffix(".tmi"), inputs)
     if code is None:
         if stray_option := next((x for x in options.keys() if options[x] != Options()[x]), None):  # noqa: SIM118 - no dictionary
             raise UsageError(

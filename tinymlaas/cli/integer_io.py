@@ -29,10 +29,10 @@ def integer_io(
     They take a quarter of the RAM. The module's header has their scales and zero points.
     """
     from tinymlaas.model_preparation import quantisation
+    from tinymlaas.outputs.delivery import choose_output
 
     console = Output(as_json)
-    target = output or Path(f"{model.stem}_int8_io.onnx")
-    quantisation.check_output(target)
+    target = choose_output(output, Path(f"{model.stem}_int8_io.onnx"), [model])
     summary = quantisation.write_with_integer_io(
         model, target, options.checked(flag)["shapes"] or {}
     )

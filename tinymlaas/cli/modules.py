@@ -539,7 +539,7 @@ def bundle(
     )
     checked = modules.verify(module, demands=policy)
     printer.notices(checked.remarks)
-    for path in modules.write_bundles(checked, module, output):
+    for path in modules.write_bundles(checked, module, output, (key, keyring, root)):
         printer.line(f"{path}")
 
 

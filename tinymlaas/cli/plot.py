@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import importlib.util
-import os
-from collections.abc import Callable
+import io
+from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,15 +16,16 @@ if TYPE_CHECKING:
 _DOTS_PER_INCH = 120
 
 
-def check_plot_path(path: Path | None) -> None:
+def check_plot_path(path: Path | None, inputs: Iterable[object]) -> None:
     """Check that the file of ``--plot`` can be written, before any long work starts.
 
     Raises:
-        UsageError: matplotlib is not installed, or `path` is no PNG or cannot be written.
+        UsageError: matplotlib is not installed, or `path` is no PNG, is one of the command's
+            `inputs`, or cannot be written.
     """
     if path is None:
         return
-    from tinymlaas.outputs.delivery import check_directory
+    from tinymlaas.outputs.delivery import check_file
 
     if path.suffix.lower() != ".png" or path.is_dir():
         raise UsageError(f"--plot {path}: name a file that ends in .png")
@@ -32,7 +33,7 @@ def check_plot_path(path: Path | None) -> None:
         from tinymlaas.system import extras
 
         raise UsageError(f"--plot needs matplotlib: {extras.install_command('plot')}")
-    check_directory(path.parent)
+    check_file(path, inputs)
 
 
 def draw_plot(path: Path | None, result: CompileResult, title: str) -> None:
@@ -41,7 +42,7 @@ def draw_plot(path: Path | None, result: CompileResult, title: str) -> None:
     Only candidates that were linked and run are drawn.
 
     Raises:
-        Failure: the file cannot be written.
+        TinymlaasError: see `save_figure`.
     """
     if path is not None:
         save_figure(path, lambda: _make_figure(result, title))
@@ -51,21 +52,18 @@ def save_figure(path: Path, drawn: Callable[[], Any]) -> None:
     """Write the matplotlib figure that `drawn` returns to a PNG file, atomically.
 
     Raises:
-        Failure: the file cannot be written.
+        Failure: it cannot be drawn.
+        UsageError: the file cannot be written.
     """
-    part = path.with_name(f".{path.name}.part")
+    from tinymlaas.outputs.delivery import write_file
+
+    picture = io.BytesIO()
     try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        figure = drawn()
         # No date and no version in the file: the same results give the same bytes.
-        figure.savefig(part, format="png", dpi=_DOTS_PER_INCH, metadata={"Software": None})
-        os.replace(part, path)
-    except OSError as error:
-        raise Failure(f"cannot write {path}: {error.strerror or error}") from None
+        drawn().savefig(picture, format="png", dpi=_DOTS_PER_INCH, metadata={"Software": None})
     except Exception as error:  # any error of matplotlib; the module is still usable
         raise Failure(f"cannot draw {path}: {type(error).__name__}: {error}") from error
-    finally:
-        part.unlink(missing_ok=True)
+    write_file(path, picture.getvalue())
 
 
 def _make_figure(result: CompileResult, title: str) -> Any:

@@ -53,10 +53,12 @@ def quantize(
     on --data or else on the calibration samples, or if it breaks a --limit.
     """
     from tinymlaas.model_preparation import quantisation
+    from tinymlaas.outputs.delivery import choose_output
     from tinymlaas.reports.render import reports as render
 
     console = Output(as_json)
-    target = output or quantisation.default_output_path(model, activations)
+    default_path = quantisation.default_output_path(model, activations)
+    target = choose_output(output, default_path, (model, calibration, *options.list_files()))
     checked = with_class_names(options.checked(flag), console)
     checked = replace(checked, calibration=calibration, activations=activations)
     with console.progress() as progress:

@@ -14,6 +14,7 @@ from tinymlaas.cli.arguments import DetailsOption, JsonOption, OutputOption
 from tinymlaas.cli.compile import (
     ExportOption,
     FarmOption,
+    ReportDataOption,
     ReportOption,
     check_report_file,
     print_and_write_result,
@@ -97,6 +98,7 @@ def train(
         typer.Option(metavar="FILE.png", readable=False, help="Plot accuracy against time."),
     ] = None,
     report_file: ReportOption = None,
+    report_data: ReportDataOption = False,
     export: ExportOption = None,
     directory: OutputOption = Path(),
     farm_url: FarmOption = None,
@@ -120,8 +122,8 @@ def train(
     data_notes = list[str]()
     silence_logs()
     farm = open_farm_client(farm_url)
-    check_plot_path(plot)
-    check_report_file(report_file)
+    check_plot_path(plot, [data])
+    check_report_file(report_file, with_data=report_data)
     training_fields = {"window": window, "normal": normal, "effort": effort, "seed": seed}
     training_fields |= {
         "stream": stream,
@@ -165,7 +167,9 @@ def train(
         job.board,
         lambda: _show_files(output, result.model, result.image, report),
         lambda: _draw(plot, report, device),
-        lambda: write_report(output, report_file, outcome, farm, (data, job.board, options)),
+        lambda: write_report(
+            output, report_file, outcome, farm, (data, job.board, options), with_data=report_data
+        ),
         lambda: exports.show(output),
         lambda: output.notices(notes),
         device=device,
@@ -178,8 +182,8 @@ def train(
 def _show_files(
     output: Output, model: str | None, image: str | None, report: TrainingReport | None
 ) -> None:
-    from tinymlaas.client.training import features_path
     from tinymlaas.contract.quoting import command_line, quote_argument
+    from tinymlaas.outputs.trained_files import features_path
 
     if output.as_json or model is None or report is None:
         return

@@ -44,7 +44,7 @@ from tinymlaas.inputs.model_files import UserModelFile
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.module.record import has_job_facts
-from tinymlaas.outputs.delivery import check_directory
+from tinymlaas.outputs.delivery import check_directory, check_module_path
 from tinymlaas.outputs.side_files import find_headings
 from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.reports.progress.automatic import open_progress
@@ -386,8 +386,10 @@ class _CompileSteps:
         self._board = board_match
         self._remarks = board_match.remarks
         self.output: OutputGuard | None = None
-        if file is not None:  # refuse to overwrite another model's module before any work is done
-            module = directory / f"{self._name}-{device.name}.zip"
+        # Refuse to overwrite the user's file, or another model's module, before any work is done.
+        module = directory / f"{self._name}-{device.name}.zip"
+        if file is not None:
+            check_module_path(module)
             self.output = OutputGuard(
                 settings.store, module, file, has_given_name=options.name is not None
             )

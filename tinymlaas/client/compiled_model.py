@@ -22,7 +22,7 @@ from tinymlaas.contract.results.report import CandidateReport, CompileResult, Re
 from tinymlaas.contract.text import path_text
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.outputs.delivery import check_report_path, write_file
+from tinymlaas.outputs.delivery import check_report_path, choose_output, write_file
 from tinymlaas.signing.provenance import envelope_name
 from tinymlaas.system.sandbox_choice import get_choice, takes_choice, use_sandbox
 from tinymlaas.targets.speed import with_estimated_time
@@ -48,7 +48,7 @@ _ESTIMATOR_METHODS = {
 class ReportingFarm(Protocol):
     """A client of a farm that renders the reports of its jobs."""
 
-    def report(self, job_id: str) -> bytes:
+    def report(self, job_id: str, *, with_data: bool = False) -> bytes:
         """Return a finished job's report, a page of HTML."""
 
 
@@ -66,7 +66,7 @@ class JobRecord:
     farm: ReportingFarm | None = None
     job_id: str | None = None
 
-    def render_report(self, archive: Archive | None = None) -> bytes:
+    def render_report(self, archive: Archive | None = None, *, with_data: bool = False) -> bytes:
         """Return the job's report as an HTML page; the local store may lack its `archive`."""
         from tinymlaas.reports.page import render_report
         from tinymlaas.settings import from_environment
@@ -74,10 +74,17 @@ class JobRecord:
         from tinymlaas.storage.keys import LOCAL_POOL
 
         if self.farm is not None and self.job_id is not None and self.result.module is not None:
-            return self.farm.report(self.job_id)
+            return self.farm.report(self.job_id, with_data=with_data)
         store = DirectoryStore(from_environment().store)
         return render_report(
-            self.result, self.order, store, LOCAL_POOL, self.typed, self.layer_names, archive
+            self.result,
+            self.order,
+            store,
+            LOCAL_POOL,
+            self.typed,
+            self.layer_names,
+            archive,
+            with_data=with_data,
         )
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -103,16 +110,19 @@ class ModuleReport(CandidateReport):
         return report
 
     @python_interface
-    def __call__(self, file: Path | str | None = None) -> Path:
-        """Write the HTML report into `file`, by default beside the module; return its path."""
+    def __call__(self, file: Path | str | None = None, *, with_data: bool = False) -> Path:
+        """Write the HTML report into `file`, by default beside the module; return its path.
+
+        Only `with_data` does it show rows, sketches, a picture or names from your samples.
+        """
         if self._job is None:
             raise UsageError(
                 "the report needs the job's results, which a module's file does not hold: get the "
                 "module from tinymlaas.compile or from a job's `load`, or print its summary()"
             )
-        path = self._module.with_suffix(".html") if file is None else Path(file)
+        path = choose_output(file, self._module.with_suffix(".html"), (), "`file`")
         check_report_path(path, "file")
-        write_file(path, self._job.render_report(self._archive))
+        write_file(path, self._job.render_report(self._archive, with_data=with_data))
         return path
 
     def __eq__(self, other: object) -> bool:

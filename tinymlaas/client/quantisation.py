@@ -12,6 +12,7 @@ from tinymlaas.contract.python_interface import python_interface, read_keywords,
 from tinymlaas.contract.requests.options import QUANTISING, Samples
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.model_preparation import quantisation
+from tinymlaas.outputs.delivery import choose_output
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.settings.sandbox import require_job_runner
 from tinymlaas.system import sandbox_choice
@@ -51,10 +52,12 @@ def quantize(
     if options.calibration is None:
         raise UsageError("quantising needs samples: give --calibration")
     require_job_runner()
+    inputs = (model, *options.list_files())
     options, sample_notes = collect_samples_for(model, options, example)
     loaded = load_job_model(model, options, example)
     name = Path(loaded.name or "model")
-    target = Path(output or quantisation.default_output_path(name, options["activations"]))
+    default_path = quantisation.default_output_path(name, options["activations"])
+    target = choose_output(output, default_path, inputs, "`output`")
     with open_progress(progress) as display:
         report, broken_limits = quantisation.quantise_to_file(loaded, options, target, display)
     warn((*sample_notes, *report.warnings), stacklevel=4)

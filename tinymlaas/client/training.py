@@ -7,7 +7,6 @@ image (.tmi), and keeps its code.
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -47,10 +46,14 @@ from tinymlaas.inputs.class_files import classes_of
 from tinymlaas.inputs.data_set_summary import load_index, to_read_options
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.module.archive import read_archive
-from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 from tinymlaas.module.record import read_record
 from tinymlaas.module.updatable import read_capacity
-from tinymlaas.outputs.delivery import check_directory, move_module, write_file
+from tinymlaas.outputs.delivery import check_directory, move_module
+from tinymlaas.outputs.trained_files import (
+    check_training_outputs,
+    features_path,
+    write_trained_files,
+)
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -293,6 +296,7 @@ def prepare_training(
         # Keep the earlier module: devices have its code, so later weights are made for it.
         directory /= "retrained"
     has_predecessor = (directory / module.name).exists()
+    check_training_outputs(directory / module.name)
     return TrainingJob(
         file,
         str(board),
@@ -436,6 +440,7 @@ def train_anywhere(
             return done
         is_rejected = result.status is ResultStatus.REJECTED
         directory = job.directory / "rejected" if is_rejected else job.directory
+        check_training_outputs(directory / Path(result.module).name)
         move_module(Path(result.module), directory)
     paths = {"module": result.module, "model": result.model, "image": result.image}
     moved = {name: str(directory / Path(path).name) for name, path in paths.items() if path}
@@ -508,15 +513,8 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     if record.holds_user_data:  # the farm's scheduler is of an earlier version
         done = replace(done, remarks=(*done.remarks, Code.MODULE_HOLDS_DATA()))
     report = done.result.training or record.training  # only the result has the preview
-    content = archive.members[TRAINED_MODEL_PATH]
-    # A TFLite file has its identifier in bytes 4 to 7.
-    model = path.with_suffix(".tflite" if content[4:8] == b"TFL3" else ".onnx")
-    write_file(model, content)
-    if isinstance(feature_keys := report.design.get("features"), dict):
-        text = "".join(
-            f"{name} = {json.dumps(x)}\n" for name, x in feature_keys.items() if x is not None
-        )
-        write_file(features_path(model), text.encode())
+    model = write_trained_files(archive, path)
+    has_features = bool(report.design.get("features"))
     changes: dict[str, object] = {"training": report, "model": str(model)}
     if reasons := list_shortfalls(report, job.min_accuracy):
         changes |= {"status": ResultStatus.REJECTED, "reasons": reasons}
@@ -524,7 +522,7 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
         from tinymlaas.client.new_weights import write_weights_image
 
         weights_options = Options(
-            classes=report.classes or None, features=features_path(model) if feature_keys else None
+            classes=report.classes or None, features=features_path(model) if has_features else None
         )
         weights_options = replace(
             weights_options, **{name: job.options[name] for name in (*COST_LIMITS, "race")}
@@ -535,8 +533,3 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
         image = write_weights_image(model, job.earlier, target, weights_options, is_tested=True)
         changes["image"], done = image.file, replace(done, remarks=(*done.remarks, *image.remarks))
     return replace(done, result=done.result.model_copy(update=changes))
-
-
-def features_path(model: Path) -> Path:
-    """Return the path of the ``.features.toml`` file beside the trained `model`."""
-    return model.with_suffix(".features.toml")

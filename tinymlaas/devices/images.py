@@ -24,14 +24,13 @@ from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
-from tinymlaas.outputs.delivery import check_directory
+from tinymlaas.outputs.delivery import check_directory, write_file
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, has_job_runner
 from tinymlaas.signing import image_signature
 from tinymlaas.signing.image_keys import ImageKeys
 from tinymlaas.signing.ready import new_key_notice
 from tinymlaas.signing.signer_process import UserSigner
-from tinymlaas.system import files
 from tinymlaas.targets.cores import record_of
 
 if TYPE_CHECKING:
@@ -204,11 +203,7 @@ def sign_and_write(
     if stated_meaning is not None:
         versioned = image_meaning.with_meaning(versioned, *stated_meaning)
     data, remarks = sign(versioned, sign_with)
-    try:
-        files.replace(target, data, target.parent)
-        target.chmod(0o644)
-    except OSError as error:
-        raise UsageError(f"cannot write {target}: {error.strerror or error}") from None
+    write_file(target, data)
     return ImageReport(
         file=str(target),
         name=module_image.name,

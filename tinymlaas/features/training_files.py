@@ -24,7 +24,7 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.features.extraction import signal_features
 from tinymlaas.inputs.data_set_summary import load_index, to_read_options
-from tinymlaas.system import guardian
+from tinymlaas.system import guardian, seals
 
 if TYPE_CHECKING:
     from tinymlaas.models.arrays import Array
@@ -98,6 +98,7 @@ def _write_clips(
         x_on_disk = np.memmap(scratch / "x", np.float32, "r", shape=shape)
         np.savez(scratch / "all.npz", x=x_on_disk, **arrays)
         del x_on_disk
+        seals.seal_zip(scratch / "all.npz")
         os.replace(scratch / "all.npz", target)
     return WrittenFeatures(
         path=path_text(str(target)),

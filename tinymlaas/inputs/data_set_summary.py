@@ -125,8 +125,7 @@ def is_new_index(path: str | PathLike[str]) -> bool:
 def _save_index(path: Path, content: bytes) -> None:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        files.replace(path, content, path.parent)
-        path.chmod(0o644)
+        files.replace(path, content, path.parent, files.ORDINARY_FILE)
     except OSError as error:
         raise UsageError(f"cannot write {path}: {error.strerror or error}") from None
 

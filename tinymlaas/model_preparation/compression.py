@@ -29,7 +29,6 @@ from tinymlaas.contract.text import path_text
 from tinymlaas.inputs.class_files import classes_of
 from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.inputs.model_files import read_model
-from tinymlaas.model_preparation.quantisation import check_output
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.samples.readers.folder_samples import open_samples
@@ -66,9 +65,6 @@ def make_compression_request(
     if not 0 <= effort <= _MAX_EFFORT or (student and not effort):
         least = "above 0, as a student must be trained," if student else "from 0"
         raise UsageError(f"--effort {effort:g}: give a number {least} up to {_MAX_EFFORT}")
-    check_output(output)
-    if output.resolve() in [input_file.resolve() for input_file in (model, student) if input_file]:
-        raise UsageError(f"-o {output}: that is the model itself; name another file for the output")
     objective = options.objective
     # Of several weighted objectives, the one with the largest weight counts.
     if isinstance(objective, dict):

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import os
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelSummary
@@ -20,13 +18,12 @@ from tinymlaas.inputs.class_files import classes_of
 from tinymlaas.inputs.model_files import read_model
 from tinymlaas.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.outputs.delivery import check_directory
+from tinymlaas.outputs.delivery import write_model
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
-from tinymlaas.system import guardian
 
 _SILENT = Silent()
 SUFFIX = {Activations.INT8: "int8", Activations.INT16X8: "int16x8"}
@@ -100,7 +97,6 @@ def quantise_to_file(
     Raises:
         TinymlaasError: see `quantise_file`; or `target` cannot be written.
     """
-    check_output(target)
     criteria = options.criteria()
     class_source = options.classes
     done = quantise_file(
@@ -131,22 +127,11 @@ def check_quality_limits(report: QuantisationReport, criteria: Criteria) -> Find
     )
 
 
-def check_output(path: Path) -> None:
-    """Refuse a `path` that cannot be written, before any long work.
-
-    Raises:
-        UsageError: it is a folder, or its folder is not there or cannot be written.
-    """
-    check_directory(path.parent)
-    if path.is_dir():
-        raise UsageError(f"cannot write {path}: it is a folder")
-
-
 def write_quantised_model(quantised: Quantised, path: Path) -> QuantisationReport:
     """Write a quantised model to `path` atomically; return its report, with that path in it.
 
     Raises:
-        Failure: the file cannot be written.
+        UsageError: the file cannot be written.
     """
     write_model(quantised.model, path)
     return quantised.report.model_copy(update={"model": path_text(path)})
@@ -159,7 +144,7 @@ def write_with_integer_io(
 
     Raises:
         Rejection: the model is not there, is not accepted, or has nothing to change.
-        Failure: the file cannot be written.
+        UsageError: the file cannot be written.
     """
     from tinymlaas import sandbox
     from tinymlaas.workers.build.inspection.model_inspection import inspect_with_integer_io
@@ -175,22 +160,6 @@ def write_with_integer_io(
     )
     write_model(inspection.model, path)
     return inspection.summary
-
-
-def write_model(model: bytes, path: Path) -> None:
-    """Write a model's file, whole or not at all.
-
-    Raises:
-        Failure: it cannot be written.
-    """
-    try:
-        path.parent.mkdir(parents=True, exist_ok=True)
-        with guardian.scratch_folder("quantise", path.parent) as folder:
-            part = folder / "model"
-            part.write_bytes(model)
-            os.replace(part, path)
-    except OSError as error:
-        raise Failure(f"cannot write {path}: {error.strerror or error}") from None
 
 
 def default_output_path(model: Path, activations: Activations) -> Path:

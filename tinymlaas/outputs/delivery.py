@@ -8,8 +8,11 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure, UsageError
+from tinymlaas.outputs.own_files import refuse_foreign_file
 from tinymlaas.signing.provenance import envelope_name
-from tinymlaas.system import files, guardian
+from tinymlaas.system import files, guardian, seals
+
+OTHER_MODULE_NAME = "choose another folder with -o DIR, or another name with --name NAME"
 
 
 def check_directory(directory: Path) -> None:
@@ -32,8 +35,10 @@ def check_directory(directory: Path) -> None:
         raise UsageError(f"cannot write into {directory}: permission denied")
 
 
-def check_file(path: Path, keep: Iterable[Path | None] = ()) -> None:
-    """Reject an output `path` that cannot be written, or is one of the input files in `keep`.
+def check_file(path: Path, keep: Iterable[object] = ()) -> None:
+    """Reject an output `path` that cannot be written, or is one of the inputs in `keep`.
+
+    An input that is no path, such as an array or None, cannot be replaced and is skipped.
 
     Raises:
         UsageError: says why.
@@ -41,10 +46,36 @@ def check_file(path: Path, keep: Iterable[Path | None] = ()) -> None:
     check_directory(path.parent)
     if path.exists() and not path.is_file():
         raise UsageError(f"cannot write {path}: it is a folder or a device; name a file")
-    if any(
-        input_file is not None and input_file.resolve() == path.resolve() for input_file in keep
-    ):
-        raise UsageError(f"cannot write {path}: it is an input; name another file")
+    for input_file in keep:
+        if isinstance(input_file, str | os.PathLike) and _is_same_file(path, input_file):
+            raise UsageError(f"cannot write {path}: it is an input; name another file")
+
+
+def choose_output(
+    named: Path | str | None, default: Path, keep: Iterable[object], option: str = "-o"
+) -> Path:
+    """Return the file that the user has `named` with `option`, or else `default`, once checked.
+
+    Neither may be one of the inputs in `keep`, and `default` may replace only a file of ours.
+
+    Raises:
+        UsageError: the file cannot be written, or must not be replaced.
+    """
+    path = Path(named or default)
+    check_file(path, keep)
+    if not named:
+        refuse_foreign_file(path, f"name the output with {option}")
+    return path
+
+
+def check_module_path(path: Path) -> None:
+    """Check that a module and its provenance at `path` would replace no file of the user's.
+
+    Raises:
+        UsageError: they would.
+    """
+    for name in (path.name, envelope_name(path.name)):
+        refuse_foreign_file(path.with_name(name), OTHER_MODULE_NAME)
 
 
 def check_report_path(path: Path, option: str) -> None:
@@ -57,16 +88,25 @@ def check_report_path(path: Path, option: str) -> None:
 def write_file(path: Path, content: bytes) -> None:
     """Write a file completely or not at all, in a folder that is made if need be.
 
+    A new file gets the mode that the umask allows, and one that is replaced keeps its mode.
+
     Raises:
         UsageError: it cannot be written.
     """
     check_file(path)
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        files.replace(path, content, path.parent)
-        path.chmod(0o644)
+        former_mode = path.stat().st_mode if path.exists() else None
+        files.replace(path, content, path.parent, (former_mode or files.ORDINARY_FILE) & 0o777)
+        if former_mode is not None:  # which the umask may have narrowed
+            path.chmod(former_mode & 0o777)
     except OSError as error:
         raise UsageError(f"cannot write {path}: {error.strerror or error}") from None
+
+
+def write_model(model: bytes, path: Path) -> None:
+    """Write an ONNX or TFLite `model` like `write_file`, and seal it as ours."""
+    write_file(path, seals.seal_model(model))
 
 
 def image_name(archive_file: str) -> str:
@@ -115,6 +155,13 @@ def move_module(path: Path, directory: Path) -> None:
         if file not in (path, envelope):
             write_file(directory / file.name, file.read_bytes())
         file.unlink()
+
+
+def _is_same_file(path: Path, other: str | os.PathLike[str]) -> bool:
+    try:
+        return path.samefile(other)
+    except (OSError, ValueError):  # one is missing, or is a text that no file can be called
+        return False
 
 
 def _move(source: Path, target: Path) -> None:

@@ -25,6 +25,7 @@ from tinymlaas.module.exports.tflm_layout import FRONT_END_KERNEL_PATH
 from tinymlaas.module.graph_scales import io_tensors_with_scales
 from tinymlaas.module.record import read_record
 from tinymlaas.outputs.delivery import check_directory, write_file
+from tinymlaas.outputs.own_files import refuse_foreign_file
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
@@ -100,6 +101,7 @@ def export(
     if system.zipped_below is None:
         _write_folder(path, files)
     else:
+        refuse_foreign_file(path, "choose another folder with -o")
         write_file(path, _zip_files(files, system.zipped_below.format(**names)))
     install = install.format(**names, path=command_line([str(path)]))
     memory = _check_memory(archive, system, files)

@@ -23,6 +23,7 @@ from tinymlaas.models import class_names
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import class_names_of, read_record
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.reports.anonymous import without_names
 from tinymlaas.reports.headline import describe_outcome
 from tinymlaas.reports.layer_names import rename_layers
 from tinymlaas.reports.layer_times import describe_scaling, scale_to_stated_time
@@ -63,17 +64,23 @@ def render_report(
     layer_names: Mapping[str, str] | None = None,
     archive: Archive | None = None,
     unpacked: Mapping[str, str] | None = None,
+    *,
+    with_data: bool = False,
 ) -> bytes:
     """Render a compile job's HTML report. Anything that `store` has lost is shown as missing.
 
     `pool` is the group of workers that has measured the accuracy; by default the chosen compiler's.
     `typed` has the arguments as the user gave them, for the command that repeats the compile.
     `layer_names` has the names to show for layers (see `rename_layers`). The module's `archive` is
-    by default the store's. For `unpacked`, see `JobEnd`.
+    by default the store's. For `unpacked`, see `JobEnd`. Only `with_data` does the page show
+    rows, sketches, a picture or names from the user's samples.
 
     Raises:
         StoreError: the store cannot be read.
     """
+    has_samples = bool(order.training or order.data or order.calibration)
+    if has_samples and not with_data:
+        result = without_names(result)
     winner = None if result.chosen is None else result.candidates[result.chosen]
     board = _find_board_profile(order)
     facts: dict[str, Any] = dict.fromkeys(
@@ -93,12 +100,13 @@ def render_report(
                 facts["scaling"] = describe_scaling(profile, winner)
             record = read_record(archive)
             names = class_names_of(record) or names
-            if record.box_layout is not None:
+            if with_data and record.box_layout is not None:
                 facts["picture"] = _find_picture(
                     winner.built_digest or digest, [*samples.values()], store, pools
                 )
             if record.training is not None:
                 training = result.training or record.training  # only a result has the preview
+                training = training if with_data else training.without_user_data()
                 facts["training"] = {
                     "facts": list_training_facts(training),
                     "tables": list_training_tables(training, board),
@@ -142,6 +150,7 @@ def render_report(
         "report.html",
         style=Markup("".join(sheet.read_text("utf-8") for sheet in sheets)),  # noqa: S704 - our own files
         policy=POLICY,
+        has_data=has_samples and with_data,
         version=__version__,
         result=result,
         order=order,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import statistics
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from itertools import compress, islice
@@ -40,7 +40,7 @@ from tinymlaas.module.figures import report_module
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
-from tinymlaas.outputs.delivery import check_directory
+from tinymlaas.outputs.delivery import check_directory, choose_output, write_file
 from tinymlaas.running.batches import BatchRunner, RunOutcome
 from tinymlaas.running.profiles import board_of
 from tinymlaas.samples.readers import ModelTensors
@@ -63,7 +63,6 @@ from tinymlaas.signing.keys import PublicKey
 from tinymlaas.signing.provenance import ExternalParameters, envelope_name
 from tinymlaas.signing.trust import Trust, default_trust, key_trust, keyring_trust
 from tinymlaas.signing.verify import verify_module
-from tinymlaas.system import files
 from tinymlaas.system.host import is_linux
 from tinymlaas.system.inputs import read_input
 from tinymlaas.system.sandbox_choice import FLAG, takes_choice
@@ -287,11 +286,13 @@ def _is_own_but_unlisted(envelopes: bytes, trust: Trust) -> bool:
     return False
 
 
-def write_bundles(checked: CheckedModule, path: Path, output: Path | None) -> list[Path]:
+def write_bundles(
+    checked: CheckedModule, path: Path, output: Path | None, key_files: Iterable[Path | None] = ()
+) -> list[Path]:
     """Write a Sigstore bundle for each key that signed the module at `path`; return their paths.
 
     One goes to `output` or beside the module; of several each has its key's fingerprint in its
-    name, as a bundle holds one signature.
+    name, as a bundle holds one signature. `key_files` were used to verify it, and are not replaced.
 
     Raises:
         UsageError: `output` is given for several, or cannot be written.
@@ -301,17 +302,13 @@ def write_bundles(checked: CheckedModule, path: Path, output: Path | None) -> li
             f"--output: {len(checked.signed)} keys have signed, and each gets its own bundle: "
             "leave it out"
         )
+    inputs = (path, path.with_name(envelope_name(path.name)), *key_files)
     written = []
     for key, envelope in checked.signed:
         single = len(checked.signed) == 1
         default_path = path.with_name(bundle_name(path.name, None if single else key.fingerprint))
-        target = output or default_path
-        check_directory(target.parent)
-        try:
-            files.replace(target, sigstore_bundle(envelope, key), target.parent)
-            target.chmod(0o644)
-        except OSError as error:
-            raise UsageError(f"cannot write {target}: {error.strerror or error}") from None
+        target = choose_output(output, default_path, inputs)
+        write_file(target, sigstore_bundle(envelope, key))
         written.append(target)
     return written
 

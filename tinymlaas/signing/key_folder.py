@@ -177,6 +177,7 @@ def _load_or_create_key(folder: Path, stem: str, *, published: bool = True) -> S
         created = False
         if not private.exists():
             files.make_private_folder(folder)
+            files.hide_from_git(folder, "*.key")  # public keys and keyrings may well be committed
             created = files.create(private, LocalSigner.generate().private_pem(), folder)
         pem = files.read(private)
         if files.is_accessible_to_others(private):

@@ -19,6 +19,7 @@ from typing import TypeVar
 
 PRIVATE_FILE = 0o600
 PRIVATE_FOLDER = 0o700
+ORDINARY_FILE = 0o666  # as `open` makes one: the umask decides
 # Flags to open a file without following a link, and without translating its line ends. Windows
 # lacks the first, and only Windows needs the second.
 PLAIN = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
@@ -65,6 +66,28 @@ def make_private_folder(folder: Path) -> None:
         sync_folder(folder.parent)
 
 
+def make_secret_folder(folder: Path) -> None:
+    """Create a private `folder` for secrets, of which git adds nothing to a repository around it.
+
+    A folder that has files already may be the user's project, so it is left as it is.
+    """
+    make_private_folder(folder)
+    with os.scandir(folder) as entries:
+        is_empty = next(entries, None) is None
+    if is_empty:
+        hide_from_git(folder, "*")
+
+
+def hide_from_git(folder: Path, pattern: str) -> None:
+    """Have git ignore the files below `folder` that match `pattern`, unless it has rules there."""
+    flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | PLAIN
+    with (
+        contextlib.suppress(FileExistsError),
+        os.fdopen(os.open(folder / ".gitignore", flags, PRIVATE_FILE), "wb") as file,
+    ):
+        file.write(f"{pattern}\n".encode())
+
+
 def restore_private_folder(folder: Path) -> None:
     """Create a temporary folder of ours again, if a cleaner of temporary files has removed it.
 
@@ -77,15 +100,17 @@ def restore_private_folder(folder: Path) -> None:
 
 
 @contextlib.contextmanager
-def temporary_file(folder: Path, data: bytes) -> Iterator[Path]:
-    """Write `data` to a new private file in `folder`, flushed; remove it afterwards if still there.
+def temporary_file(folder: Path, data: bytes, mode: int = PRIVATE_FILE) -> Iterator[Path]:
+    """Write `data` to a new file in `folder`, flushed; remove it afterwards if still there.
+
+    The file gets `mode`, less what the umask forbids.
 
     Raises:
         OSError: it could not be written.
     """
     path = folder / f"{os.getpid()}-{secrets.token_hex(12)}.tmp"
     flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | PLAIN
-    descriptor = os.open(path, flags, PRIVATE_FILE)
+    descriptor = os.open(path, flags, mode)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(data)
@@ -96,9 +121,9 @@ def temporary_file(folder: Path, data: bytes) -> Iterator[Path]:
         path.unlink(missing_ok=True)
 
 
-def replace(target: Path, data: bytes, scratch: Path) -> None:
+def replace(target: Path, data: bytes, scratch: Path, mode: int = PRIVATE_FILE) -> None:
     """Atomically replace the file `target` with `data`, using a temporary file in `scratch`."""
-    with temporary_file(scratch, data) as source:
+    with temporary_file(scratch, data, mode) as source:
         retry_while_open(lambda: os.replace(source, target))
     sync_folder(target.parent)
 

@@ -21,6 +21,7 @@ from tinymlaas.models.onnx.nodes import rename_in_graph
 from tinymlaas.models.readings import encode_readings
 from tinymlaas.samples.readers.formats.python_objects import encode_npz
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
+from tinymlaas.system.seals import seal_model
 from tinymlaas.training.packing import unpack_data_set
 from tinymlaas.training.request import Design, TrainingRequest, TrainingResult
 from tinymlaas.training.units import measure_means, measure_rms
@@ -133,7 +134,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
         result = search(make_request(data, goal), show)
     except DoesNotFit as error:  # which would count as a crash outside the sandbox
         raise UsageError(*error.reasons) from None
-    model = _with_names(result, data)
+    model = seal_model(_with_names(result, data))
     test_windows = result.test.x
     # A stream's samples are successive calls, so none may be skipped.
     step = 1 if goal.asked.stream else -(-len(test_windows) // _VERIFIED_WINDOWS)

@@ -47,9 +47,8 @@ def write_index_without_friday(cli: Cli) -> None:
 def test_run_and_compile_read_a_list_with_times_and_an_index(cli: Cli) -> None:
     write_days(cli.home / "days", 0)
     write_days(cli.home / "later", 1)
-    trained = cli(
-        "train", "days", *BUILD, "--effort", "0.1", "--window", "128", "--report", "r.html"
-    )
+    report = ("--report", "r.html", "--report-data")
+    trained = cli("train", "days", *BUILD, "--effort", "0.1", "--window", "128", *report)
     assert trained.status == 0, trained.err
     page = (cli.home / "r.html").read_text()
     assert page.index("This report holds some of your data") < page.index('id="choice"')

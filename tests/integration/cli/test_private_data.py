@@ -73,10 +73,14 @@ def test_only_the_result_of_a_training_shows_the_data(
         data, signals = write_patients(cli.home)
     else:
         data, signals = write_takes(cli.home, is_sound=kind == "sound")
-    done = cli("train", data, *options, *QUICK, "-o", "out", "--report", "report.html")
+    # The page shows the command, so the path that is typed has no marker.
+    typed = data.rename(data.with_stem("data")).name
+    command = ("train", typed, *options, *QUICK, "-o", "out")
+    done = cli(*command, "--report", "out/report.html")
     assert done.json["module"], done.err  # one that has learnt nothing is written too
     (cli.home / "result.json").write_text(done.out)
     assert find_leaks([cli.home / "result.json"], signals)
+    cli(*command, "--report", "report.html", "--report-data")
     assert 'id="recordings-shown"' in (cli.home / "report.html").read_text()
     assert find_leaks(list_files_to_pass_on(cli, "out"), signals) == {}
 

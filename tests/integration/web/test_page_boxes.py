@@ -68,6 +68,8 @@ def test_the_report_draws_the_boxes_on_a_picture_that_a_worker_has_unpacked(real
     fields = {"board": "host", "compiler": "native"}
     job = http("POST", "/v1/jobs?wait=100", 200, files=files, data=fields).json()
     assert job["status"] == "done", job["reasons"]
-    report = http("GET", f"/v1/jobs/{job['job_id']}/report", 200).text
+    route = f"/v1/jobs/{job['job_id']}/report"
+    assert "data:image/jpeg" not in http("GET", route, 200).text
+    report = http("GET", f"{route}?with_data=true", 200).text
     assert "data:image/jpeg" in report
     assert '<rect x="4.00" y="8.00" width="16.00" height="16.00"/>' in report

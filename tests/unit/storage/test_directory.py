@@ -207,7 +207,7 @@ def test_no_empty_folders_are_left(tmp_path: Path) -> None:
     for key in (first, second):
         assert store.put_if_absent(key, b"{}")
         assert store.delete(key)
-        assert [path.name for path in (tmp_path / "store").iterdir()] == [".tmp"]
+        assert {path.name for path in (tmp_path / "store").iterdir()} == {".gitignore", ".tmp"}
     assert store.put_if_absent(first, b"{}")
     assert store.put_if_absent(second, b"{}")
     store.delete(first)

@@ -102,10 +102,7 @@ def evaluate_detector(
     )
     progress = progress or Silent()
     if output is not None:
-        check_file(
-            Path(output),
-            [recording for recording in request.recordings if isinstance(recording, Path)],
-        )
+        check_file(Path(output), (module, model, calibration, index, *request.recordings))
     checked = modules.verify(Path(module), key)
     request = replace(
         request, known_headings=read_record(checked.archive, Path(module)).known_headings

@@ -278,9 +278,10 @@ class HttpClient(JobClient):
             return None
         return data.decode(errors="replace")
 
-    def report(self, job_id: str) -> bytes:
-        """Return a finished job's report, a page of HTML."""
-        return self._requests.call("GET", _route(job_id, "/report"), errors=_JOB_ERRORS)
+    def report(self, job_id: str, *, with_data: bool = False) -> bytes:
+        """Return a finished job's report, a page of HTML; `with_data`, it shows some samples."""
+        query = "?with_data=true" if with_data else ""
+        return self._requests.call("GET", _route(job_id, "/report") + query, errors=_JOB_ERRORS)
 
     def fetch(
         self, job_id: str, directory: Path | str, key: Path | bytes | None = None

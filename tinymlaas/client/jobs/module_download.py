@@ -21,7 +21,13 @@ from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.results.report import find_task
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import has_job_facts, read_record
-from tinymlaas.outputs.delivery import check_directory, image_name, write_file, write_module
+from tinymlaas.outputs.delivery import (
+    check_directory,
+    check_module_path,
+    image_name,
+    write_file,
+    write_module,
+)
 from tinymlaas.outputs.side_files import write_side_files
 from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.signing import dsse
@@ -151,6 +157,7 @@ def write(
     module: Module, job: JobStatus, path: Path, output: OutputGuard | None
 ) -> tuple[FetchedModule, tuple[str, ...]]:
     """Write a module to `path`, and its provenance beside it; see `fetch`."""
+    check_module_path(path)
     remarks = output.check() if output is not None else ()
     write_module(module.archive, module.envelope, path)
     write_side_files(module.verified.archive, module.facts, path)

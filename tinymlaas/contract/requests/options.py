@@ -456,6 +456,10 @@ class Options:
     def __getitem__(self, name: str) -> Any:
         return vars(self)[name]
 
+    def list_files(self) -> list[object]:
+        """Return the values of the options that may be paths of the user's files."""
+        return [self.calibration, self.data, self.classes, self.features, self.index, self.student]
+
     def checked(self, spelt: Callable[[str], str] = str) -> Options:
         """Return the options parsed and validated; `spelt` gives an option's name in messages.
 

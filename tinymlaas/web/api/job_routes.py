@@ -424,11 +424,14 @@ def get_provenance(call: Call, id: Id) -> Response:
 
 
 @router.get("/v1/jobs/{id}/report", **media_type_arguments("text/html"))
-def get_report(call: Call, id: Id) -> Response:
-    """Download a job's report, as `tinymlaas compile --report` writes it."""
+def get_report(call: Call, id: Id, with_data: bool = False) -> Response:
+    """Download a job's report, as `tinymlaas compile --report` writes it.
+
+    Only with `with_data=true` does it show rows, sketches, a picture or names from your samples.
+    """
     job = call.client.status(id)
     record = call.records.read_end(job.tenant, job.job_id)
-    response = call.records.report_response(record) if record else None
+    response = call.records.report_response(record, with_data=with_data) if record else None
     if response is None:
         raise NoModule(f"job {job.job_id} is {job.status}: there is no report", *job.reasons)
     return respond(response)

@@ -84,7 +84,7 @@ async function loadView(id, known, withForm) {
 // A job whose report is gone is shown without charts.
 async function loadReport() {
   try {
-    return await (await call(`${shown()}/report`)).text();
+    return await (await call(`${shown()}/report?with_data=true`)).text();
   } catch (error) {
     if (error.retryable || error.status === 401) throw error;
     say(error.message);

@@ -224,7 +224,7 @@ class Records:
             return None
         return Download(f"{_download_name(end)}.tmi", len(data), iter((data,)))
 
-    def report_response(self, record: JobEnded) -> HttpResponse | None:
+    def report_response(self, record: JobEnded, *, with_data: bool = False) -> HttpResponse | None:
         """Return the report of a job, None if nothing was compiled for it.
 
         Raises:
@@ -235,7 +235,9 @@ class Records:
             return None
         result = end.result.model_copy(update={"notes": record.user_notes})
         with self._acquire_read_slot():
-            page = render_report(result, end.order, self._store, unpacked=end.unpacked)
+            page = render_report(
+                result, end.order, self._store, unpacked=end.unpacked, with_data=with_data
+            )
         return HttpResponse(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": POLICY})
 
     def list_compilers(self, queue: QueueReport) -> FarmCompilers:

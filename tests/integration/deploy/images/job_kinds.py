@@ -178,7 +178,8 @@ def draw_boxes(user: FarmUser) -> None:
     np.save(frames := user.folder / "frames.npy", make_frame()[None])
     files = {"model": ("camera.onnx", colour_detector()), "data": frames}
     status = user.run_job(files, features=_CAMERA)
-    assert "data:image/jpeg" in user.request("GET", f"/v1/jobs/{status.job_id}/report").text
+    report = user.request("GET", f"/v1/jobs/{status.job_id}/report?with_data=true")
+    assert "data:image/jpeg" in report.text
 
 
 def time_on_the_worker(user: FarmUser) -> None:
