@@ -171,6 +171,7 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
         model=order.model.digest,
         converted_from=prepared.converted_from,
         address=prepared.address,
+        user_files=prepared.user_files,
         calibration=order.calibration.samples.digest if order.calibration else None,
         data=order.data.digest if order.data else None,
         student=order.student.digest if order.student else None,

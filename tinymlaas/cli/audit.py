@@ -152,19 +152,23 @@ def affected(
     else:
         for module in findings.modules:
             output.line(one_line(_describe_module(module)))
+        for module in findings.unjudged:
+            output.line(one_line(f"cannot judge {_describe_module(module)}"))
+        doubt = f", and perhaps {len(findings.unjudged):,} more" if findings.unjudged else ""
         output.line(
             f"affected: {len(findings.modules):,} of {findings.searched:,} "
-            f"modules in {findings.store}"
+            f"modules in {findings.store}{doubt}"
         )
         if compiler and findings.compilers and not findings.modules:
             output.notices(
                 (one_line(f"the stored modules were made by {', '.join(findings.compilers)}"),)
             )
-    if findings.sources_unknown:
-        unknown = f"modules with no record of their sources: {findings.sources_unknown:,}"
-        output.notices(
-            (f"{unknown}; an earlier tinymlaas made them, and they may be affected too",)
+    if findings.unjudged:
+        warning = (
+            f"modules that record too little of their sources: {len(findings.unjudged):,}; they "
+            "may be affected too, so repeat the search with the tinymlaas that sent their jobs"
         )
+        output.notices((warning,))
     if findings.index_mismatch:
         warning = "the list lacks modules that were trained with --index, which does not fit"
         output.notices((f"{warning}: {findings.index_mismatch}",))

@@ -285,7 +285,7 @@ def _build_order(
         "name": to_identifier(options.name) if options.name else module_name(Path(model.name).stem),
         "model": payload(model, _safe_name(model.name, "model")),
     }
-    fields["prepared"] = _describe_preparation(model, options)
+    fields["prepared"] = _add_user_files(_describe_preparation(model, options), options)
     fields["training"] = model.training
     if isinstance(model, UserModelFile) and model.meanings and samples and not options.meanings:
         fields["meanings"] = dict(model.meanings)
@@ -333,6 +333,31 @@ def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
     if len(headings) < 2 or names_json_bytes(headings) > MAX_HEADINGS_BYTES:
         return model.prepared
     return (model.prepared or Prepared()).model_copy(update={"headings": headings})
+
+
+def _add_user_files(prepared: Prepared | None, options: Options) -> Prepared | None:
+    """Add the digests of the user's folders and indexed files, which a job gets only packed."""
+    paths = {
+        role: Path(source)
+        for role in ("calibration", DATA)
+        if isinstance(source := options[role], str | Path)
+    }
+    if not paths:
+        return prepared
+    from tinymlaas.inputs.user_digests import digest_user_files
+    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+
+    digest_once = functools.cache(digest_user_files)  # one folder may serve twice
+    digests = {
+        role: digest
+        for role, path in paths.items()
+        if is_folder_or_zipped(path) or (role == DATA and options.index is not None)
+        if (digest := digest_once(path))
+    }
+    if not digests:
+        return prepared
+    prepared = prepared or Prepared()
+    return prepared.model_copy(update={"user_files": {**prepared.user_files, **digests}})
 
 
 def _board_order_fields(options: Options) -> dict[str, Any]:

@@ -224,6 +224,7 @@ def prepare_training(
     Raises:
         UsageError: the recordings or an argument are not acceptable.
     """
+    from tinymlaas.inputs.user_digests import digest_user_files
     from tinymlaas.samples.readers.training_sets.given_recordings import (
         name_classes,
         read_for_training,
@@ -277,7 +278,9 @@ def prepare_training(
     tell((*data.notes, *problems, *(check_units(data, earlier_report) if earlier_report else ())))
     # Pack them into one file. The options on how to read them have then done their work.
     path = Path(source).absolute() if isinstance(source, str | PathLike) else Path("recordings")
-    prepared = None if min_accuracy is None else Prepared(min_accuracy=min_accuracy)
+    digest = digest_user_files(path) if isinstance(source, str | PathLike) else None
+    facts = Prepared(min_accuracy=min_accuracy, user_files={"recordings": digest} if digest else {})
+    prepared = None if facts == Prepared() else facts
     file = replace(
         UserFile.of(pack_data_set(data), path.name), training=training, prepared=prepared
     )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from pydantic import Field
 
@@ -16,6 +16,7 @@ MAX_ADDRESS_CHARS = 2000
 # Visible ASCII without a login, a query or a fragment, which may hold secrets.
 _ADDRESS = r"^(https|s3)://[A-Za-z0-9%._:\[\]-]+(/[!$-;=@-~]*)?$"
 ModelAddress = Annotated[str, Field(max_length=MAX_ADDRESS_CHARS, pattern=_ADDRESS)]
+SampleRole = Literal["calibration", "data", "recordings"]
 
 
 class Prepared(Model):
@@ -26,6 +27,7 @@ class Prepared(Model):
     - `min_accuracy`: the limit that the client applies to a training.
     - `address`: where the client downloaded the model.
     - `trained_windows`: how its training cut recordings, if the model is from a trained module.
+    - `user_files`: the SHA-256 of each file or folder of samples that the client has packed.
     """
 
     converted_from: Sha256 | None = omittable(None)
@@ -33,3 +35,4 @@ class Prepared(Model):
     min_accuracy: Share | None = omittable(None)
     address: ModelAddress | None = omittable(None)
     trained_windows: TrainedWindows | None = omittable(None)
+    user_files: dict[SampleRole, Sha256] = omittable({})

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
-from functools import partial
-from itertools import product
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -37,7 +35,6 @@ def read_samples_each_way(
     Raises:
         UsageError: they cannot be read in any way.
     """
-    from tinymlaas.inputs.earlier_packings import pack_as_released
     from tinymlaas.samples.readers.folder_samples import open_job_path
     from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
 
@@ -49,19 +46,20 @@ def read_samples_each_way(
     # A plain file is not packed, so one attempt is enough.
     packings = packings[: None if is_folder_or_zipped(path) else 1]
     errors = []
-    ways = [partial(open_job_path, index=load_index(index))]
-    if is_folder_or_zipped(path):
-        releases = ("0.6", "0.5", "ungrouped") if is_data else ("0.6", "ungrouped")
-        ways += [partial(pack_as_released, release=release) for release in releases]
-    attempts = list(product(packings, ways))
-    for (takes_all, classes), pack in attempts:
+    index_file = load_index(index)
+    for takes_all, classes in packings:
         try:
-            yield pack(
-                path, is_data=is_data, read_all=takes_all, classes=classes or None, pattern=pattern
+            yield open_job_path(
+                path,
+                is_data=is_data,
+                read_all=takes_all,
+                classes=classes or None,
+                pattern=pattern,
+                index=index_file,
             )
         except UsageError as error:
             errors.append(error)
-    if len(errors) == len(attempts):
+    if len(errors) == len(packings):
         raise errors[0]
 
 

@@ -41,7 +41,7 @@ def list_build_components(archive: Archive) -> tuple[tuple[Maker, ...], str]:
     paths = (f"src/{archive.manifest.name}_model.c", "src/model.c")
     source = b"".join(archive.members.get(path, b"") for path in paths)
     as_object = used.name == "tvm" and not source  # TVM compiled the entire model
-    native_maker = Maker(name=NATIVE, version=_version_in_sbom(archive, "tinymlaas"))
+    native_maker = Maker(name=NATIVE, version=version_in_sbom(archive, "tinymlaas"))
     # Old manifests name these modules after another compiler, although ours has built them.
     if FORMER_POOLS.get(used.name) == kernels and not as_object:
         if used.name == "tvm" and _TVM_LAYER.search(source):
@@ -58,13 +58,13 @@ def list_build_components(archive: Archive) -> tuple[tuple[Maker, ...], str]:
     if version:
         makers.append(Maker(name=kernels, version=version))
     if used.name == "gpu":
-        makers.append(Maker(name="tvm", version=_version_in_sbom(archive, "apache-tvm")))
+        makers.append(Maker(name="tvm", version=version_in_sbom(archive, "apache-tvm")))
     if used.name in _WITH_OURS:
         makers.append(native_maker)
     return tuple(makers), ""
 
 
-def _version_in_sbom(archive: Archive, package: str) -> str:
+def version_in_sbom(archive: Archive, package: str) -> str:
     """Return the version of a Python package that took part in the build."""
     try:
         parts = json.loads(archive.members[SBOM_PATH])["components"]

@@ -158,12 +158,21 @@ def open_given_file(
             (candidate for candidate in candidates if candidate.digest == digest), None
         )
     ) is None:
-        raise UsageError(
-            f"{path} is not the file {digest[:12]}… that the module was made with: give that file "
-            f"as --{option}"
-            + (", with the job's --file-pattern and --index if any" if path.is_dir() else "")
-        )
+        raise UsageError(_explain_other_file(path, option, digest, record))
     return matching_file
+
+
+def _explain_other_file(path: Path, option: str, digest: str, record: ModuleRecord) -> str:
+    """Return the message for a file or folder that is not read as the module's `digest` says."""
+    from tinymlaas.inputs.user_digests import digest_user_files
+
+    advice = "add the job's --file-pattern and --index, or use the tinymlaas that sent the job"
+    if record.origin and digest_user_files(path) in record.origin.user_files.values():
+        return f"the module was made from {path}, but read it differently as --{option}: {advice}"
+    return (
+        f"{path} is not the file {digest[:12]}… that the module was made with: give that file "
+        f"as --{option}" + (f"; if it is the same folder, {advice}" if path.is_dir() else "")
+    )
 
 
 def _open_named_files(

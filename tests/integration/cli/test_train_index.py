@@ -44,5 +44,5 @@ def test_train_follows_the_index_and_an_audit_finds_its_module(cli: Cli) -> None
     report = done.json["training"]
     assert (report["classes"], report["test_groups"]) == (CLASSES, 6)
     assert "--index index.csv" in (cli.home / "r.html").read_text()
-    assert cli("affected", "--from", "takes", "--index", "index.csv", "--json").json["modules"]
-    assert not cli("affected", "--from", "takes", "--json").json["modules"]
+    for options in ((), ("--index", "index.csv")):
+        assert cli("affected", "--from", "takes", *options, "--json").json["modules"]

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import subprocess
 import wave
 from pathlib import Path
 
@@ -14,16 +16,21 @@ from tinymlaas.checks.audit.affected import (
     search,
     write_modules,
 )
+from tinymlaas.client.orders import make_order
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.module.module_record import ModuleRecord, Origin
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.inputs.sample_files import DATA, open_job_samples
+from tinymlaas.inputs.user_digests import digest_user_files
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import encode_record
+from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.rebuild.module_rebuild import compiler_and_kernels_of
 from tinymlaas.storage import keys
+from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.port import ObjectStore
 
 OURS, TVMS = b"static void net_run_l0(void) {}", b"static void k0_sin(float *a) {}"
 RECORDS = {
@@ -162,6 +169,61 @@ def test_a_trained_module_is_found_by_its_recordings(
     found = keep_made_from(stored, tmp_path, index=index)
     assert len(found.modules) == 1
     assert "lost.csv" in found.index_mismatch
+
+
+def write_sounds(folder: Path, value: int) -> Path:
+    for label in ("foot", "hand"):
+        (folder / label).mkdir(parents=True)
+        with wave.open(str(folder / label / "1.wav"), "wb") as file:
+            file.setparams((1, 2, 16000, 0, "NONE", ""))
+            file.writeframes(bytes([value]) * 64)
+    return folder
+
+
+def store_module(store: ObjectStore, name: str, release: str, **origin: object) -> None:
+    record = ModuleRecord(origin=Origin.model_validate({"model": "b" * 64, **origin}))
+    bill = {"components": [{"bom-ref": "pypi:tinymlaas", "version": release}]}
+    members = {
+        f"include/{name}.h": b"",
+        f"lib/lib{name}.a": b"",
+        SBOM_PATH: json.dumps(bill).encode(),
+    }
+    data = pack(modules.manifest(name=name), members | encode_record(record))
+    store.put(keys.module_archive(sha256(data)), data)
+
+
+@pytest.mark.parametrize("is_laptop", [True, False])
+def test_a_folder_is_found_however_it_was_read_and_older_modules_are_not_cleared(
+    tmp_path: Path, is_laptop: bool
+) -> None:
+    store = DirectoryStore(tmp_path / "store") if is_laptop else MemoryStore()
+    folder = write_sounds(tmp_path / "sounds", 1)
+    other_folder = write_sounds(tmp_path / "other", 2)
+    packed = "c" * 64  # as no reader of today packs either folder
+    for name, source in (("same", folder), ("other", other_folder)):
+        order, _ = make_order("t", b"model", Options(board="host", data=source))
+        assert order.prepared is not None
+        store_module(store, name, "0.8.0", data=packed, user_files=order.prepared.user_files)
+    store_module(store, "older", "0.7.0", calibration=packed)
+    store_module(store, "from_file", "0.8.0", calibration=packed)
+    store_module(store, "no_samples", "0.7.0", converted_from=packed)
+    stored = search(store, "", "", "", "")
+
+    moved = folder.rename(tmp_path / "moved")
+    (moved / ".DS_Store").touch()
+    findings = keep_made_from(stored, moved)
+    assert [each.name for each in findings.modules] == ["same"]
+    unjudged = ["older"] if is_laptop else ["from_file", "older"]
+    assert [each.name for each in findings.unjudged] == unjudged
+    assert not keep_made_from(stored, moved / "foot/1.wav").unjudged
+
+
+def test_a_folders_digest_is_that_of_its_sha256sum_listing(tmp_path: Path) -> None:
+    folder = write_sounds(tmp_path, 1)
+    (folder / "Notes.txt").write_text("two takes")
+    command = "find * -type f | LC_ALL=C sort | xargs sha256sum | sha256sum"
+    listing_digest = subprocess.check_output(["sh", "-c", command], cwd=folder, text=True)
+    assert digest_user_files(folder) == listing_digest.split()[0]
 
 
 def test_an_unsigned_module_is_written_without_a_provenance_file(tmp_path: Path) -> None:

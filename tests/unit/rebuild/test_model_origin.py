@@ -77,5 +77,5 @@ def test_a_folder_is_recognised_with_the_jobs_file_pattern(tmp_path: Path) -> No
     module = module_with(ModuleRecord(origin=Origin(model=sha256(MODEL), data=packed.digest)))
     given = GivenFiles(data=tmp_path, file_pattern=pattern)
     assert find_built_model(module, given, None).data == MODEL
-    with pytest.raises(UsageError, match="with the job's --file-pattern"):
+    with pytest.raises(UsageError, match="add the job's --file-pattern"):
         find_built_model(module, GivenFiles(data=tmp_path), None)

@@ -18,19 +18,24 @@ from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
+from tinymlaas.contract.module.module_record import ModuleRecord
+from tinymlaas.contract.prepared import SampleRole
 from tinymlaas.inputs.data_set_summary import is_data_set, load_index
-from tinymlaas.module.archive import read_archive
-from tinymlaas.module.makers import Maker, list_build_components
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.makers import Maker, list_build_components, version_in_sbom
 from tinymlaas.module.record import has_record, read_record
 from tinymlaas.outputs.delivery import check_directory, write_file, write_module
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
+from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 _READER_THREADS = 8
 _MAX_FILE_BYTES = 1 << 40
+_BEFORE_USER_FILES = "<0.8"  # the versions of tinymlaas that recorded only packed samples
+_COMPILE_ROLES: tuple[SampleRole, ...] = ("calibration", "data")
 # A source is written with its name in the provenance as its file suffix, except for these.
 _SUFFIXES = {"quantised-from": "original", "compressed-from": "original"}
 # Matches a version such as 6.0.0+later, which may be that release or any later one.
@@ -45,6 +50,8 @@ class Module(Model):
     that really built it or whose code is in it; `remark` says what an older manifest gets wrong.
     `sources` has the SHA-256 of the user's other files, by their names in the provenance.
     A module of an earlier version is `without_record` of them. `classes` are those in its header.
+    `user_files` has the SHA-256 of samples before they were packed. The samples in `maybe_packed`
+    lack it, so their digest may be that of a folder or of recordings as another version read them.
     """
 
     # The SHA-256 of the module's file.
@@ -77,15 +84,19 @@ class Module(Model):
     without_record: bool = omittable(False)
     # The class names in its header.
     classes: tuple[str, ...] = omittable(())
+    # The SHA-256 of the user's samples before they were packed.
+    user_files: dict[SampleRole, str] = omittable({})
+    # The samples that may have been packed, although `user_files` lacks them.
+    maybe_packed: tuple[SampleRole, ...] = omittable(())
 
 
 class Affected(Model):
     """The output of `tinymlaas affected --json`: the stored modules of a given compiler version.
 
     `compilers` lists every compiler that built one of the `searched` modules. Nothing is known
-    about the `unreadable` modules. With ``--from``, `sources_unknown` counts the modules that are
-    not listed but have no record of their sources, and `index_mismatch` says why ``--index`` does
-    not fit the recordings.
+    about the `unreadable` modules. With ``--from``, the `unjudged` modules may be affected too:
+    they record too little of their sources. `sources_unknown` is their number, and `index_mismatch`
+    says why ``--index`` does not fit the recordings.
     """
 
     store: str
@@ -95,6 +106,7 @@ class Affected(Model):
     unreadable: tuple[str, ...]
     sources_unknown: int = omittable(0)
     index_mismatch: str = omittable("")
+    unjudged: tuple[Module, ...] = omittable(())
 
 
 def parse_version_range(text: str) -> Callable[[str], bool]:
@@ -216,18 +228,13 @@ def _list_digests_of(
                 path, *class_lists, is_data=is_data, pattern=pattern, index=index
             )
             digests.update(packing.digest for packing in packings)
-    if not digests:
-        matching = " that match --file-pattern" if pattern else ""
-        raise UsageError(
-            f"--from {path}: the folder holds neither a SavedModel nor samples{matching}"
-        )
     return digests
 
 
 def _list_training_digests(
     path: Path, pattern: str | None, index: Path | None
 ) -> tuple[set[str], str]:
-    """Return the digests of the recordings at `path` as `train` packs them, or did in 0.5.
+    """Return the digests of the recordings at `path` as `train` packs them.
 
     Also return the reason if they cannot be read with the `index`.
     """
@@ -241,9 +248,8 @@ def _list_training_digests(
 
     plain = ReadOptions(file_pattern=pattern)
     digests = set()
-    for options in (plain, replace(plain, as_in_0_5=True)):
-        with contextlib.suppress(UsageError):  # it holds no recordings
-            digests.add(digest_reading(options))
+    with contextlib.suppress(UsageError):  # it holds no recordings
+        digests.add(digest_reading(plain))
     if index_file := load_index(index):
         try:
             digests.add(digest_reading(replace(plain, index=index_file)))
@@ -257,26 +263,47 @@ def keep_made_from(
 ) -> Affected:
     """Return those of the `affected` modules that were made from the model or samples at `path`.
 
-    `file_pattern` and `index` are those of their jobs.
+    `file_pattern` and `index` are those of their jobs. Modules that may have been made from it, but
+    record too little to tell, become `unjudged`.
 
     Raises:
         UsageError: it cannot be read.
     """
+    from tinymlaas.inputs.user_digests import digest_user_files
+    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+
     class_lists = {m.classes for m in affected.modules if "data" in m.sources}
     digests = _list_digests_of(path, class_lists, file_pattern, index)
+    own_digest = digest_user_files(path)
+    if not digests and all(own_digest not in m.user_files.values() for m in affected.modules):
+        matching = " that match --file-pattern" if file_pattern else ""
+        raise UsageError(
+            f"--from {path}: the folder holds neither a SavedModel nor samples{matching}"
+        )
+    digests |= {own_digest} if own_digest else set()
+    has_samples = is_data_set(path)
     mismatch = ""
-    if is_data_set(path) and any("converted-from" in m.sources for m in affected.modules):
+    if has_samples and any("converted-from" in m.sources for m in affected.modules):
         training_digests, mismatch = _list_training_digests(path, file_pattern, index)
         digests |= training_digests
-    matching_modules = tuple(
-        m for m in affected.modules if digests & {m.model_digest, *m.sources.values()}
-    )
-    unknown = sum(m.without_record for m in affected.modules) - sum(
-        m.without_record for m in matching_modules
-    )
-    return affected.model_copy(
-        update={"modules": matching_modules, "sources_unknown": unknown, "index_mismatch": mismatch}
-    )
+    # A single file is packed only for a training, or with an index.
+    packed_roles = {"recordings", "data"} if index else {"recordings"}
+    if is_folder_or_zipped(path):
+        packed_roles = {"recordings", "data", "calibration"}
+    matches = []
+    unjudged = []
+    for module in affected.modules:
+        if digests & {module.model_digest, *module.sources.values(), *module.user_files.values()}:
+            matches.append(module)
+        elif module.without_record or (has_samples and packed_roles & {*module.maybe_packed}):
+            unjudged.append(module)
+    changes = {
+        "modules": tuple(matches),
+        "unjudged": tuple(unjudged),
+        "sources_unknown": len(unjudged),
+        "index_mismatch": mismatch,
+    }
+    return affected.model_copy(update=changes)
 
 
 def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path) -> None:
@@ -345,5 +372,25 @@ def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:
             sources=record.sources,
             without_record=not has_record(archive),
             classes=record.classes,
+            user_files=record.origin.user_files if record.origin else {},
+            maybe_packed=_list_maybe_packed(store, archive, record),
         )
     return None
+
+
+def _list_maybe_packed(
+    store: ObjectStore, archive: Archive, record: ModuleRecord
+) -> tuple[SampleRole, ...]:
+    """Return the samples that may have been packed without a digest of the user's own files.
+
+    On a laptop, the version that built a module also packed its samples. A farm's client may have
+    been older, and the page and plain HTTP requests state no such digest.
+    """
+    is_older = parse_version_range(_BEFORE_USER_FILES)(version_in_sbom(archive, "tinymlaas"))
+    if isinstance(store, DirectoryStore) and not is_older:
+        return ()
+    roles: tuple[SampleRole, ...] = ("recordings",)
+    if record.training is None:
+        roles = tuple(role for role in _COMPILE_ROLES if role in record.sources)
+    user_files = record.origin.user_files if record.origin else {}
+    return tuple(role for role in roles if role not in user_files)

@@ -22,6 +22,7 @@ from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.module.timing import InputCosts
 from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.prepared import SampleRole
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.tensors import DType, Quantization
 
@@ -54,7 +55,8 @@ class Origin(Model):
     """The SHA-256 of each file that a job was given, and the `steps` to the model that was built.
 
     `converted_from` is the file that the client converted into `model`, such as a pickle. `address`
-    is where the client downloaded it. A farm cannot check either.
+    is where the client downloaded it. `user_files` has the samples as they were before the client
+    packed them. A farm cannot check these three.
     """
 
     model: Sha256
@@ -64,6 +66,7 @@ class Origin(Model):
     student: Sha256 | None = omittable(None)
     steps: tuple[OriginStep, ...] = omittable(())
     address: str | None = omittable(None)
+    user_files: dict[SampleRole, Sha256] = omittable({})
 
 
 class UpdatableCode(Model):

@@ -82,8 +82,13 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
         if earlier.prepared and not order.prepared and "model" in order.keep:
             # The form has the minimum accuracy, and the headings describe the earlier samples.
             headings = earlier.prepared.headings if files.keys() == set(order.keep) else ()
+            user_files = {
+                role: digest
+                for role, digest in earlier.prepared.user_files.items()
+                if role in ("recordings", *order.keep)
+            }
             changes["prepared"] = earlier.prepared.model_copy(
-                update={"min_accuracy": None, "headings": headings}
+                update={"min_accuracy": None, "headings": headings, "user_files": user_files}
             )
         return submit_without_waiting(call, order.model_copy(update=changes))
 

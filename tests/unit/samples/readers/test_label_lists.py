@@ -47,7 +47,6 @@ def test_a_list_gives_the_classes(name, headings, form, tmp_path):
     data = read(tmp_path)
     assert tuple(list_classes(data)) == CLASSES
     assert f"the classes are those in {name}" in data.notes
-    assert "run" not in read(tmp_path, as_in_0_5=True).classes
 
 
 def test_a_list_among_the_logs_has_groups_and_splits(tmp_path):
@@ -114,7 +113,6 @@ def test_a_model_is_tested_on_the_classes_of_a_list(tmp_path):
         "the classes are those in labels.csv",
         "left out right/d.csv: no list or track gives a class",
     )
-    assert len(open_folder(tmp_path, "data", FolderChoice(as_in_0_5=True)).paths) == 4
 
 
 def test_a_wrong_row_of_a_list_is_refused_with_its_line(tmp_path):

@@ -79,7 +79,6 @@ def test_names_are_kept_apart_if_other_classes_have_only_a_counter(classes, patt
     data = read(tmp_path, file_pattern=pattern)
     assert data.classes == classes
     assert any("were kept apart" in note for note in data.notes)
-    assert len(read(tmp_path, file_pattern=pattern, as_in_0_5=True).classes) == 2
     for_model = open_folder(tmp_path, "data", FolderChoice(classes=classes, pattern=pattern))
     assert set(for_model.labels) == set(classes)
 
@@ -253,7 +252,6 @@ def test_takes_without_a_separator_are_found_by_their_jumps(lengths, tmp_path):
     data = read(tmp_path)
     assert list_lengths(data) == lengths * 2
     assert any(f"jumps after each {lengths[0]} readings" in note for note in data.notes)
-    assert list_lengths(read(tmp_path, as_in_0_5=True)) == [sum(lengths)] * 2
     index = IndexFile("index.csv", b"file,first_row\nflex.csv,2\npunch.csv,2\n")
     assert list_lengths(read(tmp_path, index=index)) == [sum(lengths)] * 2
 

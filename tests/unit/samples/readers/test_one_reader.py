@@ -17,7 +17,6 @@ from tinymlaas.contract.front_ends.stream import Detector
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.evaluate.event_classes import DetectorClasses
 from tinymlaas.features.training_files import write_features
-from tinymlaas.inputs.sample_files import read_samples_each_way
 from tinymlaas.running.detect.log_takes import LogTake, read_takes
 from tinymlaas.running.detect.sources import RecordingSource, find_recordings
 from tinymlaas.samples.readers import LoadResult, ModelTensors, load
@@ -413,12 +412,3 @@ def test_an_npz_file_of_many_takes_is_refused_in_a_folder(tmp_path):
         np.savez(tmp_path / name, x=np.zeros((8, 30, 3)), y=np.arange(8) % 2)
     with pytest.raises(UsageError, match=r"shape \(8, 30, 3\), but a file in a folder holds one"):
         read(tmp_path)
-
-
-def test_an_audit_still_finds_the_digest_that_0_6_gave_a_listed_folder(tmp_path):
-    for seed, name in enumerate("abc"):
-        write_log(tmp_path / f"{name}.csv", seed)
-    write(tmp_path / "labels.csv", "file,label", "a,run", "b,walk")
-    digests = [file.digest for file in read_samples_each_way(tmp_path, is_data=True)]
-    # This is what `open_samples` of release 0.6.0 returns for the folder.
-    assert "7379ab62d6e54449bc3b2b4a50a42b9154aa353945628a3e6662f8d7680da4c8" in digests[1:]

@@ -133,8 +133,7 @@ def test_a_file_for_each_channel_is_refused_with_a_pattern_that_works(names, tmp
     assert data.classes == ("fist", "rest")
     assert [Path(recording.file).stem for recording in data.recordings] == [names[0]] * 2
     index = IndexFile("index.csv", write_index(read(tmp_path, drafts_index=True)))
-    for options in ({"index": index}, {"as_in_0_5": True}):
-        assert len(read(tmp_path, **options).recordings) == 2 * len(names)
+    assert len(read(tmp_path, index=index).recordings) == 2 * len(names)
 
 
 @pytest.mark.parametrize("form", ["{}.csv", "letter_{}.csv", "{}/1.csv", "axis_{}/1.csv"])

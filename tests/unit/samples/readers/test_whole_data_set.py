@@ -356,8 +356,6 @@ def test_names_of_the_models_classes_make_the_folders_groups(form, tmp_path):
         ("{c}/S{n}_take.csv", FolderChoice(), CLASSES, False),
         ("{n}/{c}_1.csv", FolderChoice(classes=CLASSES), (1, 2), True),
         ("{p}/{c}_1.csv", FolderChoice(classes=("a", "b")), PEOPLE, True),
-        # An earlier release's module is matched with its folder by the packed bytes.
-        ("{p}/{c}_1.csv", FolderChoice(classes=CLASSES, grouped=False), PEOPLE, False),
     ],
 )
 def test_folders_otherwise_stay_the_classes(form, choice, labels, has_note, tmp_path):

@@ -123,7 +123,7 @@ class LabelLists:
     notes: list[str] = field(default_factory=list)
 
 
-def read_label_lists(root: Path, files: Sequence[Path], *, with_tracks: bool = True) -> LabelLists:
+def read_label_lists(root: Path, files: Sequence[Path]) -> LabelLists:
     """Return what the lists and tracks among all `files` of the folder `root` say.
 
     Raises:
@@ -133,8 +133,7 @@ def read_label_lists(root: Path, files: Sequence[Path], *, with_tracks: bool = T
     audio = [name for name in paths if file_types.WAV.has_suffix(name)]
     recordings = audio or [name for name in paths if name.lower().endswith(RECORDING_SUFFIXES)]
     labels = LabelLists()
-    if with_tracks:
-        _read_tracks(labels, paths, recordings, is_audio=bool(audio))
+    _read_tracks(labels, paths, recordings, is_audio=bool(audio))
     tracks = set(labels.tracks)
     recordings = [name for name in recordings if paths[name] not in tracks]
     finder = FileFinder(root, recordings)

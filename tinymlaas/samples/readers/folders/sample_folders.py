@@ -228,10 +228,7 @@ class FolderChoice:
         spread: Whether the files come from all over the folder, and are not its first.
         classes: The model's classes, if they are known.
         pattern: The user's ``--file-pattern``.
-        grouped: Whether the groups in the files' paths are read.
         names_are_classes: Whether one log may be a class although no model confirms its name.
-        as_in_0_5: Whether to read as release 0.5 did: lists of labels are ignored, and classes
-            that file names merge stay merged.
         index: The user's table of the takes, which then decides what is read.
         is_lenient: Whether paths or lists that give no clear classes cause a note, and no error.
     """
@@ -241,16 +238,14 @@ class FolderChoice:
     spread: bool = False
     classes: Sequence[str] | None = None
     pattern: str | None = None
-    grouped: bool = True
     names_are_classes: bool = False
-    as_in_0_5: bool = False
     index: IndexFile | None = None
     is_lenient: bool = False
 
     @property
     def takes_lists(self) -> bool:
         """Whether a list of labels may give the classes; a pattern's come first."""
-        return self.labelled and not self.as_in_0_5 and "{label}" not in (self.pattern or "")
+        return self.labelled and "{label}" not in (self.pattern or "")
 
 
 def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str]) -> AnyFolder:
@@ -273,13 +268,13 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
         labelling = label_files(
             path, by_pattern.files, choice.classes, label_notes, are_long=are_long_logs
         )
-        if choice.grouped and not by_pattern.groups:
+        if not by_pattern.groups:
             labelling = reconsider_folders(path, labelling, choice.classes, label_notes)
-    if choice.labelled and not choice.as_in_0_5 and (choice.names_are_classes or choice.classes):
+    if choice.labelled and (choice.names_are_classes or choice.classes):
         labelling = restore_merged_classes(labelling, choice.classes, label_notes)
     # Choose the files, and attach their groups. Annotations, if there are any, replace classes.
     folder = kind.from_files(path, labelling.files, purpose, choice.most, spread=choice.spread)
-    if (groups := by_pattern.groups or labelling.groups) and choice.grouped:
+    if groups := by_pattern.groups or labelling.groups:
         folder = replace(folder, groups=np.array([path_text(groups[x]) for x in folder.paths]))
     if choice.labelled and (annotated := _with_annotations(folder, choice.classes or ())):
         return replace(annotated, notes=tuple(notes))

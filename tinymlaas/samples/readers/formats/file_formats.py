@@ -430,7 +430,7 @@ def split_table(
     roles = assign_column_roles(table, size, signal, name)
     if signal.finds_takes and len(roles.data) == signal.width:
         table = divide_by_columns(table, roles, signal.rate)
-        table = table if signal.as_in_0_5 else divide_by_jumps(table, roles)
+        table = divide_by_jumps(table, roles)
     # Select the input values. `rows` has the table's row for each sample.
     original = None
     remarks = [*table.remarks, *logs.describe_column_use(table, roles, signal)]

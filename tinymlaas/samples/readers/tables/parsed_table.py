@@ -124,7 +124,6 @@ class ColumnSelection:
         finds_takes: Whether a log's clock and spare columns may divide it into takes, which are
             continuous recordings such as the repetitions of a gesture.
         are_roles_shown: Whether the caller shows each column's role, so that no remark need do so.
-        as_in_0_5: Whether to read as version 0.5 did; see `ReadOptions`.
         has_class_folders: Whether the logs lie in the folders of several classes.
     """
 
@@ -145,5 +144,4 @@ class ColumnSelection:
     min_take_share: float = 1
     finds_takes: bool = False
     are_roles_shown: bool = False
-    as_in_0_5: bool = False
     has_class_folders: bool = False

@@ -41,7 +41,6 @@ from tinymlaas.samples.readers.tables.headings import (
     may_be_time,
 )
 from tinymlaas.samples.readers.tables.log_repairs import repair_log
-from tinymlaas.samples.readers.tables.named_values_0_5 import strip_value_names
 from tinymlaas.samples.readers.tables.number_notation import (
     Row,
     infer_number_separators,
@@ -110,9 +109,7 @@ def read_table(
     lines, stamps = strip_serial_monitor(split_lines(text))
     marks = remove_take_marks(lines) if _LONE_DASH.search(text) else []
     value_names = tuple[str, ...]()
-    if log and signal.as_in_0_5:
-        lines, value_names = strip_value_names(lines)
-    elif log:
+    if log:
         lines, value_names = rewrite_printed_rows(lines, signal.columns or signal.known_headings)
     if signal.text_columns is not None:
         lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
@@ -165,7 +162,7 @@ def read_table(
         table = _without_rows(table, odd, damage)
     table = _drop_index_column(table)
     has_readings = is_capture and not gaps and (signal.width or signal.takes_row_windows)
-    if has_readings and not signal.as_in_0_5:
+    if has_readings:
         table = repair_log(table, partial(_read_text_column, lines, dialect, table.lines), signal)
     if unread := [name for name in table.text_columns if name != clock_heading]:
         remark = f"columns without numbers were not read: {name_list(unread)}"

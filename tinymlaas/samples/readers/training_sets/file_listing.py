@@ -293,7 +293,7 @@ def _list_files(
         used_lists = set()
     files = listed_files or files
     if choice.names_are_classes:
-        doubts = find_sensor_doubts(files, has_pattern=has_pattern, as_in_0_5=choice.as_in_0_5)
+        doubts = find_sensor_doubts(files, has_pattern=has_pattern)
         files = replace(files, doubts=[path_text(f"{root}: {doubt}") for doubt in doubts])
     else:
         # A model may be meant for each sensor or channel, and its classes may be named like them.

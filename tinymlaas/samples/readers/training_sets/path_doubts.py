@@ -32,21 +32,20 @@ _CHANNEL = re.compile(
 _MAX_HEADER_CHARS = 4096
 
 
-def find_sensor_doubts(files: FileList, *, has_pattern: bool, as_in_0_5: bool = False) -> list[str]:
+def find_sensor_doubts(files: FileList, *, has_pattern: bool) -> list[str]:
     """Return the message for logs of different sensors, if the data set seems to have such.
 
-    Without a --file-pattern (`has_pattern`), the names of any two sensors are enough. With
-    `as_in_0_5`, twins are not looked for, as in version 0.5.
+    Without a --file-pattern (`has_pattern`), the names of any two sensors are enough.
     """
     logs = [] if files.is_audio else files.list_training_files()
-    names = [] if as_in_0_5 else _find_paired_files(logs)
+    names = _find_paired_files(logs)
     if not has_pattern:
         kinds = {
             match[1].lower()[0]: x.name for x in logs if (match := _SENSOR.search(x.path.stem))
         }
         names = [*kinds.values()] if len(kinds) > 1 else names
     if not names:
-        return [] if as_in_0_5 else _find_channel_doubts(logs)
+        return _find_channel_doubts(logs)
     return [
         f"{names[0]} and {names[1]} seem to come from different sensors: choose one, as in "
         "--file-pattern '*gyro*', or set used to no for the other in the table that "

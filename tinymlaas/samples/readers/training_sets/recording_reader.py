@@ -78,8 +78,6 @@ class ReadOptions:
         index: The user's table of the takes, which then decides what is read.
         drafts_index: Whether the reading is for an index that the user will correct. A doubt
             that would stop it then becomes a note.
-        as_in_0_5: Whether to read as version 0.5 did, mistakes included. Audits find the modules
-            of that version by the digest of their data as it was read.
         model: The model that the logs are for, if there is one already.
     """
 
@@ -96,7 +94,6 @@ class ReadOptions:
     are_roles_shown: bool = False
     index: IndexFile | None = None
     drafts_index: bool = False
-    as_in_0_5: bool = False
     model: ModelInput | None = None
 
     @property
@@ -110,7 +107,6 @@ class ReadOptions:
         return FolderChoice(
             pattern=self.file_pattern,
             names_are_classes=True,
-            as_in_0_5=self.as_in_0_5,
             index=self.index,
             is_lenient=self.drafts_index,
         )
@@ -189,7 +185,6 @@ class RecordingReader:
                 options.columns,
                 takes_row_windows=True,
                 finds_takes=options.finds_takes,
-                as_in_0_5=options.as_in_0_5,
             )
         )
         if self.is_audio and options.table:
