@@ -28,7 +28,6 @@ from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageE
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import CompileOrder
-from tinymlaas.contract.job.progress_codes import add_progress_codes
 from tinymlaas.contract.names import module_name, symbol_prefix, to_identifier
 from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent
 from tinymlaas.contract.python_interface import python_interface, warn, with_cli_flags
@@ -228,7 +227,7 @@ def compile_anywhere(
     if outcome.result.module is None or not (system := _find_scalar_system(outcome.board, systems)):
         return outcome
     # If the module has vector kernels that the user has not asked for, compile it again without.
-    # Asked only now, because older farms and other compilers do not know the option.
+    # Asked only now, because other compilers do not know the option.
     compiler_options = parse_compiler_options(options.options or {})
     module = Path(outcome.result.module)
     if VECTOR_UNIT in compiler_options or not has_vector_kernels(read_archive(module.read_bytes())):
@@ -450,14 +449,13 @@ def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobSt
         for status in farm.watch(job_id):
             if status.final:
                 continue
-            coded = add_progress_codes(status)
-            for failure in filter(Code.CANDIDATE_FAILED.matches, coded.reasons):
+            for failure in filter(Code.CANDIDATE_FAILED.matches, status.reasons):
                 if failure not in failures:
                     failures.add(failure)
                     fields = fields_of(failure)
                     name = str(fields.get("candidate", _FARM))
                     progress.stage(name, f"{FAILED_BECAUSE}{fields.get('why', failure)}")
-            step_name, stage_text = _describe_stage(coded, farm.url)
+            step_name, stage_text = _describe_stage(status, farm.url)
             if last_stages.get(step_name) != stage_text:
                 progress.stage(step_name, stage_text)
                 last_stages[step_name] = stage_text

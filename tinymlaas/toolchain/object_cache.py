@@ -3,7 +3,7 @@
 Only the process outside the sandbox reads and writes the cache. A manipulated job can return a
 wrong object, but only for exactly the same input, since the key includes all of it.
 
-Each object has a checksum in a file beside it, since earlier versions read the same objects.
+Each object has a checksum in a file beside it.
 """
 
 from __future__ import annotations
@@ -39,8 +39,6 @@ def load(cache: Path | None, key: str) -> bytes | None:
     path, checksum_path = _paths(cache, key)
     try:
         object_bytes = files.read(path, follow_links=False)
-        if cache == PREBUILT and not checksum_path.exists():  # installed by an earlier version
-            return object_bytes
         checksum = files.read(checksum_path, follow_links=False)
     except OSError:
         return None

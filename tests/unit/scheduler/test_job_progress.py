@@ -102,17 +102,13 @@ def test_progress_has_codes_beside_its_sentences() -> None:
     assert status.reasons == (f"cc: failed: {failure.fields['why']}",)
 
 
-@pytest.mark.parametrize("has_codes", [True, False], ids=["this farm", "a farm of version 0.4"])
 @pytest.mark.parametrize(
     ("stage", "count"), [("running in the simulator", ", 3 of 1,200 inputs done"), ("packing", "")]
 )
 def test_client_shows_a_failure_and_the_inputs_done_while_the_race_goes_on(
-    stage: str, count: str, has_codes: bool
+    stage: str, count: str
 ) -> None:
     status = status_during_a_race(stage)
-    if not has_codes:
-        status = JobStatus.model_validate_json(status.model_dump_json(exclude={"codes"}))
-        assert not status.codes
     failure = status.reasons[0].removeprefix("cc: ")
     assert follow(status) == [("cc", failure), ("dd", stage + count)]
 

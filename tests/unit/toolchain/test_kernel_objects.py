@@ -66,10 +66,3 @@ def test_a_damaged_or_unwritable_cache_changes_no_object(tmp_path):
     assert library.get_objects([*files], M4, tmp_path) == expected
     assert {path: path.read_bytes() for path in cached} == cached
     assert library.get_objects(["k/a.c"], M4, changed / "no-folder") == expected[:1]
-
-
-def test_prebuilt_objects_of_earlier_versions_need_no_checksum(tmp_path, monkeypatch):
-    (tmp_path / "key.o").write_bytes(b"object")
-    assert object_cache.load(tmp_path, "key") is None
-    monkeypatch.setattr(object_cache, "PREBUILT", tmp_path)
-    assert object_cache.load(tmp_path, "key") == b"object"

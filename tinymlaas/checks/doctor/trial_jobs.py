@@ -34,7 +34,6 @@ from tinymlaas.contract.compiler_names import (
 )
 from tinymlaas.contract.errors import (
     Failure,
-    Rejection,
     RetryableFailure,
     TinymlaasError,
     UsageError,
@@ -127,9 +126,7 @@ def open_http(url: str) -> Iterator[FarmUnderTest]:
     with HttpClient(url, patience=_ANSWER_SECONDS) as client:
         # Listing one job shows that the API answers and accepts the token.
         client.jobs(1)
-        pools: tuple[str, ...] = ()
-        with contextlib.suppress(Rejection):  # an earlier farm lacks this route
-            pools = tuple(compiler.pool for compiler in client.compilers().compilers)
+        pools = tuple(compiler.pool for compiler in client.compilers().compilers)
         answer = f"answers at {API_URL_VARIABLE}, and accepts your token"
         yield FarmUnderTest(
             client, lambda job: client.module(job, client.trust(), None), pools, answer

@@ -99,11 +99,8 @@ class HttpClient(JobClient):
     def tenant(self) -> str:
         """The name of the tenant that the API token belongs to."""
         if self._tenant is None:
-            try:
-                answer = self._requests.call("GET", "/v1/token", errors=_FILE_ERRORS)
-            except ObjectNotFound:  # an earlier farm
-                answer = self._requests.call("GET", "/v1/jobs?limit=1")
-            self._tenant = self._requests.parse(answer, JobList).tenant  # both have this field
+            answer = self._requests.call("GET", "/v1/token", errors=_FILE_ERRORS)
+            self._tenant = self._requests.parse(answer, JobList).tenant  # a grant has it too
         return self._tenant
 
     @property
@@ -173,22 +170,13 @@ class HttpClient(JobClient):
             # pipe.
             self._keyring()
         trace = traceparent or current_traceparent()
-
-        def post(sent: CompileOrder) -> bytes:
-            return self._requests.call(
-                "POST",
-                "/v1/jobs",
-                _encode(sent, contents, job_id, seconds),
-                errors={HTTPStatus.CONFLICT: Refused},
-                headers={"traceparent": trace} if trace else None,
-            )
-
-        try:
-            answer = post(order)
-        except UsageError as error:  # a farm of an earlier version refuses that field
-            if order.prepared is None or "prepared" not in str(error):
-                raise
-            answer = post(order.model_copy(update={"prepared": None}))
+        answer = self._requests.call(
+            "POST",
+            "/v1/jobs",
+            _encode(order, contents, job_id, seconds),
+            errors={HTTPStatus.CONFLICT: Refused},
+            headers={"traceparent": trace} if trace else None,
+        )
         self._tenant = self._requests.parse(answer, JobStatus).tenant
         return Job(job_id, self), order
 

@@ -95,7 +95,7 @@ class Requests:
         self.in_the_clear = self.url.startswith("http:") and not is_loopback(host)
         self._tokens = token_source(token, self.url)
         self._headers = {
-            # The API recognises clients of earlier versions by the lack of this header.
+            # Without it, an API of 0.7 reports its own errors as failed jobs.
             "Accept": "*/*",
             # Ask for messages that name options by their flags; each interface respells them.
             "Tinymlaas-Spelling": "flags",

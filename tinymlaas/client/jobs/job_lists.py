@@ -86,13 +86,9 @@ def _list_page(
         except StoreError as error:
             page = job_history.Page(from_scheduler.ended[:max_jobs], None)
             notes = (f"only the jobs that the scheduler remembers are listed: {error}",)
-    # A scheduler of an earlier version ignores the filter, so it is applied here too.
-    jobs = [
-        job for job in from_scheduler.jobs if job_filter.matches(job.state, job.board, job.labels)
-    ]
     return JobList(
         tenant=farm.tenant,
-        jobs=tuple(jobs[:max_jobs]) if lists_unfinished else (),
+        jobs=from_scheduler.jobs[:max_jobs] if lists_unfinished else (),
         ended=page.lines,
         next=page.next and page.next.cursor,
         notes=notes,

@@ -108,14 +108,7 @@ def error_body(error: HttpError, request_headers: Mapping[str, str]) -> bytes:
         reasons=respell(error.reasons, request_headers),
         retryable=retryable,
     )
-    if is_server_fault and _is_earlier_client(request_headers):
-        body = body.model_copy(update={"status": "failed"})
     return body.model_dump_json(warnings=False).encode()
-
-
-def _is_earlier_client(headers: Mapping[str, str]) -> bool:
-    """Detect an old tinymlaas client, which drops an error's reasons unless it says "failed"."""
-    return headers.get("user-agent", "").startswith("tinymlaas/") and "accept" not in headers
 
 
 def error_answer(error: Exception, request_headers: Mapping[str, str]) -> HttpResponse:

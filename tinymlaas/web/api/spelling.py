@@ -12,10 +12,9 @@ from tinymlaas.contract.requests.spelling import HTTP
 def respell(messages: Iterable[str], request_headers: Mapping[str, str]) -> tuple[str, ...]:
     """Return `messages` with CLI flags rewritten as the names of request fields.
 
-    A sender can ask for the flags with a header. Our released clients need them but do not ask.
+    A sender can ask for the flags with a header.
     """
-    is_ours = request_headers.get("user-agent", "").startswith("tinymlaas/")
-    if request_headers.get("tinymlaas-spelling", "flags" if is_ours else "fields") == "flags":
+    if request_headers.get("tinymlaas-spelling") == "flags":
         return tuple(messages)
     return tuple(map(HTTP, messages))
 

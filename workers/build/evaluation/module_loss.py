@@ -24,7 +24,7 @@ from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.pool_messages import MeasuredLoss, Measuring
 from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
 from tinymlaas.contract.models.graph_facts import GraphFacts
-from tinymlaas.contract.module.compression import Loss, Measure
+from tinymlaas.contract.module.compression import Loss
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.limits import largest_error
 from tinymlaas.evaluate.meanings import Context
@@ -81,12 +81,10 @@ class _OutputInterpretation(Model):
 def encode_original_outputs(checking: HeldOutSet) -> bytes:
     """Serialise the original model's outputs and the sample indices as an .npz file.
 
-    The array `facts` holds whether the samples are from ``--data``, the number of the loss's
-    measure, and the position of the labelled output. Only older workers read the measure. They
-    ignore the arrays `understanding`, `signal` and `groups`.
+    The array `facts` holds whether the samples are from ``--data``, an unused number, and the
+    position of the labelled output.
     """
     context = checking.context
-    measure = list(Measure).index(checking.original_loss.measure)
     truth = context.truth
     understanding = _OutputInterpretation(
         meanings=checking.meanings,
@@ -98,9 +96,8 @@ def encode_original_outputs(checking: HeldOutSet) -> bytes:
         graph_facts=context.graph_facts,
     )
     arrays = {
-        "facts": np.array([checking.of_data, measure, context.labelled_output], np.int64),
+        "facts": np.array([checking.of_data, 0, context.labelled_output], np.int64),
         "indices": checking.indices,
-        "overlap": np.array(round(context.overlap)),
         **{f"output{number}": output for number, output in enumerate(checking.expected)},
     }
     for name, array in (
@@ -122,16 +119,13 @@ def encode_original_outputs(checking: HeldOutSet) -> bytes:
 def decode_outputs(data: bytes, outputs: Sequence[str], criteria: Criteria) -> HeldOutSet:
     """Load the original model's outputs from the .npz file that `encode_original_outputs` wrote.
 
-    `outputs` are the names of the module's outputs. A file from an older worker has no output
-    meanings; the stated ones are then used, or they are inferred.
+    `outputs` are the names of the module's outputs.
     """
     with np.load(io.BytesIO(data), allow_pickle=False) as arrays:
         of_data, _, labelled = arrays["facts"].tolist()
-        interpretation = _OutputInterpretation(overlap=float(arrays.get("overlap", 1)))
-        if (stored := arrays.get("understanding")) is not None:
-            interpretation = _OutputInterpretation.model_validate_json(
-                stored.tobytes(), extra="ignore"
-            )
+        interpretation = _OutputInterpretation.model_validate_json(
+            arrays["understanding"].tobytes(), extra="ignore"
+        )
         context = Context(
             outputs=outputs,
             stated=criteria.meanings,

@@ -277,8 +277,6 @@ def test_api_error_is_not_reported_as_a_failed_job(
     kind = "retryable-failure" if status == 503 else "store-error"
     codes = [{"code": kind, "text": "x", "fields": {}, "level": "stops"}]
     assert http("GET", "/v1/jobs/a", status).json() == body | {"codes": codes}
-    earlier = {"User-Agent": "tinymlaas/0.2.0", "Accept": None}  # reads a job's states only
-    assert http.session.get(f"{http.url}/v1/jobs/a", headers=earlier).json()["status"] == "failed"
 
 
 def test_full_farm_tells_the_client_when_to_retry() -> None:
@@ -420,7 +418,6 @@ def test_a_job_that_outlasts_its_wait_is_answered_with_what_it_waits_for() -> No
     [
         ({}, "add max_loss=1%", "max_error=2 is read as 200%"),
         ({"Tinymlaas-Spelling": "flags"}, "add --max-loss 1%", "--max-error 2 is read as 200%"),
-        ({"User-Agent": "tinymlaas/0.2.0"}, "add --max-loss 1%", "--max-error 2 is read as 200%"),
     ],
 )
 def test_messages_spell_options_as_the_calling_client_does(

@@ -1,14 +1,11 @@
 """The original's outputs travel from the pool that compresses to the one that measures."""
 
-import io
 from dataclasses import replace
 
 import numpy as np
-import pytest
 
 from tinymlaas.compression import judging
-from tinymlaas.contract.models.evaluation import Criteria, Meaning, MetricName
-from tinymlaas.contract.module.compression import Measure
+from tinymlaas.contract.models.evaluation import Criteria, MetricName
 from tinymlaas.evaluate.meanings import Context, infer_meanings
 from tinymlaas.workers.build.evaluation.module_loss import decode_outputs, encode_original_outputs
 
@@ -26,14 +23,3 @@ def test_autoencoder_is_evaluated_alike_by_both_pools():
     )
     assert there == judging.measure_loss(checking, got)
     assert MetricName.AUC in {each.name for each in there.evaluation.metrics}
-
-
-def test_outputs_stored_by_an_older_worker_are_read():
-    labels, file = np.arange(100) % 4, io.BytesIO()
-    arrays = {"indices": np.arange(100), "output0": np.eye(4)[labels] * 3, "labels": labels}
-    np.savez(file, facts=np.array([1, 0, 0]), overlap=np.array(2), **arrays)
-    checking = decode_outputs(file.getvalue(), ["y"], Criteria())
-    found = judging.measure_loss(checking, np.eye(4)[np.minimum(labels, 2)][:, None])
-    assert (found.measure, found.value) == (Measure.ACCURACY, pytest.approx(0.25))
-    assert found.evaluation.outputs[0].meaning is Meaning.LOGITS
-    assert checking.context.overlap == 2
