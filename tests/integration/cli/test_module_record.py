@@ -25,9 +25,7 @@ from tests.support.cli.recorded_modules import (
 )
 from tests.support.cli.runner import Cli, Ran
 from tests.support.compression.networks import wave_classifier, waves
-from tests.support.farms.versions.released import released
 from tests.support.models.tflite.unusual_files import signed
-from tests.support.project.project import DIGITS
 from tinymlaas.contract.digest import sha256
 from tinymlaas.module import image
 
@@ -224,38 +222,3 @@ def test_a_compressed_module_is_rebuilt_from_the_users_files(cli: Cli, step: str
     )
     assert rebuilt.json["repeated"] == [made["kind"]]
     assert "is not the model" in cli("rebuild", copy, "--model", "small.onnx", **empty).err
-
-
-@pytest.mark.slow
-def test_modules_pass_between_this_version_and_the_last_without_a_record(cli: Cli) -> None:
-    write_files(cli.home)
-    asked = ("net.onnx", *QUICK, *INT8, "--labels", "a,b,c", "--clock", "16MHz")
-    new = compile_module(cli, *asked, "--meaning", "logits", "-o", "new")
-    with released("504001e4") as tree:
-        before = {"PYTHONPATH": str(tree)}
-        old = compile_module(cli, *asked, "--meaning", "logits", "-o", "old", **before)
-        succeed(cli("verify", new, **before))
-        by_position = cli("run", new, "fit.csv", "--limit", "20", "--json", **before)
-    assert "record.json" not in zipfile.ZipFile(old).namelist()
-    assert len(list(old.parent.iterdir())) == 5
-    (ran, _, *meaning), (ran_before, _, *meaning_before) = (
-        use_module(cli, module, "later.csv") for module in (new, old)
-    )
-    assert ran["outputs"] == ran_before["outputs"] == succeed(by_position).json["outputs"]
-    assert meaning == meaning_before
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("commit", ["0f2ca88", "6a0176d", "43a7133e", "0b1bc9d3"])
-def test_a_module_of_an_earlier_release_answers_as_it_did_there(cli: Cli, commit: str) -> None:
-    samples = DIGITS / "test_digits.npz"
-    with released(commit) as tree:
-        before = {"PYTHONPATH": str(tree)}
-        asked = (DIGITS / "digits_int8.tflite", "--board", "nucleo-l4r5zi", "-o", "old")
-        succeed(cli("compile", *asked, **before))
-        (module,) = (cli.home / "old").glob("*.zip")
-        there = succeed(cli("run", module, samples, "--limit", "20", "--json", **before)).json
-    assert "record.json" not in zipfile.ZipFile(module).namelist()
-    here = succeed(cli("run", module, samples, "--limit", "20", "--json")).json
-    assert (here["outputs"], here["accuracy"]) == (there["outputs"], there["accuracy"])
-    succeed(cli("export", module, "--as", "cmake"))

@@ -15,7 +15,6 @@ from tests.integration.devices.fleets import Site
 from tests.support.devices import images, weights_device
 from tests.support.devices.updater_device import KEY, SIGNER
 from tests.support.devices.weights import NET, OTHER, RETRAINED, Code
-from tests.support.farms.versions.released import released
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.device_report import Action
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
@@ -24,8 +23,6 @@ from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutStatus
 from tinymlaas.devices.simulation import compile_simulator
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
-
-BEFORE_WEIGHTS = "504001e4"
 
 
 @pytest.fixture(scope="module")
@@ -224,20 +221,3 @@ def test_bad_weights_on_one_device_are_taken_back_after_the_rollout_is_done(
         site.until(lambda: site.fleet.status(rollout).state == "back")
         assert [each.version_label for each in site.fleet.status(rollout).field] == ["2", "linked"]
     assert device.factor() == NET.linked_factor
-
-
-@pytest.mark.slow
-def test_released_server_lists_devices_with_code_and_cannot_harm_them(
-    simulators: dict[Code, Path], tmp_path: Path
-) -> None:
-    site = Site(tmp_path)
-    with released(BEFORE_WEIGHTS) as tree:
-        site.server = site.process("released", site.port, PYTHONPATH=str(tree))
-        with site, relayed(site, tmp_path), site.devices(simulators[NET], 1, key=SIGNER.public_key):
-            for name in ("pump", "sim-1"):
-                facts = site.device(name).facts
-                assert (facts.code_id, facts.module, facts.version) == ("", "net", LINKED_VERSION)
-                assert facts.module_interface == "uint8[4]->uint8[1]"
-            rollout = start(site, 2, images.make(tmp_path / "code"))
-            site.until(lambda: site.fleet.status(rollout).devices == DeviceCounts(failed=2))
-            assert versions(site) == [LINKED_VERSION] * 2

@@ -49,7 +49,7 @@ def test_api_server_admits_each_overlay(cluster, folder):
 
 @pytest.mark.parametrize("name", ["dev", "production", "air-gapped"])
 def test_an_upgrade_changes_nothing_immutable_and_prunes_nothing(cluster, name):
-    with released() as checkout:
+    with released("0f2ca88") as checkout:
         old = moved(render.objects(checkout / "deploy/k8s/overlays" / name), f"old-{name}")
     new = moved(render.objects(render.K8S / "overlays" / name), f"old-{name}")
     for objects in (old, new, old):

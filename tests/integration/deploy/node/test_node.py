@@ -26,6 +26,7 @@ from benchmarks.lanes import is_training, queue_trainings, time_new_model
 from tests.integration.deploy.node import registry, tenants
 from tests.integration.deploy.node.farm import Farm, Version, get, installed
 from tests.integration.deploy.node.node import SECONDS, Node, opened
+from tests.support.farms.versions.released import LAST_RELEASE
 from tests.support.optional import optional
 from tests.support.project.project import DIGITS, ROOT
 from tinymlaas import HttpClient
@@ -37,7 +38,6 @@ from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow
 
-RELEASED = "0b1bc9d3"
 ONE_CANDIDATE = {
     "native": {"compiler": "native", "options": {"objective": "latency"}},
     "tvm": {"compiler": "tvm/alone"},
@@ -63,7 +63,7 @@ def current(others: dict[str, str]) -> Version:
 def released(others: dict[str, str]) -> Iterator[Version | None]:
     """The last release, or None in a checkout without history."""
     # With the modes of a checkout, since Buildah reuses no layer after a file with another mode.
-    command = ["git", "-c", "tar.umask=user", "archive", RELEASED]
+    command = ["git", "-c", "tar.umask=user", "archive", LAST_RELEASE]
     archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:
         yield None
@@ -262,7 +262,7 @@ def upgrade(farm: Farm, current: Version) -> None:
     jobs = Jobs(farm)
     farm.use(current)
     jobs.submit("native", "tvm", "native")
-    jobs.say_unfinished(f"upgrading from {RELEASED}")
+    jobs.say_unfinished(f"upgrading from {LAST_RELEASE}")
     with no_request_fails(farm, "/v1/jobs", "/v1/jobs/job_0", store_restarts=True):
         farm.follow("Upgrade")
         jobs.submit("tvm", "native")  # while the pods are replaced

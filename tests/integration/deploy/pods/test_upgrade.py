@@ -1,4 +1,4 @@
-"""The pods of the first released version are replaced by today's, with jobs under way."""
+"""The pods of the last release are replaced by today's, with jobs under way."""
 
 import os
 import time
@@ -20,16 +20,11 @@ pytestmark = [
 ]
 
 MODEL = ROOT / "examples" / "digits" / "digits_int8.tflite"
-SERVERS, OURS = ("rabbitmq", "seaweedfs"), ("scheduler", "worker-prepare", "worker-cmsis-nn")
-BUILDERS = ("worker-cmsis-nn", "worker-native")
+SERVERS, OURS = ("rabbitmq", "seaweedfs"), ("scheduler", "worker-prepare", "worker-native")
 
 
-def test_upgrading_pods_from_the_first_release_loses_no_job(tmp_path):
+def test_upgrading_pods_from_the_last_release_loses_no_job(tmp_path):
     with released() as old, guardian.scratch_folder("test-pods") as folder:
-        # That version could not read a keyring through a kubelet's symbolic links, and so ended no
-        # job. node/test_node.py upgrades such a farm; this one must be at work when it is upgraded.
-        files = old / "storage/files.py"
-        files.write_text(files.read_text().replace("os.O_RDONLY | os.O_NOFOLLOW", "os.O_RDONLY"))
 
         def in_old_image(_, container):
             variables = {**container.variables, "PYTHONPATH": str(old)}
@@ -44,12 +39,12 @@ def test_upgrading_pods_from_the_first_release_loses_no_job(tmp_path):
 
             def submit():
                 name = f"model_{len(jobs)}"
-                jobs.append(client.submit(MODEL, "nucleo-l4r5zi", name=name, compiler="cmsis-nn"))
+                jobs.append(client.submit(MODEL, "nucleo-l4r5zi", name=name, compiler="native"))
 
             def keep_busy():
                 submit()
                 submit()
-                workers = [each for each in farm.pods.values() if each.pod.name in BUILDERS]
+                workers = [each for each in farm.pods.values() if each.pod.name == OURS[-1]]
                 deadline = time.monotonic() + 300
                 while not any(each.page(9100, "/readyz")[1].strip() == "busy" for each in workers):
                     assert time.monotonic() < deadline, [job.status() for job in jobs[-2:]]
@@ -62,9 +57,6 @@ def test_upgrading_pods_from_the_first_release_loses_no_job(tmp_path):
             for pod in (each for each in farm.cluster.pods() if each.name in SERVERS):
                 keep_busy()
                 farm.pods[pod.name].become(pod)
-            # The changelog asks for the pool `native` and its key before the new schedulers.
-            # Its worker is not ready until a new scheduler has declared its queue.
-            farm.one_more("worker-native")
             for name in OURS:
                 farm.pods[name].update_volumes(farm.cluster)
             farm.hand_out_keyring(tmp_path)

@@ -12,7 +12,6 @@ import pytest
 from tests.integration.farm.boards.lab import BOARD, Bench, chosen, lab, metric, notes, order
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import stop
-from tests.support.farms.versions.released import released
 from tests.support.waiting import until
 from tinymlaas import settings
 from tinymlaas.contract.errors import UsageError, VerificationError
@@ -168,22 +167,3 @@ def test_an_edited_time_reaches_no_signed_record(tmp_path: Path) -> None:
         store.overwrite(stored.key, json.dumps(edited, separators=(",", ":")).encode())
         assert_true_time_is_signed()
         assert bench.modules("timed") == 2
-
-
-@pytest.mark.slow
-def test_a_released_scheduler_works_beside_a_boards_worker(tmp_path: Path) -> None:
-    with released("43a7133e") as old, lab(tmp_path, 1) as (desk, (bench,)):
-        running = desk.farm
-        stop(running.schedulers)
-        running.schedulers.clear()
-        running.scheduler(PYTHONPATH=str(old))
-        running.await_ready()
-        end = desk.end(desk.submit(order("model", measure=False, **ONE_VARIANT)), SECONDS)
-        assert (chosen(end).cycle_level, notes(desk, end)) == ("modelled", "")
-        assert desk.count(running.names.dead_letters) == 0
-        stop(running.schedulers)
-        running.schedulers.clear()
-        running.scheduler()
-        end = desk.end(desk.submit(order("model", **ONE_VARIANT)), SECONDS)
-        assert chosen(end).cycle_level == "measured"
-        assert bench.modules("timed") == 1

@@ -17,14 +17,13 @@ from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow
 
-BEFORE_LANES = "504001e4"
 TOKENS = {"small": "s" * 32, "large": "l" * 32}
 
 
 def test_new_models_pass_while_a_released_worker_drains_on_a_training(tmp_path: Path) -> None:
     tokens = " ".join(f"{tenant}={token}" for tenant, token in TOKENS.items())
     with (
-        released(BEFORE_LANES) as former,
+        released() as former,
         farm(tmp_path / "farm", ["native"], workers=0, TINYMLAAS_API_TOKENS=tokens) as running,
     ):
         running.worker("native")

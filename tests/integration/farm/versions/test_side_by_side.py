@@ -1,4 +1,4 @@
-"""Processes and clients of released versions beside today's, with jobs under way.
+"""Processes and clients of the last release beside today's, with jobs under way.
 
 The old ones are the sources of a commit, from the repository's history, in the environment of
 the tests.
@@ -11,7 +11,7 @@ import itertools
 import json
 import subprocess
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -20,20 +20,22 @@ import pytest
 
 from benchmarks.farm_figures.load import metric_total
 from tests.integration.farm.jobs.desk import Desk
-from tests.support.farm import FarmProcess, RunningFarm, farm, stop
-from tests.support.farms.versions.released import (
-    BEFORE_FINISHERS,
-    BEFORE_MAJORITY_PROBES,
-    BEFORE_SIGNED_POOLS,
-    released,
-)
+from tests.support.cli.runner import Cli
+from tests.support.farm import RunningFarm, farm, stop
+from tests.support.farms.versions.released import released
 from tests.support.project.project import ROOT
 from tests.support.relay import Relay
+from tests.support.samples.readers.data_set_layouts import by_path, write
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
+from tinymlaas.contract.job.client_messages import JobEnded
+from tinymlaas.contract.wire import parse_stored
+from tinymlaas.signing.own_keyring import add_folder_keys
+from tinymlaas.storage import keys
 from tinymlaas.storage.ledger import read_ledger
 
 SECONDS = 120
+RELEASE_0_6 = "58d50336e"
 
 CLIENT = """
 import json, sys
@@ -43,11 +45,13 @@ asked = json.loads(sys.argv[1])
 with Client() as client:
     for job in asked["jobs"]:
         flags = dict(compiler="stub", name=job.replace("-", "_"), options=asked["options"])
+        flags["labels"] = {"job": job}
         client.submit(Path(asked["model"]), asked["board"], job_id=job, **flags)
     print("sent", flush=True)
     for job in asked["jobs"]:
         status = client.result(job, 100)
         fetched = client.fetch(job, Path(asked["out"]) / job)
+        assert status.labels == {"job": job}
         print(json.dumps([job, status.status, Path(fetched.module).exists(), status.reasons]))
 """
 
@@ -68,7 +72,7 @@ class Asker:
 
 @pytest.fixture(scope="module")
 def old() -> Iterator[Path]:
-    """A folder with the packages as they were released."""
+    """A folder with the packages of the last release."""
     with released() as folder:
         yield folder
 
@@ -135,54 +139,24 @@ def test_farm_is_upgraded_and_rolled_back_with_jobs_running(old: Path, tmp_path:
 
 
 @pytest.mark.slow
-def test_version_without_finishers_works_beside_this_one_in_every_role(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_active_old", [False, True])
+def test_a_standby_finishes_jobs_for_a_scheduler_of_the_other_release(
+    old: Path, tmp_path: Path, is_active_old: bool
+) -> None:
     stub = install(tmp_path / "stub")
-    with (
-        released(BEFORE_FINISHERS) as old,
-        farm(tmp_path / "farm", ["stub"], compilers=[stub.folder], PYTHONPATH=str(old)) as running,
-    ):
+    active_sources, standby_sources = (old, ROOT) if is_active_old else (ROOT, old)
+    with farm(
+        tmp_path / "farm", ["stub"], compilers=[stub.folder], PYTHONPATH=str(active_sources)
+    ) as running:
+        (active,) = running.schedulers
+        standby = running.scheduler(PYTHONPATH=str(standby_sources))
+        until(lambda: metric_total(active, "tinymlaas_scheduler_finishers") == 1)
         both = Farm(running, tmp_path)
-
-        def start_standby(sources: Path) -> FarmProcess:
-            scheduler = running.scheduler(PYTHONPATH=str(sources))
-            scheduler.await_page("/readyz", "standby")
-            return scheduler
-
-        def serve_both_clients(meanwhile: Callable[[], None] = lambda: None) -> None:
-            askers = [both.ask(old, 1), both.ask(ROOT, 1)]
-            meanwhile()
-            for each in askers:
-                each.check()
-
-        def count_results(scheduler: FarmProcess) -> float:
-            return metric_total(scheduler, "tinymlaas_finisher_work_total", kind="result")
-
-        first, *old_workers = running.processes()
-        upgraded = start_standby(ROOT)
-        serve_both_clients(meanwhile=lambda: stop([first]))
-
-        # An old standby takes no work, so the active scheduler does it.
-        running.await_ready()
-        old_standby = start_standby(old)
-        before = count_results(upgraded)
-        serve_both_clients()
-        assert count_results(upgraded) == before + 2
-
-        # A new standby delivers the modules of old and new workers.
-        finisher = start_standby(ROOT)
-        until(lambda: metric_total(upgraded, "tinymlaas_scheduler_finishers") == 1)
-        serve_both_clients()
-        for pool in ("stub", "prepare"):
-            running.worker(pool, PYTHONPATH=str(ROOT)).await_page("/readyz")
-        serve_both_clients(meanwhile=lambda: stop(old_workers))
-        assert count_results(finisher) == 4
-
-        # RabbitMQ gives the lock to the standby that has waited longest.
-        serve_both_clients(meanwhile=lambda: stop([upgraded]))
-        running.await_ready()
-        assert old_standby.get("/readyz")[1].startswith("active")
+        for asker in [both.ask(old, 1), both.ask(ROOT, 1)]:
+            asker.check()
+        assert metric_total(standby, "tinymlaas_finisher_work_total", kind="result") == 2
         ledger = partial(read_ledger, running.store, "default")
-        until(lambda: sum(month.jobs for month in ledger().months.values()) == 10)
+        until(lambda: sum(month.jobs for month in ledger().months.values()) == 2)
 
 
 @pytest.mark.slow
@@ -206,40 +180,76 @@ def test_every_mix_of_old_and_new_versions_completes_jobs(
 
 
 @pytest.mark.slow
-def test_sleeping_pools_are_woken_until_they_have_signed_their_descriptions(tmp_path: Path) -> None:
+def test_the_queued_requests_of_a_stopped_farm_of_0_6_end_after_the_upgrade(tmp_path: Path) -> None:
     stub = install(tmp_path / "stub")
-    pools = ("stub", "prepare")
     with (
-        released(BEFORE_SIGNED_POOLS) as old,
+        released(RELEASE_0_6) as old,
         farm(tmp_path / "farm", ["stub"], compilers=[stub.folder], PYTHONPATH=str(old)) as running,
-        contextlib.closing(Desk(running)) as desk,
     ):
-        order = stub.order("a", "same")
+        both = Farm(running, tmp_path)
+        interrupted = both.ask(old, 3, milliseconds=3000)
+        until(stub.begun)
+        stop(running.processes())
+        unread = both.ask(old, 2)
+        running.scheduler(PYTHONPATH=str(ROOT))
+        for pool in ("stub", "prepare"):
+            running.worker(pool, PYTHONPATH=str(ROOT))
+        for asker in (interrupted, unread):
+            asker.process.kill()
+            asker.process.communicate()
+        with contextlib.closing(Desk(running)) as desk:
+            store = running.store
+            records = [keys.job_result("default", job) for job in interrupted.jobs + unread.jobs]
+            until(lambda: all(map(store.head, records)), SECONDS)
+            ends = [parse_stored(store.get(record), JobEnded).data for record in records]
+            assert all((end.state, end.labels) == ("done", {"job": end.job_id}) for end in ends)
+            assert desk.count(running.names.dead_letters) == 0
 
-        def submit_to_sleeping_farm(sources: Path) -> str:
-            stop(running.processes())
-            running.scheduler(PYTHONPATH=str(sources))
-            running.await_ready()
-            return desk.submit(order)
 
-        assert desk.end(desk.submit(order)).state == "done"
-        for workers, builds in ((old, 1), (ROOT, 2)):
-            job = submit_to_sleeping_farm(ROOT)
-            desk.until(lambda: all(desk.count(running.names.pool_queue(x)) for x in pools))
-            for pool in pools:
-                running.worker(pool, PYTHONPATH=str(workers))
-            assert (desk.end(job).state, len(stub.begun())) == ("done", builds)
-        for scheduler in (ROOT, old):
-            assert desk.end(submit_to_sleeping_farm(scheduler)).state == "done"
+@pytest.mark.slow
+@pytest.mark.parametrize("is_scheduler_old", [False, True])
+def test_real_jobs_pass_between_a_scheduler_and_workers_of_two_releases(
+    old: Path, tmp_path: Path, cli: Cli, is_scheduler_old: bool
+) -> None:
+    """The stub's jobs have few of the fields that tasks and results can have."""
+    scheduler_sources, worker_sources = (old, ROOT) if is_scheduler_old else (ROOT, old)
+    token = "t" * 32
+    variables = {"TINYMLAAS_API_TOKENS": f"default={token}", "PYTHONPATH": str(worker_sources)}
+    with farm(tmp_path / "farm", ["native"], schedulers=0, workers=0, **variables) as running:
+        running.scheduler(PYTHONPATH=str(scheduler_sources))
+        for pool in ("native", "prepare"):
+            running.worker(pool)
+        running.await_ready()
+        add_folder_keys(tmp_path / "farm/keys")
+        digits = ROOT / "examples/digits"
+        samples = ("--calibration", digits / "calibration_digits.npz")
+        samples += ("--data", digits / "test_digits.npz")
+        logs = write(tmp_path / "logs", by_path("user_{n}/{c}/1.csv"))
+        commands = (
+            ("compile", digits / "digits.onnx", *samples, "--limit", "recall=50%", "--first"),
+            ("compile", digits / "digits.onnx", *samples, "--max-loss", "5%", "--fastest"),
+            ("train", logs),
+        )
+        user = {"TINYMLAAS_API_URL": running.schedulers[0].url, "TINYMLAAS_API_TOKEN": token}
+        for number, command in enumerate(commands):
+            # The client is of the release that the scheduler is not.
+            options = ("--board", "nucleo-l4r5zi", "-o", str(number), "--json")
+            process = cli(*command, *options, PYTHONPATH=str(worker_sources), **user)
+            assert process.status == 0, process.err
+            assert process.json["candidates"][process.json["chosen"]]["cycles"] > 0
+        with contextlib.closing(Desk(running)) as desk:
+            names = running.names
+            queues = (names.dead_letters, *map(names.pool_dead_queue, ("native", "prepare")))
+            assert [*map(desk.count, queues)] == [0, 0, 0]
 
 
 @pytest.mark.slow
 def test_schedulers_of_two_versions_take_over_when_the_other_loses_the_store(
+    old: Path,
     tmp_path: Path,
 ) -> None:
     stub = install(tmp_path / "stub")
     with (
-        released(BEFORE_MAJORITY_PROBES) as old,
         farm(
             tmp_path / "farm", ["stub"], compilers=[stub.folder], schedulers=0, workers=0
         ) as running,

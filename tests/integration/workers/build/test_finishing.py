@@ -91,7 +91,7 @@ def test_only_the_last_step_signs_and_makes_an_image(facts: JobFacts, cache: Pat
     assert (pool.list_files().count("provenance"), finished.report.reasons) == (1, ())
 
 
-def test_a_build_for_an_earlier_scheduler_is_signed_with_its_image(cache: Path) -> None:
+def test_a_build_that_gets_no_last_step_is_signed_with_its_image(cache: Path) -> None:
     pool = NativePool(cache)
     pool.build(signs_winners_only=False)
     assert pool.read_signed_image(pool.module).name == "net"

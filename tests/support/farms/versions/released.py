@@ -13,16 +13,13 @@ from tests.support.optional import optional
 from tests.support.project.project import ROOT
 from tinymlaas.system import guardian
 
-RELEASED = "0f2ca88"
-BEFORE_FINISHERS = "40783872"
-BEFORE_SIGNED_POOLS = "7bc8a6be4"
-BEFORE_MAJORITY_PROBES = "c4f589d8c"
+LAST_RELEASE = "ed11fbc95"  # 0.7.0
 _FOLDERS = ("broker", "deploy", "scheduler", "storage", "tinymlaas", "workers")
 
 
 @contextlib.contextmanager
-def released(commit: str = RELEASED) -> Iterator[Path]:
-    """Return a folder with the packages and manifests of `commit`, by default the first."""
+def released(commit: str = LAST_RELEASE) -> Iterator[Path]:
+    """Return a folder with the packages and manifests of `commit`, by default the last release."""
     asked = ["git", "archive", "--format=tar", commit, *_FOLDERS]
     found = subprocess.run(asked, cwd=ROOT, capture_output=True, check=False)
     if found.returncode:
@@ -30,8 +27,4 @@ def released(commit: str = RELEASED) -> Iterator[Path]:
     with guardian.scratch_folder("released") as folder:
         folder.mkdir(parents=True, exist_ok=True)
         subprocess.run(["tar", "-x"], input=found.stdout, cwd=folder, check=True)
-        # It ran with protobuf 4. Here it gets today's libraries, and protobuf 7 has no `label`.
-        wire = folder / "workers/models/onnx_wire.py"
-        if wire.exists():
-            wire.write_text(wire.read_text().replace("each.label == _REPEATED", "each.is_repeated"))
         yield folder

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import json
 import shutil
-import subprocess
-import sys
 from pathlib import Path
 
 import numpy as np
@@ -15,11 +12,8 @@ from onnx.helper import make_node
 from tests.integration.workers.compilers.plugins.vendor import times
 from tests.integration.workers.compilers.plugins.vendor_chip import SIMULATOR, board, npu
 from tests.support.cli.runner import Cli, Ran
-from tests.support.farms.versions.released import released
 from tests.support.models.builders import float_onnx
 from tests.support.project.project import ROOT
-from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
-from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.module.archive import read_archive
 
 EXAMPLE = ROOT / "examples/npu"
@@ -199,25 +193,6 @@ def test_later_commands_take_an_evaluated_module(evaluated) -> None:
     assert not any(FIT[0].tobytes() in content for content in members.values())
     assert compile_net(user, "--data", "check.npz", "--report", "r.html").status == 0
     assert "evaluated, not verified" in (user.home / "r.html").read_text()
-
-
-@pytest.mark.slow
-def test_released_client_reads_the_result_and_the_module(evaluated) -> None:
-    user, ran = evaluated
-    result = CompileResult.model_validate(ran.json)
-    end = JobEnd(tenant="acme", job_id="job", state="done", result=result)
-    event = JobEnded(id="end", source="/scheduler", data=end).to_json()
-    program = (
-        "import sys; from tinymlaas.contract.messages import JobEnded; "
-        "print(JobEnded.model_validate_json(sys.stdin.read()).data.result.candidates[0].verdict)"
-    )
-    with released("0b1bc9d3") as tree:
-        given = {"cwd": tree, "env": user.environment | {"PYTHONPATH": str(tree)}}
-        read = subprocess.check_output([sys.executable, "-c", program], input=event, **given)
-        verify = [sys.executable, "-m", "tinymlaas", "verify", user.home / MODULE, "--json"]
-        verified = json.loads(subprocess.check_output(verify, **given))
-    assert read.strip() == b"built"
-    assert "not verified" in verified["verification"]["reference"]
 
 
 @pytest.mark.slow

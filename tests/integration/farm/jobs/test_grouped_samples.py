@@ -1,4 +1,4 @@
-"""Samples with groups on a real farm, with today's workers and with those from before groups."""
+"""Samples with groups on a real farm."""
 
 from __future__ import annotations
 
@@ -9,19 +9,13 @@ import pytest
 
 from tests.support.cli.nearest_class_model import nearest_class
 from tests.support.farm import farm
-from tests.support.farms.versions.released import released
 from tests.support.samples.readers.data_set_layouts import CLASSES, STEPS, by_path, take, write
 from tinymlaas import HttpClient
 
 pytestmark = pytest.mark.slow
 
-BEFORE_GROUPS = "504001e4"
 
-
-@pytest.mark.parametrize("is_released", [False, True])
-def test_groups_widen_the_interval_and_do_not_stop_a_released_worker(
-    is_released: bool, tmp_path: Path
-) -> None:
+def test_groups_widen_the_interval(tmp_path: Path) -> None:
     (model := tmp_path / "net.onnx").write_bytes(nearest_class())
     # One of four people has all the wrong labels, and the people take turns.
     kinds, people = np.arange(120) % 3, np.arange(120) % 4
@@ -30,15 +24,7 @@ def test_groups_widen_the_interval_and_do_not_stop_a_released_worker(
     labels = np.where(people == 0, (kinds + 1) % 3, kinds)
     np.savez(arrays := tmp_path / "people.npz", x=x, labels=labels, groups=people)
     logs = write(tmp_path / "logs", by_path("user_{n}/{c}/1.csv"))
-    with (
-        released(BEFORE_GROUPS) as former,
-        farm(
-            tmp_path / "farm", ["native"], workers=0, TINYMLAAS_API_TOKENS="a=" + "t" * 32
-        ) as running,
-    ):
-        for pool in ("prepare", "native"):
-            running.worker(pool, **({"PYTHONPATH": str(former)} if is_released else {}))
-        running.await_ready()
+    with farm(tmp_path / "farm", ["native"], TINYMLAAS_API_TOKENS="a=" + "t" * 32) as running:
         client = HttpClient(running.schedulers[0].url, "t" * 32)
         options = {"compiler": "native", "classes": CLASSES, "quantised_only": True}
         jobs = [
@@ -49,4 +35,4 @@ def test_groups_widen_the_interval_and_do_not_stop_a_released_worker(
     assert [(each.status, each.reasons) for each in results] == [("done", ())] * 2
     grouped, of_logs = (each.quantisation.evaluation.metrics[0].module for each in results)
     assert (grouped.value, of_logs.value) == (0.75, 1)
-    assert (grouped.low < 0.5) != is_released
+    assert grouped.low < 0.5
