@@ -26,8 +26,8 @@ _PAUSE_SECONDS = 30.0  # after a failure, so that a series of changes waits only
 class WakeSender:
     """Notifies device servers, through RabbitMQ, that the store has changed. It is thread-safe.
 
-    It has a connection of its own, opened on first use: RabbitMQ closes the channel if the farm or
-    the user's rights are of an earlier version, which must not disturb jobs.
+    It has a connection of its own, opened on first use: RabbitMQ closes the channel if the user's
+    rights do not allow wakes, which must not disturb jobs.
     """
 
     def __init__(self, url: str, names: Names) -> None:

@@ -7,8 +7,8 @@ outage of the store begins or ends, processes do not notice at the same moment.
 
 While it lacks the store, a worker takes no task, a standby takes no work as a finisher, and the
 active scheduler keeps the lock. Once it is cut off, a worker returns its task, which uses up no
-retry, and a scheduler gives up the lock or does not ask for it. Processes of earlier versions do
-not count as peers. After a slow answer, the next probe may take twice as long.
+retry, and a scheduler gives up the lock or does not ask for it. After a slow answer, the next
+probe may take twice as long.
 
 A process that the store refuses asks its peers too, since its clock or its credentials may be at
 fault. But it takes work until it is cut off: that is how jobs learn that they need the operator.

@@ -37,7 +37,7 @@ class CodeEntry(Model):
     code: Annotated[str, Field(pattern=r"^[a-z0-9-]{1,64}$")]
     text: str
     fields: dict[str, FieldValue] = {}
-    # Earlier versions leave it out.
+    # Records of 0.7 and earlier lack it.
     level: Level = Level.INFORMS
 
     def __hash__(self) -> int:

@@ -1,8 +1,8 @@
 """Decides when the device server polls the object store, which charges for each request.
 
-Clients notify (wake) the server through the broker after a change. Older clients and clients
-without access to the broker do not. So the server also polls, and polls more often when a missed
-change could delay a device.
+Clients notify (wake) the server through the broker after a change. Clients without access to the
+broker do not. So the server also polls, and polls more often when a missed change could
+delay a device.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class _Intervals:
 
 _BUSY = _Intervals(1.0, 1.0, 3.0)
 _QUIET = _Intervals(1.0, 30.0, 30.0)
-_QUIET_WITH_WAKES = _Intervals(5.0, 30.0, 30.0)  # a released client waits 10 s for its command
+_QUIET_WITH_WAKES = _Intervals(5.0, 30.0, 30.0)  # a client waits 10 s for its command
 _ASLEEP = _Intervals(120.0, 120.0, math.inf)
 
 

@@ -81,7 +81,7 @@ def evaluate(
     Raises:
         UsageError: see `infer_meanings`.
     """
-    if not meanings or any(output.task is None for output in meanings):  # or from an older worker
+    if not meanings or any(output.task is None for output in meanings):
         meanings = infer_meanings(module if original is None else original, context)
     limits_disagreement = any(limit.name is MetricName.DISAGREEMENT for limit in limits)
     metrics: list[Metric] = []

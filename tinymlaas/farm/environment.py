@@ -181,8 +181,7 @@ def metrics_and_log_settings(
 def board_pools(environment: Mapping[str, str] = os.environ) -> dict[str, str]:
     """Return the board of each pool that has real ones.
 
-    They have a variable of their own, since older schedulers would wait for their compilers if they
-    were among the other pools.
+    They have a variable of their own, since they have no compilers for a scheduler to wait for.
 
     Raises:
         UsageError: the variable is malformed, or names a pool of another kind.

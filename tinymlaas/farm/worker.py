@@ -316,7 +316,7 @@ def _open_pool_compiler(pool: str, environment: Environment) -> Compiler | None:
 def _open_signer(pool: str, environment: Environment) -> tuple[SignerProcess | None, Path | None]:
     """Return the signer's process, unless it runs elsewhere, and its socket.
 
-    `prepare` goes without a signer if it cannot have one, since earlier versions needed none.
+    `prepare` goes without a signer if it cannot have one, since it signs no modules.
     """
     socket = environment.own.signer
     try:

@@ -16,7 +16,7 @@ from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.tensors import DType
 
 GOLDEN_INDEX = "verify/golden.json"
-PROVEN_FILE = "verify/proven_{}.bin"  # not in the index, which older readers take strictly
+PROVEN_FILE = "verify/proven_{}.bin"  # not in the index
 _FORMAT = 1
 _STRUCT_CODES = {
     DType.FLOAT32: "f",

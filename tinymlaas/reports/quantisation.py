@@ -19,7 +19,7 @@ def loss_line(report: QuantisationReport) -> str:
         return "not measured: add --calibration FILE with samples"
     evaluation = report.evaluation
     metric = overall_loss(evaluation) if evaluation else None
-    if evaluation is None or metric is None or metric.loss is None:  # an older worker's report
+    if evaluation is None or metric is None or metric.loss is None:  # as in old records
         worst = max(report.errors, key=lambda error: error.max_error)
         return f"differs from the float model by up to {worst.max_error:.1%} of the output's range"
     loss = text.format_share(metric.loss)

@@ -1,7 +1,6 @@
 """Signs and verifies a pool's description, which chooses the options of signed modules.
 
-It is signed as a result of its pool, under a key that no task has. So signers of earlier versions
-sign it too.
+It is signed as a result of its pool, under a key that no task has.
 """
 
 from __future__ import annotations

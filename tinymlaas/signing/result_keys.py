@@ -76,7 +76,7 @@ def _group_by_builder(keyring: Keyring | None) -> dict[str, list[PublicKey]]:
 class WorkerResultSigner:
     """Signs a worker's results with its pool's signer, or else with a key of this machine.
 
-    The local key is used if the pool has no signer, or its signer is too old to sign results. No
+    The local key is used if the pool has no signer, or its signer refuses to sign results. No
     other machine trusts that key.
     """
 
@@ -109,7 +109,7 @@ class WorkerResultSigner:
         if self.pool_signer is None:
             return f"give it a signer with the key builder-{self.pool}.key"
         if self._signer is not self.pool_signer:
-            return f"upgrade its signer, and start the signer with --pool {self.pool}"
+            return f"start its signer with --pool {self.pool}"
         if self.public_key not in PoolResultKeys(self.settings)(self.pool):
             key_id = self.public_key.key_id
             return f"set {KEYRING_VARIABLE} to a keyring that has its signing key, {key_id}"

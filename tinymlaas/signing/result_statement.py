@@ -1,8 +1,8 @@
 """Defines what a worker signs for a stored result, and where the object holds that signature.
 
 The statement names the object's key and the SHA-256 of its content. Only the signature is stored,
-since a reader can derive the statement. It is the last member of a JSON object, which readers of
-earlier versions ignore. Other content is followed by the same bytes:
+since a reader can derive the statement. It is the last member of a JSON object, which other
+readers ignore. Other content is followed by the same bytes:
 
     ,"attestation":"<key id>:<DER signature in base64>"}
 """

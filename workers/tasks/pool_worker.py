@@ -307,7 +307,7 @@ class BaseWorker(ABC):
         pool_description = PoolDescription(
             pool=identity.pool, service=identity.service, description=identity.description
         )
-        with contextlib.suppress(SignatureRefused):  # it is too old to sign results
+        with contextlib.suppress(SignatureRefused):  # it was started without --pool
             self._description_signature = sign_description(pool_description, signer)
         self._description_key = signer.public_key
 

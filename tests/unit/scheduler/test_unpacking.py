@@ -70,7 +70,7 @@ def test_samples_named_zip_are_unpacked_before_any_build(name: str, first: str) 
     assert farm.list_kinds()[0] == first
 
 
-def test_the_index_of_samples_is_in_a_field_that_a_worker_of_0_6_refuses() -> None:
+def test_the_index_of_samples_has_a_field_of_its_own() -> None:
     farm = UnpackingFarm()
     index = Payload.of(b"file,class", "a", "takes.csv")
     farm.submit(request("a", "1", data=Payload.of(b"zipped", "a", "logs.zip"), index=index))

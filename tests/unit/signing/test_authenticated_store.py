@@ -128,8 +128,8 @@ def test_the_key_of_prepare_cannot_sign_a_module() -> None:
 
 
 @dataclass
-class EarlierSigner:
-    """Answers a result's statement as the signers of earlier versions do."""
+class RefusingSigner:
+    """Refuses to sign a result's statement."""
 
     public_key: PublicKey = SIGNER.public_key
 
@@ -139,7 +139,7 @@ class EarlierSigner:
 
 @pytest.mark.parametrize(
     ("signer", "step"),
-    [(None, "give it a signer"), (EarlierSigner(), "upgrade its signer"), (SIGNER, "KEYRING")],
+    [(None, "give it a signer"), (RefusingSigner(), "start its signer"), (SIGNER, "KEYRING")],
 )
 def test_a_worker_without_a_trusted_key_reuses_its_own_results_and_names_the_step(
     settings: Settings, signer: LocalSigner | None, step: str

@@ -27,8 +27,8 @@ class UnpackTask(Model):
         sensor: The columns and the rate of recordings.
         training: The training's settings, some of which say how to read recordings.
         index: The table that describes recordings.
-        data_index: The same for the role "data", for which a worker of 0.6 would ignore `index`.
-        must_understand: The fields that an older worker may not ignore.
+        data_index: The same for the role "data".
+        must_understand: The fields that a worker may not ignore.
     """
 
     file: ModelFile

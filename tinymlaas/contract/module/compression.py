@@ -70,7 +70,7 @@ class Loss(Model):
     """A compressed model's loss of quality on held-out `samples`, with a 95% confidence interval.
 
     The samples were used neither for fitting nor for choosing. The accuracies are known only with
-    labels. The loss is one metric of the `evaluation`, which older versions leave out.
+    labels. The loss is one metric of the `evaluation`.
 
     If the loss is that of a task's own `metric`, such as mAP, `measure` is the nearest of its kind.
     """

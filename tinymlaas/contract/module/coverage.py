@@ -143,13 +143,8 @@ class Coverage(Model):
         return tuple(dict.fromkeys((*([weak] if weakness else []), *self.remarks)))
 
     def to_member(self) -> bytes:
-        """Return this coverage as JSON, for the file `COVERAGE_PATH` in a module's archive.
-
-        Older versions ignore `unseen_classes`, so the warning about them is stored in `remarks`
-        too.
-        """
-        stored = self.model_copy(update={"remarks": self.notes}) if self.unseen_classes else self
-        return stored.model_dump_json().encode()
+        """Return this coverage as JSON, for the file `COVERAGE_PATH` in a module's archive."""
+        return self.model_dump_json().encode()
 
     def _describe_unseen_classes(self) -> tuple[str, str]:
         """Return which classes never won, and what the user can give to change that."""

@@ -20,7 +20,7 @@ def format_scales(
     """Format each tensor's (scale, zero point), as in ``0.1@-128->0.25@0``.
 
     The first `inputs` tensors stand before the arrow. The text is empty if no tensor has a scale.
-    The `steps` of the first input's axes follow a second arrow, where earlier versions do not read.
+    The `steps` of the first input's axes follow a second arrow.
     """
     if not any(scale for scale, _ in tensors):
         return ""

@@ -62,13 +62,12 @@ class Limits(Model):
     classified correctly. An unknown number fails its limit.
 
     `loss` is the most accuracy that may be lost against the given model, as a share. With it the
-    model is compressed if no other module meets the limits. Older schedulers refuse it.
+    model is compressed if no other module meets the limits.
 
     `metrics` limit single figures of the evaluation, such as the recall of one class. Without
-    `loss` or `accept_loss`, a candidate that quantising has damaged cannot win. Older schedulers
-    refuse `metrics` and `accept_loss`.
+    `loss` or `accept_loss`, a candidate that quantising has damaged cannot win.
 
-    `seconds` is the longest time of an inference on the board. Older schedulers refuse it.
+    `seconds` is the longest time of an inference on the board.
     """
 
     # The most flash.

@@ -34,7 +34,7 @@ def mark_defect(error: TinymlaasError, *, built_in: bool = False) -> tuple[str, 
 
 def has_own_defect(report: CandidateReport) -> bool:
     """Return whether a candidate of our compiler or adapters did not build, or was wrong."""
-    # Workers of earlier releases set only the first field.
+    # Earlier releases have stored only the first field.
     mark = "defect" if report.compiler == NATIVE else "built_in"
     return report.status is CandidateStatus.FAILED and any(
         mark in fields_of(reason) for reason in report.reasons

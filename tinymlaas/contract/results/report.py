@@ -113,8 +113,7 @@ class CandidateReport(CodedModel):
     `estimated_flash_bytes` and `estimated_ram_bytes` were predicted before compiling. `sandbox` is
     what the compiler ran in: ``bubblewrap``, or ``none`` if a user asked for that.
 
-    `reason_code` is the kind of its `reasons`. It is left out if they have none, and by older
-    versions.
+    `reason_code` is the kind of its `reasons`. It is left out if they have none.
 
     `built_digest` is the SHA-256 of the archive as it was built. The winner's `module_digest`
     differs from it if the job has added facts to its record. `finish_digest` is the action that
@@ -348,7 +347,7 @@ class CandidateReport(CodedModel):
 def to_json_output(value: Model) -> dict[str, Any]:
     """Return a report as ``--json`` and HTTP give it, adding verdicts that are not the status.
 
-    The other verdicts stay out, since released clients refuse them in a candidate.
+    Messages and records leave them out, since they follow from a candidate's other fields.
     """
     if isinstance(value, Comparison):
         return {"boards": {name: to_json_output(result) for name, result in value.boards.items()}}

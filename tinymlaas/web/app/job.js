@@ -84,7 +84,7 @@ function figures(report, board, training, doubts) {
 }
 
 function progress(job, race) {
-  if (job.chosen != null) return race.headline ?? "The model was compiled."; // an older scheduler may answer
+  if (job.chosen != null) return race.headline ?? "The model was compiled.";
   if (isFinal(job)) return "There is no module.";
   const causes = job.waits_for.filter((each) => !each.endsWith(WORKING));
   const parts = causes.map((each) => `waiting for ${each}`);
@@ -110,7 +110,7 @@ export function draw(job, race) {
   if (job.candidates_total) Object.assign($("progress"), { max: job.candidates_total, value: job.candidates_done });
   else if (percentDone != null) Object.assign($("progress"), { max: 100, value: percentDone });
   else $("progress").removeAttribute("value");
-  const doubts = race.doubts ?? [race.doubt ?? job.training?.doubt].filter(Boolean); // an older server may answer
+  const doubts = race.doubts ?? [race.doubt ?? job.training?.doubt].filter(Boolean);
   fill($("figures"), ...(chosen ? figures(chosen, board, job.training, doubts) : []));
   fill($("reasons"), ...job.reasons.map((line) => element("p", "", hint(line))));
   const skipped = job.codes?.find((each) => each.code === "did-not-race")?.text;

@@ -58,7 +58,7 @@ def _sign(
     tools: BuildTools,
 ) -> bytes:
     build_options = job.task.build_options()
-    # Released versions refuse a parameter that they do not know. The module's record has this one.
+    # Verifiers refuse a parameter that they do not know. The module's record has this one.
     build_options.pop("box_layout", None)
     parameters = ExternalParameters(
         model=job.source_digest,

@@ -272,5 +272,5 @@ def recheck_with_second(
 
 
 def _name_with_export(reference: str, export: ExportCheck) -> str:
-    """Return a manifest's text for its reference; released versions would refuse a new field."""
+    """Return a manifest's text for its reference, which also names the check of the export."""
     return f"{reference} (export: {export.text})"
