@@ -20,8 +20,9 @@ from compilers import best_of, racer
 
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.compiler_names import ALL
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.contract.results.report import CandidateStatus, Objective
+from tinymlaas.contract.results.report import CandidateStatus
 
 BOARD = "nucleo-l4r5zi"
 MODELS = {

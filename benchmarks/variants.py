@@ -26,8 +26,9 @@ from tests.fuzz.graphs.cases import drawn
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.module.variants import variants_to_estimate
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import NEAR
-from tinymlaas.contract.results.report import Objective, name_of
+from tinymlaas.contract.results.report import name_of
 from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.rules.waiting_variants import count_avoidable_waits, why_slower
 from tinymlaas.targets import catalog, speed

@@ -67,7 +67,7 @@ from typing import TypedDict
 from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.requests.options import ClassNames, FeatureKeys, ModelSource, Samples
 from tinymlaas.contract.requests.race import Race
-from tinymlaas.contract.results.report import Objective
+from tinymlaas.contract.requests.objective import Objective
 
 
 class Keywords(TypedDict, total=False):

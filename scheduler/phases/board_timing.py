@@ -29,8 +29,9 @@ from tinymlaas.contract.module.board_times import (
     MeasureTask,
     TimingOutcome,
 )
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import Race
-from tinymlaas.contract.results.report import CandidateStatus, Objective, name_of
+from tinymlaas.contract.results.report import CandidateStatus, name_of
 from tinymlaas.scheduler.effects import ReadBoardTimes
 from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.finishing import may_record_time, signing_work_items

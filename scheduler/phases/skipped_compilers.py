@@ -12,7 +12,8 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import ALL, AUTO, RACES
 from tinymlaas.contract.device import Fpu
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
-from tinymlaas.contract.results.report import Objective, candidate_name
+from tinymlaas.contract.requests.objective import Objective
+from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.scheduler.dispatch.pools import KnownPools
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of

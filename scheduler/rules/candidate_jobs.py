@@ -11,7 +11,8 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
-from tinymlaas.contract.results.report import CandidateReport, Objective
+from tinymlaas.contract.requests.objective import Objective
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.rules.board_options import fast_ram_options
 from tinymlaas.scheduler.rules.candidates import (
     OBJECTIVE_OPTION,

@@ -14,7 +14,8 @@ from tinymlaas.contract.codes import with_default_code
 from tinymlaas.contract.compiler_names import INTERFACE_OPTIONS, PACKED, RAM_LIMIT
 from tinymlaas.contract.errors import ReasonCode, Rejection, UsageError
 from tinymlaas.contract.module.compiler import CompilerDescription, ConditionalVariant
-from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
+from tinymlaas.contract.requests.objective import Objective
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.rules.board_options import fast_ram_options
 
 OBJECTIVE_OPTION = "objective"

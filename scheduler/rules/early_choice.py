@@ -9,7 +9,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from tinymlaas.contract.compiler_names import PACKED, RACES
-from tinymlaas.contract.results.report import CandidateReport, Objective
+from tinymlaas.contract.requests.objective import Objective
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.rules.plan import Plan
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 

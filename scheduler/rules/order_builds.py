@@ -26,7 +26,8 @@ from tinymlaas.contract.module.anomaly import AnomalyScore, find_reconstruction_
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.module.variants import needs_much_ram
 from tinymlaas.contract.names import symbol_prefix
-from tinymlaas.contract.results.report import CandidateReport, Objective
+from tinymlaas.contract.requests.objective import Objective
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.rules.board_options import board_build_options, board_options
 from tinymlaas.scheduler.rules.candidate_jobs import BuildSettings, make_candidate_jobs
 from tinymlaas.scheduler.rules.candidates import OBJECTIVE_OPTION

@@ -20,9 +20,10 @@ from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import objective_value
 from tinymlaas.contract.results.history import PastCandidateResult, PastVariantResults, RaceRecord
-from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 
 _UNUSABLE_COST = log(10)  # cost of a candidate that did not work, relative to the best
 _UNTRIED_COST = log(1.5)  # cost of a candidate that was never tried with a similar model

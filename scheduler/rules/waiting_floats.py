@@ -16,8 +16,9 @@ from __future__ import annotations
 
 from tinymlaas.contract.compiler_names import ALL
 from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import NEAR
-from tinymlaas.contract.results.report import Objective, candidate_name, name_of
+from tinymlaas.contract.results.report import candidate_name, name_of
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.work_items import candidate_of
 from tinymlaas.targets.cores import record_of

@@ -23,8 +23,9 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.module.variants import is_slow_to_simulate, variants_to_estimate
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import NEAR
-from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective, name_of
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, name_of
 from tinymlaas.scheduler.rules.early_choice import is_fallback
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.smaller_modules import crowded_memories, estimate_report

@@ -24,8 +24,9 @@ from tinymlaas.contract.fleets.devices import DeviceFacts
 from tinymlaas.contract.fleets.rollout_order import MAX_NAMED_CLASSES, RolloutPlan
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options, Samples
-from tinymlaas.contract.results.report import CandidateStatus, Objective
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.devices import images
 from tinymlaas.devices.management.fleet import with_class_names
 from tinymlaas.devices.management.rollout_images import Modules

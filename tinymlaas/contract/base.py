@@ -40,13 +40,6 @@ class Model(BaseModel):
         frozen=True, extra="forbid", protected_namespaces=(), defer_build=_CAN_DEFER
     )
 
-    def __setstate__(self, state: dict[Any, Any]) -> None:
-        """Unpickle; fields that the version which pickled it did not have get their defaults."""
-        super().__setstate__(state)
-        for name, field in type(self).model_fields.items():
-            if name not in vars(self) and not field.is_required():
-                vars(self)[name] = field.get_default(call_default_factory=True)
-
 
 def prebuild_validators(kind: type[Model] = Model) -> None:
     """Build the validators of all imported models now, so that forks need not build their own."""

@@ -125,9 +125,8 @@ def message_kinds_by_queue(names: Names) -> dict[str, QueueRole]:
 def default_pools(environment: Environment) -> tuple[str, ...]:
     """Return the pools to expect: those of the environment, or of the installed compilers.
 
-    Jobs for the pools in `FORMER_POOLS` also rely on our own compiler. So if the configured list
-    names one of them, the built-in pools ``native`` and ``prepare`` are added. Any other list, such
-    as that of a vendor's own farm, is left alone.
+    A configured list that names one of `FORMER_POOLS` also gets the built-in pools ``native`` and
+    ``prepare``. Any other list, such as that of a vendor's own farm, is left alone.
     """
     if (configured_pools := environment.pools) is not None:
         return (

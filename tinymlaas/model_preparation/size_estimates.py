@@ -16,8 +16,8 @@ from tinymlaas.contract.device import CapabilityClass, DeviceProfile
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.contract.results.report import Objective
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate, list_candidates
 from tinymlaas.scheduler.rules.compiler_choice import chosen_compilers

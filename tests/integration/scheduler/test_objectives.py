@@ -9,8 +9,9 @@ from onnx import helper
 
 from tests.integration.scheduler.services import service
 from tests.support.models.builders import float_onnx
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.contract.results.report import CandidateReport, Objective
+from tinymlaas.contract.results.report import CandidateReport
 
 SIZES = (8, 6, 4)
 

@@ -28,8 +28,9 @@ from tinymlaas.contract.job.client_messages import JobChanged, JobEnded, JobName
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.job_status import unfinished_job_status
 from tinymlaas.contract.module.compiler import Estimate, SitsOut
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import Limits, Race
-from tinymlaas.contract.results.report import CandidateReport, CompileResult, Objective
+from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.reports.summary import notes_to_show
 from tinymlaas.scheduler.rules.race_rules import make_compile_result

@@ -15,8 +15,9 @@ from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.module.abilities import Abilities
 from tinymlaas.contract.module.compiler import CompilerDescription, ConditionalVariant
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import Limits, Race
-from tinymlaas.contract.results.report import CandidateReport, Objective
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.race_rules import rank

@@ -15,7 +15,8 @@ from tinymlaas.contract.module.compiler import (
     ConditionalVariant,
     OperatorSupport,
 )
-from tinymlaas.contract.results.report import CandidateReport, Objective
+from tinymlaas.contract.requests.objective import Objective
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.rules.candidate_jobs import BuildSettings, make_candidate_jobs, make_job

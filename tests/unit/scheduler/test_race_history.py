@@ -4,8 +4,9 @@ from tests.support.scheduler.candidate_reports import FAILED, REJECTED, VERIFIED
 from tests.support.scheduler.facts import BOARD, compiler, inspection, summary
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.results.history import RaceRecord
-from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate

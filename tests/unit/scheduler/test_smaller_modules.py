@@ -4,8 +4,8 @@ import pytest
 
 from tests.support.scheduler.candidate_reports import VERIFIED, report
 from tinymlaas.contract.module.manifest import RegionUse
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import Limits
-from tinymlaas.contract.results.report import Objective
 from tinymlaas.scheduler.rules.candidates import list_candidates
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
 from tinymlaas.scheduler.rules.smaller_modules import smaller_module_notes

@@ -8,8 +8,9 @@ from tests.support.scheduler.races import notes, raced
 from tests.unit.scheduler.variants_farm import SAME, SLOWER, farm
 from tinymlaas.contract.module.manifest import RegionUse
 from tinymlaas.contract.module.timing import Work
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import Limits, Race
-from tinymlaas.contract.results.report import CandidateStatus, Objective
+from tinymlaas.contract.results.report import CandidateStatus
 
 # Half of the extra cycles, less 5,000, must exceed 2% of the first build's.
 TRACED = {"cycles": 1_000_000, "work": Work(cycles=900_000)}

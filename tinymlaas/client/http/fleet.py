@@ -28,8 +28,8 @@ from tinymlaas.contract.fleets.devices import (
 )
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import Command, RolloutList, RolloutStatus
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import SAMPLE_LIMITS, Options
-from tinymlaas.contract.results.report import Objective
 from tinymlaas.devices.management import firmware_file, fleet_keys
 from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
 from tinymlaas.devices.management.fleet import (

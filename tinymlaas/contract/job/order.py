@@ -54,11 +54,11 @@ from tinymlaas.contract.requests.combinations import (
     find_refusal,
     name_compiler_options,
 )
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import OPTIONS, list_given
 from tinymlaas.contract.requests.race import Race
 from tinymlaas.contract.requests.wire_options import OrderOptions
 from tinymlaas.contract.results.quantisation import Activations
-from tinymlaas.contract.results.report import Objective
 
 MAX_INLINE = 48 * 1024 - 1  # bytes of a file inside a message; larger ones are uploaded
 MAX_FILE_BYTES = 64 * 1024 * 1024  # limit for uploaded files

@@ -45,7 +45,6 @@ from tinymlaas.contract.module.timing import (
     WorstCase,
 )
 from tinymlaas.contract.module.training_report import TrainingReport
-from tinymlaas.contract.requests.objective import Objective as Objective  # noqa: PLC0414 - its former place
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.tensors import Quantization
 

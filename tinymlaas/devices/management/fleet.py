@@ -41,8 +41,8 @@ from tinymlaas.contract.fleets.rollout_status import (
     RolloutStatus,
 )
 from tinymlaas.contract.patterns import ROLLOUT
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import SAMPLE_LIMITS
-from tinymlaas.contract.results.report import Objective
 from tinymlaas.devices.management import firmware_file, fleet_history, fleet_keys, fleet_reports
 from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
 from tinymlaas.devices.management.fleet_devices import Devices

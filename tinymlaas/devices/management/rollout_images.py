@@ -18,6 +18,7 @@ from tinymlaas.contract.fleets.devices import DeviceFacts
 from tinymlaas.contract.fleets.rollout_order import (
     RolloutPlan,
 )
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import (
     WEIGHTS_LIMITS,
     ModelSource,
@@ -26,7 +27,6 @@ from tinymlaas.contract.requests.options import (
     flag,
     unalias,
 )
-from tinymlaas.contract.results.report import Objective
 from tinymlaas.module.image import Image
 from tinymlaas.signing.keys import Signer
 

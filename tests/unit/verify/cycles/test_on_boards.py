@@ -11,8 +11,8 @@ from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import Limits
-from tinymlaas.contract.results.report import Objective
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.rules.plan import CandidateRow
 from tinymlaas.scheduler.rules.race_rules import broken_limits, rank

@@ -5,7 +5,7 @@ from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
 from tinymlaas.contract.module.timing import FlashReads, Work
-from tinymlaas.contract.results.report import Objective
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
 from tinymlaas.targets import catalog, speed
 

@@ -30,7 +30,7 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Core, Mve
 from tinymlaas.contract.errors import ToolchainError, UnsupportedModel, UsageError
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
-from tinymlaas.contract.results.report import Objective
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.sandbox import job_files
 from tinymlaas.scheduler.rules.candidates import list_candidates
 from tinymlaas.toolchain.static_library import build_library
