@@ -84,17 +84,17 @@ def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = 
         ObjectDamaged: the store's bytes are not those the record names.
     """
     digest = module_digest(job)
-    envelope = _read_envelopes(read, job.tenant, digest, trust.trusted)
     try:
         archive = read(keys.tenant_copy(job.tenant, keys.module_archive(digest)))
     except ObjectNotFound:
         raise NoModule(
-            f"the module of job {job.job_id} is no longer in the store: submit it again"
+            f"the module of job {job.job_id} is no longer in the store: submit it with a new id"
         ) from None
     except ObjectDamaged:
         raise ObjectDamaged(
             f"the module of job {job.job_id} is damaged in the store: submit the job with a new id"
         ) from None
+    envelope = _read_envelopes(read, job.tenant, digest, trust.trusted)
     verified = verify_module(archive, envelope, trust.trusted, threshold=trust.threshold)
     name = verified.manifest.name
     if order is not None and symbol_prefix(order.name) == name:  # as for a module called `string`

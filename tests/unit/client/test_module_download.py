@@ -1,0 +1,21 @@
+"""What a client says of a module that it cannot download."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.storage.stored_modules import SIGNER, store_module, sweep_years_later
+from tinymlaas.client.jobs.module_download import load, trust_single_key
+from tinymlaas.contract.client_errors import NoModule
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.storage.memory import MemoryStore
+
+
+def test_a_module_that_is_gone_is_not_called_unsigned() -> None:
+    store = MemoryStore()
+    module = f"tenants/acme/modules/{store_module(store, 'net').digest}/module.zip"
+    job = JobStatus(job_id="net", tenant="acme", status=JobState.DONE, module=module)
+    sweep_years_later(store)
+    with pytest.raises(NoModule, match="module of job net is no longer in the store"):
+        load(store.get, job, trust_single_key(SIGNER.public_key.pem, job))
