@@ -6,26 +6,30 @@ incomplete.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from itertools import islice
+from collections.abc import Callable, Collection, Iterable
 from pathlib import Path
 from typing import Any, TypeVar
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
+from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.results.store_report import CopyReport
 from tinymlaas.storage import fleet_store, keys
+from tinymlaas.storage.bulk import BulkWork, is_large_size
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.paged_document import TRIES, BadDocument, PagedDocument
-from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore, StoreUnavailable
+from tinymlaas.storage.port import (
+    ObjectDamaged,
+    ObjectInfo,
+    ObjectNotFound,
+    ObjectStore,
+    StoreUnavailable,
+)
 from tinymlaas.system import files
 
 CHECKSUMS = "SHA256SUMS"  # as sha256sum writes it
-_AT_ONCE = 4  # objects that are in memory whole
-# Keys are handed to the threads in batches of this size.
-_BATCH = 1000
+_CONTENT_FOLDERS = ("blobs/", "modules/", keys.TENANTS, keys.FLEETS)
 
 T = TypeVar("T")
 
@@ -37,7 +41,12 @@ def check_new_folder(folder: Path) -> None:
 
 
 def back_up(
-    store: ObjectStore, name: str, folder: Path, *, allow_empty: bool = False
+    store: ObjectStore,
+    name: str,
+    folder: Path,
+    *,
+    allow_empty: bool = False,
+    progress: Progress | None = None,
 ) -> CopyReport:
     """Copy all objects of the store `name` into a new `folder`, leaving out damaged ones.
 
@@ -48,20 +57,25 @@ def back_up(
         StoreError: the store cannot be read, or the folder cannot be written.
     """
     check_new_folder(folder)
-    if not allow_empty and next(iter(store.list()), None) is None:
+    work = BulkWork("backup", progress)
+    listed = list(work.count("listed", store.list()))
+    if not allow_empty and not listed:
         raise UsageError(
             f"the store {name} is empty, so there is nothing to back up: for a farm, start it and "
             "load its operator.env; if this is the right store, add --allow-empty"
         )
-    all_keys = (info.key for info in store.list())
-    document_keys = [key for key in all_keys if not (_is_content(key) or keys.is_step_result(key))]
-    backup = _Backup(store, DirectoryStore(folder))
-    backup.copy(document_keys)
+    backup = _Backup(store, DirectoryStore(folder), work)
+    backup.copy_listed(
+        info for info in listed if not (_is_content(info.key) or keys.is_step_result(info.key))
+    )
     for tenant in fleet_store.list_tenants(store):
         for document in fleet_store.FleetStore(store, tenant).paged_documents():
             backup.copy_current_version(document)
     # Content is stored before the documents that name it, so this later listing has all of theirs.
-    backup.copy(info.key for info in store.list() if _is_content(info.key))
+    later_listing = (info for prefix in _CONTENT_FOLDERS for info in store.list(prefix))
+    backup.copy_listed(
+        info for info in work.count("listed", later_listing) if _is_content(info.key)
+    )
     lines = (f"{digest}  {key.path}\n" for key, digest in sorted(backup.digests.items()))
     try:
         files.replace(folder / CHECKSUMS, "".join(lines).encode(), folder)
@@ -76,7 +90,9 @@ def back_up(
     )
 
 
-def restore(store: ObjectStore, name: str, folder: Path) -> CopyReport:
+def restore(
+    store: ObjectStore, name: str, folder: Path, *, progress: Progress | None = None
+) -> CopyReport:
     """Check the backup in `folder`, then add its objects to the store `name`.
 
     Nothing is replaced or deleted, so it may be repeated. Objects that the store has with other
@@ -89,6 +105,11 @@ def restore(store: ObjectStore, name: str, folder: Path) -> CopyReport:
     """
     digests = _read_checksums(folder)
     backup = DirectoryStore(folder, read_only=True)
+    work = BulkWork("restore", progress)
+
+    def apply(verb: str, step: Callable[[Key], T], object_keys: Collection[Key]) -> dict[Key, T]:
+        # A backup does not list its sizes, so each object counts as large.
+        return dict(work.map(verb, step, object_keys, lambda _: True))
 
     def is_intact(key: Key) -> bool:
         try:
@@ -105,14 +126,16 @@ def restore(store: ObjectStore, name: str, folder: Path) -> CopyReport:
             return None
         return len(data)
 
-    if damaged := [key.path for key, intact in _map(is_intact, digests) if not intact]:
+    checks = apply("checked", is_intact, digests)
+    if damaged := [key.path for key, intact in checks.items() if not intact]:
         raise VerificationError(
             f"{len(damaged):,} of the backup's files are missing or changed, such as {damaged[0]}: "
             f"use another backup, or remove their lines from {folder / CHECKSUMS}"
         )
     # A running farm must not find a document before the content and pages that it names.
     referenced = {key for key in digests if _is_content(key) or key.path.endswith(".jsonl")}
-    sizes = dict(_map(write, referenced)) | dict(_map(write, digests.keys() - referenced))
+    sizes = apply("written", write, referenced)
+    sizes |= apply("written", write, digests.keys() - referenced)
     written = [size for size in sizes.values() if size is not None]
     return CopyReport(
         store=name,
@@ -126,19 +149,24 @@ def restore(store: ObjectStore, name: str, folder: Path) -> CopyReport:
 class _Backup:
     """Copies objects into a backup, each once, and remembers their digests."""
 
-    def __init__(self, source: ObjectStore, target: ObjectStore) -> None:
+    def __init__(self, source: ObjectStore, target: ObjectStore, work: BulkWork) -> None:
+        self._work = work
         self._source = source
         self._target = target
         self.digests: dict[Key, str] = {}
         self.damaged: set[str] = set()
         self.bytes = 0
 
-    def copy(self, object_keys: Iterable[Key]) -> bool:
+    def copy_listed(self, objects: Iterable[ObjectInfo]) -> None:
+        """Copy the `objects` that still exist."""
+        sizes = {info.key: info.size for info in objects}
+        self._copy_all(sizes, lambda key: is_large_size(sizes[key]))
+
+    def _copy_all(self, object_keys: Iterable[Key], is_large: Callable[[Key], bool]) -> bool:
         """Copy the objects with these keys; return False if one of them is gone."""
         is_complete = True
-        for key, digest_and_size in _map(
-            self._copy, (object_key for object_key in object_keys if object_key not in self.digests)
-        ):
+        uncopied = [key for key in object_keys if key not in self.digests]
+        for key, digest_and_size in self._work.map("copied", self._copy, uncopied, is_large):
             if digest_and_size is None:
                 is_complete = False
             else:
@@ -152,7 +180,8 @@ class _Backup:
             try:
                 version_keys = document.current_keys()
                 # If a page is missing from an unchanged version, it is lost: a retry cannot help.
-                if self.copy(version_keys) or version_keys == document.current_keys():
+                is_complete = self._copy_all(version_keys, lambda _: True)
+                if is_complete or version_keys == document.current_keys():
                     return
             except BadDocument:  # it was copied as it is
                 return
@@ -177,17 +206,6 @@ class _Backup:
 def _is_content(key: Key) -> bool:
     """Return whether `key` is content-addressed or a module's file. All else is a *document*."""
     return key.sha256 is not None or keys.module_of(key) is not None
-
-
-def _map(work: Callable[[Key], T], object_keys: Iterable[Key]) -> Iterator[tuple[Key, T]]:
-    """Yield each key with the result of `work` for it, computed on several threads.
-
-    The keys go in batches, since `pool.map` creates a future for every item at once.
-    """
-    rest = iter(object_keys)
-    with ThreadPoolExecutor(_AT_ONCE) as pool:
-        while batch := list(islice(rest, _BATCH)):
-            yield from zip(batch, pool.map(work, batch), strict=True)
 
 
 def _read_checksums(folder: Path) -> dict[Key, str]:

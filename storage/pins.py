@@ -27,6 +27,7 @@ from tinymlaas.contract.job.pins import MAX_PINS, Pin
 from tinymlaas.contract.patterns import LOCAL_TENANT
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
+from tinymlaas.storage.bulk import BulkWork
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import (
@@ -133,7 +134,10 @@ class PinStore:
 
 
 def find_pinned(
-    store: ObjectStore, stored_keys: Collection[Key], images: ImageModels | None = None
+    store: ObjectStore,
+    stored_keys: Collection[Key],
+    images: ImageModels | None = None,
+    work: BulkWork | None = None,
 ) -> set[Key]:
     """Return the files of modules and the job records in `stored_keys` that pins or rollouts keep.
 
@@ -162,12 +166,18 @@ def find_pinned(
     for key in stored_keys:
         if (copy := keys.module_of(key)) is not None:
             modules[copy].append(key)
+    pins_of = {copy: digests.get(_owner_of(store, copy) or "", set()) for copy in modules}
+    # A module's model is cached in `images` under the key of its first file.
+    unread = {
+        files[0]: files
+        for copy, files in modules.items()
+        if pins_of[copy] and copy.digest not in pins_of[copy] and files[0] not in images
+    }
+    images.update(
+        (work or BulkWork()).map("read", lambda key: read_model_digest(store, unread[key]), unread)
+    )
     for copy, files in modules.items():
-        pinned_digests = digests.get(_owner_of(store, copy) or "")
-        # A module's model is cached in `images` under the key of its first file.
-        if pinned_digests and copy.digest not in pinned_digests and files[0] not in images:
-            images[files[0]] = read_model_digest(store, files)
-        if pinned_digests and (copy.digest in pinned_digests or images[files[0]] in pinned_digests):
+        if copy.digest in pins_of[copy] or images.get(files[0]) in pins_of[copy]:
             pinned_keys.update(files)
     return {key for key in pinned_keys if key in stored_keys}
 

@@ -12,25 +12,33 @@ for a pool that has no worker; fleets, because a device may come online again af
 and rolled-out modules; usage; and webhooks, but not the records of their deliveries.
 A part of the history is as old as its jobs, whenever it was written.
 
-In the arguments, `ages` maps each key to the time of its last write, and an object is *recent* if
-that is not before `limit`. `images` caches which model each image or module is of. A *pin* is a
-tenant's request to keep a module, and an *envelope* is a module's signed provenance.
+An object is *recent* if its last write is not before `limit`. A *pin* is a tenant's request to keep
+a module, and an *envelope* is a module's signed provenance.
+
+A job may end at any moment, with a module that is about to be deleted. So both sides look again:
+a sweep lists the records after it has deleted, and a finisher looks for the module after it has
+written the record. At least one of them sees the other's change, and puts the module back.
 """
 
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from functools import partial
 from itertools import groupby
+from typing import NamedTuple, TypeVar
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import LOCAL_TENANT
+from tinymlaas.contract.progress import Progress
 from tinymlaas.storage import keys as layout
+from tinymlaas.storage.bulk import BulkWork, is_large_size
 from tinymlaas.storage.finished_work import read_input_digests
 from tinymlaas.storage.keys import (
     DELIVERIES,
@@ -44,7 +52,7 @@ from tinymlaas.storage.keys import (
     parse_segment_key,
 )
 from tinymlaas.storage.pins import ImageModels, find_pinned, find_pinned_now
-from tinymlaas.storage.port import AgedStore, BatchStore, ObjectNotFound
+from tinymlaas.storage.port import AgedStore, BatchStore, ObjectNotFound, ObjectUnusable
 
 MIN_RETENTION = timedelta(hours=1)  # longer than any job uses an object that it has found
 _DIGEST = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
@@ -52,8 +60,11 @@ _MODULES = "modules/"
 _QUANTISATIONS = "quantisations/"
 # Objects that are checked and then deleted together. A pin or a write in between comes too late.
 _BATCH = 250
+_LISTED_PER_DELETED = 4  # records that may be listed again for each object that is deleted
 _MAX_JOB_DURATION = timedelta(hours=6)  # the job of a younger upload may not have ended
 _UPLOAD = re.compile(rf"{TENANTS}[^/]+/blobs/")
+
+T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -67,12 +78,17 @@ class SweepResult:
 
 
 def sweep(
-    store: AgedStore, older_than: timedelta, now: datetime, *, dry_run: bool = False
+    store: AgedStore,
+    older_than: timedelta,
+    now: datetime,
+    *,
+    dry_run: bool = False,
+    progress: Progress | None = None,
 ) -> SweepResult:
     """Delete stored objects older than `older_than` that no kept object refers to.
 
-    Others may write meanwhile: an object that is rewritten during the sweep is kept. An interrupted
-    sweep leaves no object that refers to a deleted one.
+    Others may write meanwhile: an object that is rewritten during the sweep is kept, and so is the
+    module of a job that ends. An interrupted sweep leaves no old object that names a deleted one.
 
     Raises:
         UsageError: `older_than` is so short that a running job could lose what it has found.
@@ -81,21 +97,74 @@ def sweep(
     if older_than < MIN_RETENTION:
         raise UsageError("--older-than must be at least 1h, or running jobs could lose their files")
     limit = now - older_than
-    write_times: dict[Key, datetime] = {}
-    sizes: dict[Key, int] = {}
-    for info, written in store.list_dated():
-        write_times[info.key] = _retention_timestamp(info.key, written)
-        sizes[info.key] = info.size
-    images = ImageModels()
-    needed = _keys_to_keep(store, write_times, limit, now, images) | _latest_ledgers(write_times)
-    removed = _sort_referrers_first(write_times.keys() - needed)
+    inventory = _Inventory(store, BulkWork("gc", progress))
+    inventory.list_all()
+    listed = inventory.objects
+    needed = _keys_to_keep(inventory, limit, now) | _latest_ledgers(listed)
+    removed = _sort_referrers_first(listed.keys() - needed)
     if not dry_run:
-        removed = _remove_all(store, removed, limit, now, images)
-    gone = set(removed)
-    kept_sizes = [size for key, size in sizes.items() if key not in gone]
-    return SweepResult(
-        tuple(removed), sum(sizes[key] for key in removed), len(kept_sizes), sum(kept_sizes)
-    )
+        removed = _remove_all(inventory, removed, limit, now)
+    removed_bytes = sum(listed[key].size for key in removed)
+    kept_bytes = sum(version.size for version in listed.values()) - removed_bytes
+    return SweepResult(tuple(removed), removed_bytes, len(listed) - len(removed), kept_bytes)
+
+
+class _Version(NamedTuple):
+    """What a listing says of an object. If that is the same, the object is taken as unchanged."""
+
+    written: datetime
+    size: int
+
+
+class _Inventory:
+    """The objects of a store as they were last listed, and the digests in those that were read."""
+
+    def __init__(self, store: AgedStore, work: BulkWork) -> None:
+        self.store = store
+        self.work = work
+        self.objects: dict[Key, _Version] = {}
+        self.images = ImageModels()
+        self._digests: dict[Key, tuple[bytes, ...]] = {}
+        # Most digests are in many documents, so each is held once.
+        self._known_digests: dict[bytes, bytes] = {}
+
+    def list_all(self) -> None:
+        """Replace `objects` by a new listing."""
+        self.objects = dict(self._list(""))
+
+    def list_new_records(self) -> set[Key]:
+        """Add the job records that were written since the last listing, and return their keys."""
+        records = self._list(layout.JOBS)
+        new_records = {key: version for key, version in records if self.objects.get(key) != version}
+        self.objects.update(new_records)
+        return set(new_records)
+
+    def _list(self, prefix: str) -> Iterator[tuple[Key, _Version]]:
+        for info, written in self.work.count("listed", self.store.list_dated(prefix)):
+            version = _Version(_retention_timestamp(info.key, written), info.size)
+            if self.objects.get(info.key) != version:
+                self._digests.pop(info.key, None)
+            yield info.key, version
+
+    def read_all(
+        self, read: Callable[[AgedStore, Key], T], keys: Collection[Key]
+    ) -> Iterator[tuple[Key, T]]:
+        """Yield each of the listed `keys` with what `read` returns for it."""
+        return self.work.map(
+            "read",
+            partial(read, self.store),
+            keys,
+            lambda key: is_large_size(self.objects[key].size),
+        )
+
+    def read_digests(self, keys: Collection[Key]) -> dict[Key, tuple[bytes, ...]]:
+        """Return `digests_in` for each of `keys`, and read each version of an object only once."""
+        unread = [key for key in keys if key not in self._digests]
+        for key, digests in self.read_all(partial(digests_in, signed=False), unread):
+            self._digests[key] = tuple(
+                self._known_digests.setdefault(digest, digest) for digest in digests
+            )
+        return {key: self._digests[key] for key in keys}
 
 
 def _retention_timestamp(key: Key, written: datetime) -> datetime:
@@ -109,30 +178,31 @@ def _latest_ledgers(keys: Iterable[Key]) -> set[Key]:
     return set({key.path.rpartition("/")[0]: key for key in versions}.values())
 
 
-def _keys_to_keep(
-    store: AgedStore, ages: dict[Key, datetime], limit: datetime, now: datetime, images: ImageModels
-) -> set[Key]:
+def _keys_to_keep(inventory: _Inventory, limit: datetime, now: datetime) -> set[Key]:
     """Return the keys of recent, permanent and pinned objects, and of all that they need."""
-    permanent = {key for key in ages if key.path.startswith((FLEETS, POOLS, WEBHOOKS))}
-    recent = {key for key, written in ages.items() if written >= limit}
-    references = _ReferenceCollector(store, ages)
+    objects = inventory.objects
+    permanent = {key for key in objects if key.path.startswith((FLEETS, POOLS, WEBHOOKS))}
+    recent = {key for key, version in objects.items() if version.written >= limit}
+    references = _ReferenceCollector(inventory)
     references.follow(recent - permanent)
-    references.follow_pinned(find_pinned(store, ages, images))
+    references.follow_pinned(
+        find_pinned(inventory.store, objects, inventory.images, inventory.work)
+    )
     uploads_of_running_jobs = (
-        key for key in recent if _UPLOAD.match(key.path) and now - ages[key] < _MAX_JOB_DURATION
+        key
+        for key in recent
+        if _UPLOAD.match(key.path) and now - objects[key].written < _MAX_JOB_DURATION
     )
-    references.follow(
-        _find_derived_objects(store, ages, references.needed, uploads_of_running_jobs)
-    )
-    references.follow_origins(key for key in ages if key.path.startswith(_QUANTISATIONS))
+    references.follow(_find_derived_objects(inventory, references.needed, uploads_of_running_jobs))
+    references.follow_origins(key for key in objects if key.path.startswith(_QUANTISATIONS))
     return references.needed | recent | {key for key in permanent if not _is_webhook_delivery(key)}
 
 
 class _ReferenceCollector:
     """Collects the objects that others refer to, directly or indirectly, in `needed`."""
 
-    def __init__(self, store: AgedStore, stored_keys: Iterable[Key]) -> None:
-        self._store = store
+    def __init__(self, inventory: _Inventory) -> None:
+        self._inventory = inventory
         self.needed: set[Key] = set()
         # By the tenant whose pins keep them. Under None are those that are kept without a pin.
         self._visited: dict[str | None, set[Key]] = defaultdict(set)
@@ -140,7 +210,7 @@ class _ReferenceCollector:
         self.under: dict[bytes, set[Key]] = defaultdict(set)
         # The digests of the modules that have an envelope.
         self._signed: set[bytes] = set()
-        for key in stored_keys:
+        for key in inventory.objects:
             if layout.parse_pin_key(key) is None and not layout.is_step_result(key):
                 self.under[first_digest(key)].add(key)
             if layout.signer_of(key):
@@ -148,20 +218,24 @@ class _ReferenceCollector:
         self.under.pop(b"", None)  # keys without a digest are unrelated to each other
 
     def follow(self, roots: set[Key]) -> None:
-        """Add `roots` and all that they refer to."""
+        """Add `roots` and all that they refer to, also if they have changed since a former call."""
+        self._visited[None] -= roots
         self._visit(roots, None)
 
     def follow_pinned(self, roots: Iterable[Key]) -> None:
         """Add `roots` and what they refer to, but no object of another tenant than the root's."""
+        roots_by_tenant: dict[str, set[Key]] = defaultdict(set)
         for key in roots:
-            self._visit({key}, layout.tenant_of(key) or LOCAL_TENANT)
+            roots_by_tenant[layout.tenant_of(key) or LOCAL_TENANT].add(key)
+        for tenant, tenant_roots in roots_by_tenant.items():
+            self._visit(tenant_roots, tenant)
 
     def follow_origins(self, results: Iterable[Key]) -> None:
         """Add those `results` of quantisations and trainings that made a model which is needed."""
+        unvisited = [key for key in results if key not in self._visited[None]]
         output_blobs = {
-            key: set(map(layout.blob, _read_made_digests(self._store, key)))
-            for key in results
-            if key not in self._visited[None]
+            key: set(map(layout.blob, digests))
+            for key, digests in self._inventory.read_all(_read_made_digests, unvisited)
         }
         for tenant, visited in self._visited.items():
             # A training also needs the original's outputs, which another result has made.
@@ -172,26 +246,34 @@ class _ReferenceCollector:
                 visited.update(origins)
 
     def _visit(self, roots: set[Key], tenant: str | None) -> None:
-        """Add all that `roots` lead to. With a `tenant`, skip the objects of other tenants."""
+        """Add all that `roots` lead to. With a `tenant`, skip the objects of other tenants.
+
+        The search is breadth-first, so that the documents of each level are read at once.
+        """
         visited = self._visited[tenant]
-        todo = list(roots)
-        while todo:
-            key = todo.pop()
-            is_foreign = tenant is not None and layout.tenant_of(key) not in (None, tenant)
-            if is_foreign or key in visited or key in self._visited[None]:
-                continue
-            visited.add(key)
-            self.needed.add(key)
-            digests = digests_in(self._store, key, signed=first_digest(key) in self._signed)
-            if tenant is not None and key.path.startswith(layout.JOBS):
-                # A job's id may look like a digest, but refers to nothing.
-                digests.discard(layout.parse_job_key(key)[1].encode())
-            for digest in digests:
-                todo += self.under.get(digest, set()) - visited
+        level = roots
+        while level := {key for key in level if self._is_unvisited(key, tenant)}:
+            visited |= level
+            self.needed |= level
+            digests = set(map(first_digest, level))
+            documents = [
+                key for key in level if _is_searched(key, signed=first_digest(key) in self._signed)
+            ]
+            for key, named_digests in self._inventory.read_digests(documents).items():
+                job_id = None
+                if tenant is not None and key.path.startswith(layout.JOBS):
+                    # A job's id may look like a digest, but refers to nothing.
+                    job_id = layout.parse_job_key(key)[1].encode()
+                digests.update(digest for digest in named_digests if digest != job_id)
+            level = {key for digest in digests for key in self.under.get(digest, ())}
+
+    def _is_unvisited(self, key: Key, tenant: str | None) -> bool:
+        is_foreign = tenant is not None and layout.tenant_of(key) not in (None, tenant)
+        return not (is_foreign or key in self._visited[tenant] or key in self._visited[None])
 
 
 def _find_derived_objects(
-    store: AgedStore, stored_keys: Collection[Key], needed: set[Key], uploads: Iterable[Key]
+    inventory: _Inventory, needed: set[Key], uploads: Iterable[Key]
 ) -> set[Key]:
     """Return the quantisations of the `uploads`, and the modules built from either.
 
@@ -202,20 +284,21 @@ def _find_derived_objects(
         return set()
     quantisations = set()
     models = set(sources)
-    for key in stored_keys:
-        if key.path.startswith(_QUANTISATIONS):
-            mentioned_digests = digests_in(store, key, signed=False)
-            if mentioned_digests & sources:
-                quantisations.add(key)
-                models |= mentioned_digests
-    files = [key for key in stored_keys if key.path.startswith(_MODULES) and key not in needed]
+    results = [key for key in inventory.objects if key.path.startswith(_QUANTISATIONS)]
+    for key, mentioned_digests in inventory.read_digests(results).items():
+        if not sources.isdisjoint(mentioned_digests):
+            quantisations.add(key)
+            models.update(mentioned_digests)
+    files = [
+        key for key in inventory.objects if key.path.startswith(_MODULES) and key not in needed
+    ]
     envelopes = [key for key in files if layout.signer_of(key)]
     signed = set(map(first_digest, envelopes))
     # These modules have not yet won against their job's other candidates.
     unsigned = [key for key in files if first_digest(key) not in signed]
-    module_files = (*envelopes, *unsigned)
+    module_digests = inventory.read_digests([*envelopes, *unsigned])
     return quantisations | {
-        key for key in module_files if digests_in(store, key, signed=False) & models
+        key for key, digests in module_digests.items() if not models.isdisjoint(digests)
     }
 
 
@@ -246,17 +329,22 @@ def _is_webhook_delivery(key: Key) -> bool:
     return key.path.startswith(WEBHOOKS) and DELIVERIES in key.path
 
 
-def digests_in(store: AgedStore, key: Key, *, signed: bool) -> set[bytes]:
-    """Return the digest in `key`, and the digests that its object contains.
+def _is_searched(key: Key, *, signed: bool) -> bool:
+    """Return whether the object under `key` may keep others alive.
 
     Blobs are not searched, as they are not documents. Nor is a `signed` module: its provenance has
     the same references and is far smaller.
     """
-    digests = {first_digest(key)}
     # The job history, usage records and results of steps keep nothing else alive.
     if parse_segment_key(key) is not None or ledger_number(key) or layout.is_step_result(key):
-        return digests
-    if key.sha256 is not None and (signed or not key.path.startswith(_MODULES)):
+        return False
+    return key.sha256 is None or (not signed and key.path.startswith(_MODULES))
+
+
+def digests_in(store: AgedStore, key: Key, *, signed: bool) -> set[bytes]:
+    """Return the digest in `key`, and those that its object contains; see `_is_searched`."""
+    digests = {first_digest(key)}
+    if not _is_searched(key, signed=signed):
         return digests
     try:
         data = store.get(key)
@@ -276,6 +364,8 @@ def first_digest(key: Key) -> bytes:
 
 def _envelope_payload(data: bytes) -> bytes:
     """Return the decoded payload of a DSSE envelope; empty if `data` is not one."""
+    if b'"payload"' not in data:  # saves parsing each record
+        return b""
     try:
         return base64.b64decode(json.loads(data)["payload"])
     except (ValueError, KeyError, TypeError):
@@ -292,35 +382,89 @@ def _deletion_order(key: Key) -> int:
 
 
 def _remove_all(
-    store: AgedStore, keys: list[Key], limit: datetime, now: datetime, images: ImageModels
+    inventory: _Inventory, keys: list[Key], limit: datetime, now: datetime
 ) -> list[Key]:
     """Remove outcomes and records, check the references again, then remove modules and content.
 
-    No new job can find a removed outcome. A job that found one just before has ended by then, and
-    still needs its module. A module that is pinned or rolled out even later is kept too.
+    No new job can find a removed outcome. A job that has found one before still needs its module.
     """
-    records = (key for key in keys if not _deletion_order(key))
-    gone = {key for batch in _still_old(store, records, limit) for key in _delete(store, batch)}
+    store = inventory.store
+    records = [key for key in keys if not _deletion_order(key)]
+    gone: set[Key] = set()
+    for batch in _still_old(store, records, limit):
+        gone.update(_delete(store, batch))
+        inventory.work.report("removed", len(gone), len(keys))
     if content := set(filter(_deletion_order, keys)):
-        ages = {info.key: written for info, written in store.list_dated()}
-        content -= _keys_to_keep(store, ages, limit, now, images)
-        # This collects what the pins keep that are added while the modules are being deleted.
-        late_references = _ReferenceCollector(store, ages)
-        for batch in _still_old(store, filter(module_of, content), limit):
-            late_references.follow_pinned(find_pinned_now(store, batch, images))
-            gone.update(_delete(store, [key for key in batch if key not in late_references.needed]))
-        files = (key for key in content - late_references.needed if not module_of(key))
-        for batch in _still_old(store, files, limit):
-            gone.update(_delete(store, batch))
+        inventory.list_all()
+        content &= inventory.objects.keys() - _keys_to_keep(inventory, limit, now)
+        remover = _ContentRemover(inventory, gone, len(keys))
+        copies = {key for key in content if module_of(key) and layout.tenant_of(key)}
+        shared_modules = set(filter(module_of, content)) - copies
+        # Tenants' copies go first: only they can be pinned, and a shared module can restore them.
+        for part in (copies, shared_modules, content - copies - shared_modules):
+            remover.remove(_still_old(store, part, limit))
     return [key for key in keys if key in gone]
+
+
+class _ContentRemover:
+    """Deletes content, except what the pins and the jobs need that are added meanwhile."""
+
+    def __init__(self, inventory: _Inventory, gone: set[Key], total: int) -> None:
+        """Add the deleted keys to `gone`, which will have up to `total`."""
+        self._inventory = inventory
+        self._store = inventory.store
+        self._gone = gone
+        self._total = total
+        self._late_references = _ReferenceCollector(inventory)
+        self._record_count = sum(key.path.startswith(layout.JOBS) for key in inventory.objects)
+        self._has_listed_records = False
+
+    def remove(self, batches: Iterable[list[Key]]) -> None:
+        """Delete the `batches`, and look for new records in between and afterwards."""
+        unchecked_count = 0  # of the objects that were deleted since the last look
+        for batch in batches:
+            is_due = unchecked_count * _LISTED_PER_DELETED > self._record_count
+            if is_due or not self._has_listed_records:
+                self._follow_new_records()
+                unchecked_count = 0
+            module_files = list(filter(module_of, batch))
+            pinned = find_pinned_now(self._store, module_files, self._inventory.images)
+            self._late_references.follow_pinned(pinned)
+            unneeded = [key for key in batch if key not in self._late_references.needed]
+            self._gone.update(_delete(self._store, unneeded))
+            unchecked_count += len(unneeded)
+            self._inventory.work.report("removed", len(self._gone), self._total)
+        if unchecked_count:
+            self._follow_new_records()
+
+    def _follow_new_records(self) -> None:
+        """Keep what the jobs need that have just ended, and put their deleted modules back."""
+        self._has_listed_records = True
+        records = self._inventory.list_new_records()
+        for record, digests in self._inventory.read_digests(records).items():
+            named = (
+                key for digest in digests for key in self._late_references.under.get(digest, ())
+            )
+            tenant = layout.tenant_of(record)
+            lost_files = {key for key in named if key in self._gone and module_of(key)}
+            # The archive comes last, since a copy counts as complete once it has that.
+            for key in sorted(lost_files, key=lambda key: key.path.endswith(".zip")):
+                if layout.tenant_of(key) == tenant:
+                    self._restore_copy(key)
+        self._late_references.follow(records)
+
+    def _restore_copy(self, key: Key) -> None:
+        shared_key = Key(key.path.removeprefix(f"{TENANTS}{layout.tenant_of(key)}/"))
+        with contextlib.suppress(ObjectUnusable):
+            self._store.overwrite(key, self._store.get(shared_key))
+            self._gone.remove(key)
 
 
 def _still_old(store: AgedStore, keys: Iterable[Key], limit: datetime) -> Iterator[list[Key]]:
     """Yield in batches those `keys` that have not been rewritten meanwhile.
 
     A new listing gives their ages, and a batch is yielded soon after its first key was listed, so
-    that the ages are current. The files of a module are in one batch. Tenants' copies go first:
-    only they can be pinned.
+    that the ages are current. The files of a module are in one batch.
     """
     candidates = set(keys)
     size = _BATCH if isinstance(store, BatchStore) else 1

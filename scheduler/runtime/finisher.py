@@ -158,14 +158,16 @@ class StoreWriter:
             with contextlib.suppress(ObjectUnusable):
                 log = read_at_most(self._store, keys.blob(work.log), MAX_TRUSTED_BYTES)
                 self._store.put(keys.tenant_log(work.tenant, work.log), log)
-        sizes = {}
-        if work.module is not None:
-            try:
-                sizes = self._memory.run(functools.partial(self._deliver_module, work, work.module))
-            except ObjectUnusable as error:
-                report_unusable(error)
-                # A job that has ended before keeps its result, whatever has become of its module.
-                return Receipt(lost=str(error), record=self._read_record(work.tenant, work.job_id))
+        if work.module is None:
+            return self._store_record(work, {})
+        try:
+            return self._memory.run(functools.partial(self._deliver_module, work, work.module))
+        except ObjectUnusable as error:
+            report_unusable(error)
+            # A job that has ended before keeps its result, whatever has become of its module.
+            return Receipt(lost=str(error), record=self._read_record(work.tenant, work.job_id))
+
+    def _store_record(self, work: StoreResult, sizes: dict[str, int]) -> Receipt:
         if self._store.put_if_absent(keys.job_result(work.tenant, work.job_id), work.record):
             return Receipt(sizes=sizes, written=True)
         return Receipt(sizes=sizes, record=self._read_record(work.tenant, work.job_id))
@@ -176,10 +178,10 @@ class StoreWriter:
         except ObjectNotFound:
             return None
 
-    def _deliver_module(self, work: StoreResult, digest: str, read: Read) -> dict[str, int]:
+    def _deliver_module(self, work: StoreResult, digest: str, read: Read) -> Receipt:
         """Copy a module's archive, image and signatures to the tenant, unless it has them intact.
 
-        The result maps the path of the tenant's archive to its size in bytes.
+        Then store the job's record. The receipt has the size of the tenant's archive.
 
         Raises:
             ObjectUnusable: the archive, its image or every envelope cannot be used.
@@ -190,13 +192,22 @@ class StoreWriter:
         files = self._find_whole_module(tenant_copy, envelopes, read) if work.was_stored else None
         if files is None:
             files = self._read_module(keys.ModuleCopy(None, digest), envelopes, read)
-            copies = {
-                tenant_copy.key_for(key): data for key, data in files.items() if key != archive
-            }
-            list(self._threads.map(self._store.overwrite, copies.keys(), copies.values()))
-            # Last, so that a copy is complete once it has the archive.
-            self._store.overwrite(tenant_copy.key_for(archive), files[archive])
-        return {tenant_copy.key_for(archive).path: len(files[archive])}
+            self._write_copy(tenant_copy, files)
+        receipt = self._store_record(work, {tenant_copy.key_for(archive).path: len(files[archive])})
+        # Until the record was there, `store gc` may have taken an old copy for unused. It deletes
+        # the envelopes in one request, and the image with the archive in the next.
+        checked_keys = map(tenant_copy.key_for, (*filter(keys.signer_of, files), archive))
+        if not all(self._threads.map(self._store.head, checked_keys)):
+            self._write_copy(tenant_copy, files)
+        return receipt
+
+    def _write_copy(self, copy: keys.ModuleCopy, files: dict[keys.Key, bytes]) -> None:
+        """Write the `files` of a module, which are given by their shared keys."""
+        archive = keys.module_archive(copy.digest)
+        others = {copy.key_for(key): data for key, data in files.items() if key != archive}
+        list(self._threads.map(self._store.overwrite, others.keys(), others.values()))
+        # Last, so that a copy is complete once it has the archive.
+        self._store.overwrite(copy.key_for(archive), files[archive])
 
     def _find_whole_module(
         self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key], read: Read

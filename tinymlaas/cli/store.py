@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from tinymlaas.client.http.pins import HttpPins
     from tinymlaas.client.pins import Pins
     from tinymlaas.contract.job.pins import Pin
+    from tinymlaas.contract.progress import Progress
     from tinymlaas.contract.results.store_report import CopyReport, StoreReport
     from tinymlaas.storage.port import AgedStore
     from tinymlaas.storage.s3 import S3Store
@@ -60,7 +61,8 @@ def gc(
 
     output = Output(as_json)
     age = quantities.parse(quantities.parse_age, older_than, "--older-than")
-    report = collect_garbage(age, dry_run=dry_run, local=local)
+    with output.progress() as progress:
+        report = collect_garbage(age, dry_run=dry_run, local=local, progress=progress)
     if as_json:
         output.json(report)
         return
@@ -162,7 +164,9 @@ def backup(
     from tinymlaas.storage.backup import back_up
 
     output = Output(as_json)
-    report = back_up(*open_store(local), folder, allow_empty=allow_empty)
+    opened, name = open_store(local)
+    with output.progress() as progress:
+        report = back_up(opened, name, folder, allow_empty=allow_empty, progress=progress)
     _show_copy_report(output, report, "backed up", as_json)
     output.reasons("error", (f"{key} is damaged, and was left out" for key in report.skipped))
     if report.skipped:
@@ -179,7 +183,9 @@ def restore(
     from tinymlaas.storage.backup import restore as restore_backup
 
     output = Output(as_json)
-    report = restore_backup(*open_store(local), folder)
+    opened, name = open_store(local)
+    with output.progress() as progress:
+        report = restore_backup(opened, name, folder, progress=progress)
     _show_copy_report(output, report, "restored", as_json)
     output.notices(
         f"{key} was not restored: the store already has it with different content"
@@ -294,6 +300,7 @@ def collect_garbage(
     dry_run: bool = False,
     local: bool = False,
     environment: Mapping[str, str] = os.environ,
+    progress: Progress | None = None,
 ) -> StoreReport:
     """Remove stored objects that are older than `older_than` and that no kept object refers to.
 
@@ -309,7 +316,7 @@ def collect_garbage(
 
     now = datetime.now(UTC)
     (opened, name) = open_store(local, environment)
-    sweep_report = sweep(opened, older_than, now, dry_run=dry_run)
+    sweep_report = sweep(opened, older_than, now, dry_run=dry_run, progress=progress)
     aborted = 0
     if isinstance(opened, S3Store) and not dry_run:
         aborted = opened.abort_uploads(now - older_than)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import itertools
+import threading
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, timedelta
+from functools import partial
 
 import pytest
 
@@ -11,6 +14,8 @@ from tests.support.storage.stored_modules import Stored, keys_in, store_module, 
 from tests.unit.storage.derived_records import Derived
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
+from tinymlaas.scheduler.runtime.finisher import StoreWriter
+from tinymlaas.scheduler.runtime.finisher_work import StoreResult
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.storage.keys import Key
@@ -207,3 +212,93 @@ def test_sweep_keeps_content_that_is_written_again_after_the_last_check_of_refer
     store.put(ARCHIVE, b"zip")
     assert sweep(store, timedelta(days=1), later).removed == (ARCHIVE,)
     assert keys_in(store) == {LOG}
+
+
+class Interrupted(MemoryStore):
+    """Calls `interruption` once, before the request with the number `moment`."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.requests = itertools.count()
+        self.moment = -1
+        self.interruption: Callable[[], object] = lambda: None
+
+    def count_request(self) -> None:
+        if next(self.requests) == self.moment:
+            self.interruption()
+
+    def get(self, key: Key) -> bytes:
+        self.count_request()
+        return super().get(key)
+
+    def put_if_absent(self, key: Key, data: bytes) -> bool:
+        self.count_request()
+        return super().put_if_absent(key, data)
+
+    def overwrite(self, key: Key, data: bytes) -> None:
+        self.count_request()
+        super().overwrite(key, data)
+
+    def list(self, prefix: str = "") -> Iterator[ObjectInfo]:
+        self.count_request()
+        return super().list(prefix)
+
+    def delete(self, key: Key) -> bool:
+        self.count_request()
+        return super().delete(key)
+
+
+@pytest.mark.parametrize("was_stored", [True, False])
+@pytest.mark.parametrize("is_pinned_by_another", [True, False])
+@pytest.mark.parametrize("interrupted", ["sweep", "job"])
+def test_a_job_that_is_done_has_its_module_whenever_a_sweep_runs(
+    interrupted: str, is_pinned_by_another: bool, was_stored: bool
+) -> None:
+    template = MemoryStore()
+    module = store_module(template, "net", "a")
+    for key in filter(keys.module_of, module.evidence):
+        if is_pinned_by_another and not keys.tenant_of(key):
+            template.overwrite(keys.tenant_copy("b", key), template.get(key))
+            PinStore(template, "b").add(module.digest, None, "")
+    copy = {key for key in module.evidence if keys.tenant_of(key) == "a"}
+    record = b'{"module": "%s"}' % module.digest.encode()
+    work = StoreResult(
+        tenant="a", job_id="new", record=record, module=module.digest, was_stored=was_stored
+    )
+    done_count = 0
+    for moment in itertools.count():
+        store = Interrupted()
+        store._objects = template._objects.copy()
+        store._written = dict.fromkeys(store._objects, datetime.now(UTC) - timedelta(days=40))
+        steps = {
+            "sweep": partial(sweep, store, timedelta(days=30), datetime.now(UTC)),
+            "job": partial(StoreWriter(store, lambda *_: sha256(b"image")).perform, work),
+        }
+        first_step = steps.pop(interrupted)
+        (store.interruption,) = steps.values()
+        store.moment = moment
+        first_step()
+        if next(store.requests) <= moment:
+            break
+        store.moment = -1
+        if keys.job_result("a", "new") in keys_in(store):
+            done_count += 1
+            assert copy <= keys_in(store), f"before request {moment}"
+    assert done_count > 0
+
+
+def test_sweep_reads_documents_at_once_and_each_only_once() -> None:
+    class Gathering(Counting):
+        barrier = threading.Barrier(20, timeout=30)
+
+        def get(self, key: Key) -> bytes:
+            self.barrier.wait()
+            return super().get(key)
+
+    store = Gathering()
+    for number in range(40):
+        store.put_if_absent(keys.job_result("a", str(number)), b"{}")
+    store.put(LOG, b"log")
+    store._written[LOG] -= timedelta(days=9)
+    assert sweep(store, timedelta(days=1), datetime.now(UTC)).removed == (LOG,)
+    assert len(store.read) == 40
