@@ -14,6 +14,7 @@ import typer
 from tinymlaas import settings
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quantities import refuse_ambiguous_share
 
 if TYPE_CHECKING:
     from tinymlaas.client import Client
@@ -100,3 +101,17 @@ def parse_share(text: str, option: str) -> float:
     raise UsageError(
         f"{option} {shlex.quote(text[:40])} is not a share: write 0% to 100%, as in 2%"
     )
+
+
+def parse_small_share(text: str, option: str) -> float:
+    """Parse a limit that is usually a few percent, as `parse_share` does.
+
+    Raises:
+        UsageError: the text is no share, or is ambiguous, as ``0.5`` is.
+    """
+    share = parse_share(text, option)
+    try:
+        refuse_ambiguous_share(text)
+    except ValueError as error:
+        raise UsageError(f"{option} {text.strip()[:40]}: {error}") from None
+    return share

@@ -149,7 +149,6 @@ _RULES: Mapping[str, Sequence[Rule]] = {
     "devices import": (LastValueWinsRule("--label"),),
     "devices simulate": (LastValueWinsRule("--label"), PercentSignRule("--loss", check_percent)),
     "rollout start": (
-        PercentSignRule("--stop-at", check_percent),
         PercentSignRule("--done-at", extra_percent_warnings),
         LastValueWinsRule("--worse"),
         _warn_about_worse_option,

@@ -17,6 +17,7 @@ from tinymlaas.cli.fleet_options import (
     ToOption,
     open_fleet,
     parse_share,
+    parse_small_share,
     split_pairs,
 )
 from tinymlaas.cli.options import job_options, with_class_names
@@ -203,7 +204,7 @@ def start(
     plan = RolloutPlan(
         to=split_pairs(to, "--to"),
         groups=_parse_group_sizes(canary, then),
-        stop_at=parse_share(stop_at, "--stop-at"),
+        stop_at=parse_small_share(stop_at, "--stop-at"),
         timeout=parse(parse_positive_seconds, timeout, "--timeout"),
         at_once=at_once,
         soak=parse(parse_seconds, soak, "--soak"),

@@ -186,6 +186,10 @@ def parse_count(value: object, maximum: int) -> int:
     return int(text if text.lstrip("+").isdecimal() else number)  # a float has only 53 bits
 
 
+AMBIGUOUS_SHARE = 0.25
+"""A maximum of this or more hardly limits anything, so a % sign may have been left out."""
+
+
 def parse_share(value: object) -> float:
     """Parse a fraction or percentage, such as ``0.02``, ``2%`` or ``2,0 %``, into a fraction."""
     text = str(value)
@@ -193,6 +197,17 @@ def parse_share(value: object) -> float:
     if "%" not in text:
         return _parse_with_unit(text, {"": 1}, advice)
     return round(_parse_with_unit(text.replace(",", ".").rstrip("% "), {"": 1}, advice) / 100, 12)
+
+
+def refuse_ambiguous_share(value: object) -> None:
+    """Raise ValueError for a text such as ``0.5`` as a limit that is usually a few percent.
+
+    A number in a program is always a fraction.
+    """
+    if isinstance(value, str) and "%" not in value:
+        number = parse_share(value.replace(",", "."))
+        if AMBIGUOUS_SHARE <= number < 1:
+            raise ValueError(f"that is ambiguous: write {number:g}% or {100 * number:g}%")
 
 
 def on_off(value: object) -> bool:

@@ -41,12 +41,10 @@ def no_farm(monkeypatch):
         ("devices add d --label 'a=1 b=2' --label a=3", "--label sets a twice"),
         ("farm up --pool tvm=1 --pool tvm=2", "--pool sets tvm twice"),
         (f"{COMPILE} --max-error 2", "--max-error 2 is read as 200%; if you mean 2%, write"),
-        ("compress m --max-loss 0.5", "--max-loss 0.5 is read as 50%; if you mean 0.5%"),
         (f"{COMPILE} --min-accuracy 0.95%", "--min-accuracy 0.95% asks for almost nothing"),
         ("quantize m --calibration c --limit error=1", "--limit error=1 is read as 100%"),
         (f"{COMPILE} --limit recall:a=0.9%", "--limit recall:a=0.9% asks for almost nothing"),
         ("detect m.zip r --limit misses=1", "--limit misses=1 is read as 100%"),
-        ("rollout start m --stop-at 0,5", "--stop-at 0.5 is read as 50%"),
         ("rollout start m --worse 'time=20 % errors=0.5'", "--worse errors=0.5 is read as 50%"),
     ],
 )
@@ -69,7 +67,10 @@ def test_doubtful_option_gets_one_warning(line, warning, capsys):
         f"{COMPILE} --name --board",
         "detect m.zip r --model m -o t.zip --limit false-accepts=1 --limit delay=1",
         "rollout start m --stop-at 50% --worse 'time=50 %'",
+        f"{COMPILE} --int8-weights --accept-loss",
         # The command itself refuses these.
+        "compress m --max-loss 0.5",
+        "rollout start m --stop-at 0,5",
         f"{COMPILE} --max-loss 1 --min-accuracy 95 --max-error much --limit error=2",
     ],
 )

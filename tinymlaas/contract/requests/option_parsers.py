@@ -19,6 +19,7 @@ from tinymlaas.contract.patterns import (
 from tinymlaas.contract.quantities import (
     parse_count,
     parse_share,
+    refuse_ambiguous_share,
 )
 from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.requests.objective import Objective
@@ -61,9 +62,10 @@ def parse_accuracy(value: object) -> float:
 
 
 def parse_accuracy_loss(value: object) -> float:
-    """Return a loss of accuracy such as ``1%`` as 0.01. Raises ValueError for 100% or more."""
+    """Return a loss of accuracy such as ``1%`` as 0.01. Raises ValueError for 100% or ``0.5``."""
     if (number := parse_share(value)) >= 1:
         raise ValueError("write less than 1 or 100%: one point of accuracy is 0.01 or 1%")
+    refuse_ambiguous_share(value)
     return number
 
 

@@ -9,11 +9,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from tinymlaas.contract.quantities import on_off, parse_share
+from tinymlaas.contract.quantities import AMBIGUOUS_SHARE, on_off, parse_share
 
-# A maximum that is typed as 0.25 or more hardly limits anything, so a % sign was probably left out.
-_SUSPECT_MAXIMUM = 0.25
-# A minimum of 1% or less does not either: there a % sign was probably added to a fraction.
+# A minimum of 1% or less hardly limits anything, so a % sign was probably added to a fraction.
 _SUSPECT_MINIMUM = 0.01
 _MAXIMUM_METRICS = ("disagreement", "error", "false-alarms", "misses")
 _MINIMUM_METRICS = ("accuracy", "recall", "precision", "auc")
@@ -33,7 +31,11 @@ def check_job(raw_options: Mapping[str, Any]) -> Iterator[str]:
         reason = "without --calibration, because the model is not quantised"
         if str(raw_options.get("activations")) == "int16x8":
             yield no_effect_warning("--activations", reason)
-        if _is_enabled(raw_options.get("accept_loss")):
+        # These may lose accuracy without a calibration too.
+        has_other_loss = any(
+            _is_given(raw_options.get(name)) for name in ("int8_weights", "features")
+        )
+        if _is_enabled(raw_options.get("accept_loss")) and not has_other_loss:
             yield no_effect_warning("--accept-loss", reason)
     has_names = _is_given(raw_options.get("classes")) or _is_given(raw_options.get("labels"))
     if _is_given(raw_options.get("classes_encoding")) and not has_names:
@@ -41,7 +43,6 @@ def check_job(raw_options: Mapping[str, Any]) -> Iterator[str]:
     yield from check_percent(
         "--max-error ", raw_options.get("max_error"), refused_from=float("inf")
     )
-    yield from check_percent("--max-loss ", raw_options.get("max_loss"))
     yield from extra_percent_warnings("--min-accuracy ", raw_options.get("min_accuracy"))
     yield from metric_limit_warnings(raw_options.get("limits"))
 
@@ -81,7 +82,7 @@ def check_percent(prefix: str, value: object, *, refused_from: float = 1.0) -> I
     A number in a program is usually meant as a fraction, so it is questioned only from 1 up.
     """
     number = _try_parse_fraction(value)
-    suspect = _SUSPECT_MAXIMUM if isinstance(value, str) else 1.0
+    suspect = AMBIGUOUS_SHARE if isinstance(value, str) else 1.0
     if number is not None and "%" not in str(value) and suspect <= number < refused_from:
         yield (
             f"{prefix}{number:g} is read as {100 * number:g}%; if you mean {number:g}%, write "

@@ -323,7 +323,7 @@ class Options:
     max_loss: float | str | None = _option(
         None, "Compress the model if needed, and lose at most this much accuracy, such as 1%.",
         "SHARE", read=parse_accuracy_loss, limit="loss", needs="calibration", affects="model",
-        label="Accuracy loss limit",
+        label="Accuracy loss limit", write=lambda share: [f"{100 * share:.12g}%"],
     )
     meanings: Mapping[str, str] | Sequence[str] | str | None = _option(
         None, "What an output is, such as logits or values; default: inferred. Repeatable.",
