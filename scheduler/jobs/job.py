@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.rules.plan import Phase, Plan
 
@@ -120,6 +121,7 @@ class FarmJob:
     version_mismatches: int = 0  # plans that no worker of their version took
     repairs: int = 0  # plans that met a lost or damaged stored object
     has_packed_file: bool = False  # a worker has found that one of the files must be unpacked
+    splits: dict[str, Meaning] | None = None  # see `rules.open_splits`
     has_new_model: bool = False  # see `OrderFacts.model_is_new`
 
     def __post_init__(self) -> None:

@@ -24,6 +24,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
+from tinymlaas.evaluate.limits import warnings_beside_verdict
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.scheduler.dispatch.actions import Actions
 from tinymlaas.scheduler.dispatch.messages import SOURCE
@@ -35,7 +36,7 @@ from tinymlaas.scheduler.jobs.job import FarmJob, read_order
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.ports import Clock
-from tinymlaas.scheduler.rules.box_notes import box_notes
+from tinymlaas.scheduler.rules.header_notes import header_notes
 from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
 from tinymlaas.scheduler.rules.nearest_miss import (
     report_loss_or_nearest_miss,
@@ -73,9 +74,11 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     )
     rows = [row for row in plan.table if row.report is not None]
     winner_quantisation = None if result.chosen is None else rows[result.chosen].quantisation
-    result = result.model_copy(
-        update={"quantisation": winner_quantisation or plan.model.quantisation}
-    )
+    if quantisation := winner_quantisation or plan.model.quantisation:
+        allows_loss = plan.has_loss_limit or plan.order.race.limits.accept_loss
+        warnings = warnings_beside_verdict(quantisation.warnings, allows_loss=allows_loss)
+        quantisation = quantisation.model_copy(update={"warnings": warnings})
+    result = result.model_copy(update={"quantisation": quantisation})
     result = result.with_compared_samples(plan.model.compared_samples)
     if plan.has_loss_limit:
         result = report_loss_or_nearest_miss(plan, result)
@@ -132,7 +135,7 @@ def end_event(
         notes = tuple(note for note in notes if not Code.WEAK_CHECK.matches(note))
     winner = result.candidates[result.chosen] if result and result.chosen is not None else None
     notes += winner.coverage.notes if winner and winner.coverage else ()
-    notes += tuple(box_notes(winner)) if winner else ()
+    notes += tuple(header_notes(winner)) if winner else ()
     notes += winner.doubts if winner and winner.doubts else ()
     if result and winner:
         quantised = result.quantisation.evaluation if result.quantisation else None

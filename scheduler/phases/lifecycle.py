@@ -1,7 +1,7 @@
 """Moves each job through its phases. This is the only place that says which follows which.
 
 A job's files are stored, and it is queued. When its turn comes, it gets a plan and passes through
-`SEQUENCE`. There are eight other transitions:
+`SEQUENCE`. There are nine other transitions:
 
 - After new times from a board it goes back, since the winner may have changed (`next_phase`).
 - If a task meets a worker of another version, it is queued again (`Lifecycle.replan`).
@@ -12,6 +12,7 @@ A job's files are stored, and it is queued. When its turn comes, it gets a plan 
   (`_requeue_surplus`).
 - If a stored object is lost, even while the job ends, it is queued again (`Lifecycle.repair`).
 - If a worker finds that a file must be unpacked, the job is queued again, and begins with that.
+- If the samples show where an output splits its classes, it is queued again (`open_splits`).
 - Any phase, a cancellation or a deadline may end it (`job_end`). So does a note whose code stops,
   as soon as the phase that has added it is over.
 """
@@ -46,6 +47,7 @@ from tinymlaas.scheduler.phases.preparation import (
 )
 from tinymlaas.scheduler.phases.waking import wake_pools
 from tinymlaas.scheduler.ports import OrderFacts
+from tinymlaas.scheduler.rules.open_splits import apply_splits, find_splits
 from tinymlaas.scheduler.rules.plan import Phase, Plan
 from tinymlaas.scheduler.rules.unpacking import has_zipped_samples
 from tinymlaas.scheduler.work_items import WorkItem
@@ -135,6 +137,8 @@ class Lifecycle:
         order = read_order(job.order)
         unpacks = job.has_packed_file or has_zipped_samples(order) or order.index is not None
         job.plan = Plan(order, unpacks=unpacks)
+        if job.splits:
+            apply_splits(job.plan, job.splits)
         shared.planning_queue.mark_planned(job)
         if (traceparent := shared.observer.on_planning_started(job)) is not None:
             job.request.traceparent = traceparent
@@ -165,6 +169,9 @@ class Lifecycle:
             if stops := find_stops(job.plan.notes):
                 job.plan.notes = tuple(note for note in job.plan.notes if note not in stops)
                 self._shared.ending.end_with_state(job, JobState.REJECTED, stops)
+            elif not job.splits and (splits := find_splits(job.plan)):
+                job.splits = splits
+                self._plan_again(job)
             else:
                 self._enter(job, next_phase(job.phase, job.plan))
         if job.plan is not None:

@@ -114,6 +114,9 @@ class ListCandidates(JobPhase):
         plan.notes += tuple(
             dict.fromkeys(note for form_inspection, _ in forms for note in form_inspection.notes)
         )
+        accept_loss = order.race.limits.accept_loss
+        camera_notes = (form.check_camera(accept_loss=accept_loss) for form, _ in forms)
+        plan.notes += next(filter(None, camera_notes), ())
         for result in (plan.model.trained, plan.model.original_outputs):
             plan.notes += result.notes if result else ()
         for inspection, _ in forms[:1]:

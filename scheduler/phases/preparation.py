@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import (
@@ -99,10 +98,10 @@ class TrainModel(JobPhase):
             _fail_job(self, end)
 
     def _take_model(self, trained: TrainedModel) -> None:
-        """Compile the trained model next, or reject the job if it misses ``--min-accuracy``."""
+        """Compile the trained model next, or reject the job if that is not good enough."""
         plan = self.plan
         # Our own client packs its recordings itself, so its jobs unpack nothing. It wants the
-        # module in any case, and checks the accuracy itself.
+        # module in any case, and rejects it by itself.
         min_accuracy = (
             plan.order.prepared.min_accuracy if plan.unpacks and plan.order.prepared else None
         )
@@ -110,7 +109,7 @@ class TrainModel(JobPhase):
         if min_accuracy is not None and not (trained.report.accuracy or trained.report.stream):
             reason = "these recordings give no classifier, so there is no --min-accuracy to meet"
             self.end_job(JobState.REJECTED, (reason,))
-        elif any(map(Code.BELOW_MIN_ACCURACY.matches, shortfalls)):
+        elif shortfalls and plan.unpacks:
             self.end_job(JobState.REJECTED, shortfalls)
         else:
             plan.model = PreparedModel(trained=trained)

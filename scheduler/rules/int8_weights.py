@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.results.quantisation import Activations, QuantisationReport
 from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate.limits import check_default_limits
 
-# The quantiser's warnings that the int8 model may have lost accuracy.
-_SUSPICIONS = (Code.LIKELY_LOSS, Code.UNPROVEN_DAMAGE, Code.DOUBTFUL_LOSS)
 _WITH_MATRICES = ("FULLY_CONNECTED", "CONV_2D", "LOOP")  # the operators with matrices of weights
 
 
@@ -29,16 +28,13 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
         or report.evaluation is None
     ):
         return False
-    if check_default_limits(report.evaluation).broken:
+    if check_default_limits(report.evaluation).broken or find_stops(report.warnings):
         return True
     if order.first:  # the integer model is usable, and the job wants no more
         return False
     # The model is usable. `mixed` says that it needed higher precision in some layers for that.
     if report.evaluation.with_state:
-        is_suspect = any(
-            code.matches(warning) for code in _SUSPICIONS for warning in report.warnings
-        )
-        return report.mixed or is_suspect
+        return report.mixed or any(map(Code.POSSIBLE_LOSS.matches, report.warnings))
     float_layers = (layer for layer in report.layers or () if layer.dtype is DType.FLOAT32)
     return any(layer.operator in _WITH_MATRICES for layer in float_layers)
 

@@ -20,7 +20,7 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import BuildTask
 from tinymlaas.contract.models.classes import check_classes
 from tinymlaas.contract.models.detectors import select_box_meanings
-from tinymlaas.contract.models.heads import ends_in_one_logit
+from tinymlaas.contract.models.heads import Head, find_binary_head
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.anomaly import AnomalyScore, find_reconstruction_output
 from tinymlaas.contract.module.compiler import CompilerDescription
@@ -114,12 +114,15 @@ def _make_module_settings(
 ) -> ModuleSettings:
     # Without names for its classes, a binary classifier still has two.
     class_count = len(order.classes or ()) or (2 if inspection.binary else 0)
+    head = find_binary_head(inspection.summary, class_count, order.meanings or {})
     return ModuleSettings(
         classes=order.classes or (),
         anomaly=_anomaly_score(order, inspection.summary),
         detector=_header_detector_settings(order, inspection.summary),
         sensor=order.sensor,
-        logit=ends_in_one_logit(inspection.summary, class_count, order.meanings or {}),
+        # A worker of the last release knows no open split, and takes such a number for a logit.
+        logit=head in (Head.LOGIT, Head.SIGNED),
+        open_split=head is Head.SIGNED,
         box_meanings=select_box_meanings(
             inspection.summary,
             order.meanings or {},

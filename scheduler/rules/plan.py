@@ -212,6 +212,7 @@ class Plan:
     Attributes:
         order: the job's order; after unpacking or training, the order for the new files.
         unpacks: whether workers first unpack the order's files.
+        has_splits: whether `order` has meanings that the samples have shown; see `open_splits`.
         data_set: how a worker has read the recordings of a training.
         unpacked: see `JobEnd`.
         notes: remarks for the user.
@@ -229,6 +230,7 @@ class Plan:
 
     order: CompileOrder
     unpacks: bool = False
+    has_splits: bool = False
     data_set: DataSetSummary | None = None
     unpacked: dict[str, str] = field(default_factory=dict)
     notes: tuple[str, ...] = ()
@@ -256,7 +258,7 @@ class Plan:
     @property
     def has_given_order(self) -> bool:
         """Whether `order` is still the one that the client has sent."""
-        return not self.unpacks and self.model.trained is None
+        return not (self.unpacks or self.has_splits) and self.model.trained is None
 
     @property
     def has_loss_limit(self) -> bool:

@@ -11,6 +11,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.models.evaluation import Evaluation, Interval, Metric, MetricName
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.requests.race import Limits
@@ -19,7 +20,7 @@ from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.evaluate.limits import (
     Findings,
     check_by_default,
-    check_default_limits,
+    check_measured_losses,
     check_user_limits,
     describe_unproven_damage,
 )
@@ -34,11 +35,13 @@ class QualityChecks:
     """The quality limits for the candidates built from the original or the quantised model.
 
     `compared` is the evaluation of the job's quantised model against the original, if there is one.
+    `warnings` are the quantiser's.
     """
 
     limits: Limits
     quantised: bool
     compared: Evaluation | None
+    warnings: tuple[str, ...] = ()
 
     @staticmethod
     def from_limits(
@@ -48,7 +51,9 @@ class QualityChecks:
         compared = quantisation.evaluation if quantisation else None
         if limits.loss is not None or not (limits.metrics or (quantised and compared)):
             return None
-        return QualityChecks(limits, quantised, compared)
+        return QualityChecks(
+            limits, quantised, compared, quantisation.warnings if quantisation else ()
+        )
 
     def before_samples(self) -> QualityChecks:
         """Return the checks without ``--limit``, which waits for a module's run on the samples."""
@@ -73,10 +78,12 @@ class QualityChecks:
         """Recheck a quantised module's quality against the float module's on the same samples."""
         compared = _compare(original, evaluation)
         rechecked = replace(self, compared=compared).apply_to_report(report, evaluation)
-        if rechecked.shortfalls or self.limits.accept_loss:
+        if report.shortfalls or rechecked.shortfalls or self.limits.accept_loss:
             # The recheck may reject a module, but neither clears nor rewords a rejection.
             return report if report.shortfalls or not rechecked.shortfalls else rechecked
         if suspicion := describe_unproven_damage(compared):
+            if stops := find_stops([suspicion]):
+                return report.model_copy(update={"shortfalls": stops})
             doubts = tuple(dict.fromkeys((*(report.doubts or ()), suspicion)))
             return report.model_copy(update={"doubts": doubts})
         return report
@@ -113,6 +120,7 @@ class QualityChecks:
             _merge(evaluation, quantiser_evaluation),
             user_limits,
             accept_loss=self.limits.accept_loss,
+            warnings=self.warnings,
         )
         if is_threshold_untested and any(
             limit.name is MetricName.FALSE_ALARMS for limit in user_limits
@@ -157,7 +165,7 @@ def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateRe
     broken = findings.broken
     doubts = findings.doubts
     if not limits.accept_loss:
-        damage = check_default_limits(loss.evaluation)
+        damage = check_measured_losses(loss.evaluation)
         doubts += damage.doubts
         if damage.broken:
             reason = f"the chip's arithmetic has damaged the model: {headline(damage.broken)}"

@@ -270,12 +270,10 @@ def rank(
         if report.status in (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
     ]
     broken = {
-        index: "; ".join(
-            broken_limits(candidates[index], race.limits, unsampled=index in unsampled)
-        )
+        index: broken_limits(candidates[index], race.limits, unsampled=index in unsampled)
         for index in usable
     }
-    lost = {index: text and Message(text, "over-limit") for index, text in broken.items()}
+    lost = {index: _join_reasons(reasons) for index, reasons in broken.items()}
     remaining = [index for index in usable if not broken[index]]
     # Each rule below removes candidates only if a better kind remains.
     if any(candidates[index].checked for index in remaining):
@@ -324,6 +322,13 @@ def rank(
     close = (index for index in remaining if costs[index] <= lowest_cost + log(_OUT_OF_REACH))
     contenders = sorted(close, key=lambda index: (index != winner_index, costs[index]))
     return Ranking(winner_index, lost | {winner_index: ""}, won, contenders)
+
+
+def _join_reasons(reasons: Sequence[str]) -> str:
+    """Return the limits that a candidate breaks as one message; a single one keeps its own code."""
+    if len(reasons) == 1 and isinstance(reasons[0], Message):
+        return reasons[0]
+    return Message("; ".join(reasons), "over-limit") if reasons else ""
 
 
 def _describe_output_error(report: CandidateReport) -> str:

@@ -32,6 +32,7 @@ from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.levels import raise_stops
 from tinymlaas.contract.models.classes import check_classes
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.progress import Progress, Silent
@@ -398,14 +399,17 @@ def _quantise(
 
 def _judge_quantised(quantised: QuantisationOutcome, order: CompileOrder) -> tuple[str, ...]:
     """Return a quantised model's warnings; raise Rejection if it breaks the default loss limits."""
-    from tinymlaas.evaluate.limits import check_by_default
+    from tinymlaas.evaluate.limits import check_by_default, warnings_beside_verdict
 
     report = quantised.report
     accepts = order.race.limits.accept_loss
-    verdict = check_by_default(report.evaluation, None, (), accept_loss=bool(accepts))
+    verdict = check_by_default(
+        report.evaluation, None, (), accept_loss=accepts, warnings=report.warnings
+    )
+    warnings = warnings_beside_verdict(report.warnings, allows_loss=accepts)
     if verdict.broken:
-        raise Rejection(*verdict.broken, *report.warnings)
-    return (*report.warnings, *verdict.doubts)
+        raise Rejection(*verdict.broken, *warnings)
+    return (*warnings, *verdict.doubts)
 
 
 def _make_job(
@@ -418,6 +422,7 @@ def _make_job(
         inspection = inspection.with_features(order.features, manifest.target)
     except UsageError as error:
         raise OtherArchitecture(str(error).removeprefix("features: ")) from None
+    raise_stops(inspection.check_camera(accept_loss=order.race.limits.accept_loss))
     check_classes(order.classes or (), inspection.summary, record.box_meanings or record.meanings)
     return make_job(
         Candidate(description, PORTABLE, dict(manifest.compiler.options)),
@@ -431,5 +436,6 @@ def _make_job(
             detector=order.detector,
             sensor=order.sensor,
             logit=record.logit,
+            open_split=record.open_split,
         ),
     )

@@ -24,6 +24,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import Training, TrainingGoal
+from tinymlaas.contract.levels import raise_stops
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.prepared import Prepared
@@ -127,7 +128,7 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
 ) -> CompiledModel:
     """Train a model on recordings, compile it for `board`, and write both into `directory`.
 
-    The figures are in the module's ``result.training``. It warns if it has learnt nothing.
+    The figures are in the module's ``result.training``.
 
     Args:
         recordings: A path as `inspect_data` takes it, or ``(x, y)``. `x` is an array of
@@ -155,7 +156,8 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
             and those options of `compile` that are not about a given model.
 
     Raises:
-        Rejection: the recordings or an argument are not acceptable, or no module fits.
+        Rejection: the recordings or an argument are not acceptable, no module fits, or the model
+            has learnt nothing.
         Failure: something broke on this machine or on the farm.
     """
     compilation.check_argument_types(directory, farm, progress)
@@ -193,14 +195,12 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
     if result.module is None or outcome.order is None or outcome.board is None:
         kind = Rejection if result.status is ResultStatus.REJECTED else Failure
         raise kind(*result.reasons)
-    if any(map(Code.BELOW_MIN_ACCURACY.matches, result.reasons)):
-        raise Rejection(*result.reasons)
-    warn(result.reasons, stacklevel=4)
+    raise_stops(result.reasons)
     # Multiplying by a bool keeps the note or drops it.
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
     typed = find_typed_values(recordings, job.board, options)
     record = JobRecord(result, outcome.order, typed, {}, client, outcome.job_id)
-    remarks = dict.fromkeys((*result.reasons, *notes, *problems, *outcome.remarks))
+    remarks = dict.fromkeys((*notes, *problems, *outcome.remarks))
     return load_compiled_model(record, outcome.board, tuple(remarks))
 
 

@@ -117,7 +117,7 @@ def check_losses(loss: Loss, max_loss: float | None) -> limits.Findings:
     if loss.evaluation is None:
         return limits.Findings()
     if max_loss is None:
-        return limits.check_default_limits(loss.evaluation)
+        return limits.check_measured_losses(loss.evaluation)
     return limits.check_part_losses(loss.evaluation, max_loss)
 
 

@@ -110,6 +110,25 @@ class Code(Enum):
     COARSE_BOXES = _Warns(
         "the detector's output has {steps}, so _boxes may miss or misplace objects: {advice}"
     )
+    SPLIT_OPEN = _Warns(
+        "the header has no _best_class function, since nothing says where the one number of output "
+        "{output} splits the classes: give --meaning logits to split it at 0, --meaning score to "
+        "split it at 0.5, or samples of both classes with --data"
+    )
+    SPLIT_BY_SAMPLES = (
+        "by the samples' labels, output {output} splits the classes at {threshold:g}, as with "
+        "--meaning {meaning}"
+    )
+    BLIND_CAMERA = _Stops(
+        "the model would hardly see the picture: mean and deviation give values from {low:.3g} to "
+        "{high:.3g}, but its input holds {input_low:.3g} to {input_high:.3g}. If it was trained on "
+        "that range, set mean = {mean:.4g} and deviation = {deviation:.4g} in the features; or "
+        "allow the loss with --accept-loss"
+    )
+    PIXEL_RANGE_DIFFERS = _Warns(
+        "check mean and deviation: they give values from {low:.3g} to {high:.3g}, but the model's "
+        "input holds {input_low:.3g} to {input_high:.3g}"
+    )
     NO_BOXES = _Warns("the header has no _boxes function: {why}")
     SUMS_OVERFLOW = _Warns(
         "extreme inputs can overflow a 32-bit sum ({layers}), and the module then gives the same "
@@ -357,17 +376,20 @@ class Code(Enum):
         "the calibration samples have another scale than --data: their values typically reach "
         "{calibration:.3g}, and those of --data {data:.3g}; scale both as in training"
     )
-    LIKELY_LOSS = _Warns(
-        "quantising changes answers that the original gives with high confidence, and probably "
-        "costs {points:.0f} points of accuracy: give labelled samples with --data to measure that"
+    LIKELY_LOSS = _Stops(
+        "quantising changes answers that the original gives with high confidence: {change}; give "
+        "more labelled samples with --data to measure that, or allow it with --accept-loss"
     )
-    UNPROVEN_DAMAGE = _Warns(
-        "quantising has probably damaged the model: {change}; give samples with their true outputs "
-        "with --data to measure that"
+    UNPROVEN_DAMAGE = _Stops(
+        "quantising changes too much: {change}; give more samples, with their true outputs, as "
+        "--data to measure the loss, or allow it with --accept-loss"
     )
-    DOUBTFUL_LOSS = _Warns(
-        "the model may be damaged: {change}, which is too much, though chance may explain it; give "
-        "samples of more recordings to be sure"
+    DOUBTFUL_LOSS = _Stops(
+        "quantising loses too much: {change}; give more samples with --data to tell whether that "
+        "is chance, or allow it with --accept-loss"
+    )
+    POSSIBLE_LOSS = _Warns(
+        "the model may be damaged: {change}; more samples with their true outputs would tell"
     )
     TOO_SHORT_FOR_DRIFT = _Warns(
         "the recording is too short to show drift: after half of its {calls:,} calls the model "

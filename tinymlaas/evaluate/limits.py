@@ -7,10 +7,11 @@ thresholds can be more generous. A numeric error also has a *noise*: the RMS err
 the output's standard deviation. Each figure has a `value`, and a confidence interval from `low` to
 `high`.
 
-A loss above its threshold gets a repair or a warning even if chance could explain it. For that, at
-least two samples must be lost: three for one class's recall, and eight for a precision or among
-more than 32 classes. Without truth, a mean loss is treated likewise if its interval reaches the
-generous threshold, and lies wholly above the one that would apply with truth.
+A loss above its threshold stops a model even if chance could explain it. A mean loss against the
+truth counts however few the samples are. Otherwise at least two samples must be lost: three for one
+class's recall, and eight for a precision or among more than 32 classes. Without truth, a smaller
+mean loss gets a warning if its interval reaches the generous threshold, and lies wholly above the
+one that would apply with truth.
 
 An evaluation is inconclusive if a class could lose 15 points more than its limit unnoticed, but
 only if the class looks lost or has under a fifth of the others' samples.
@@ -18,10 +19,11 @@ only if the class looks lost or has under a fifth of the others' samples.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 
-from tinymlaas.contract.codes import Code
+from tinymlaas.contract.codes import Code, Level, fields_of
+from tinymlaas.contract.levels import find_stops, level_of
 from tinymlaas.contract.models.evaluation import (
     Evaluation,
     Interval,
@@ -64,8 +66,8 @@ _WITH_DATA = " with --data"
 # A class is in doubt if the interval of its loss reaches this far beyond the allowed loss.
 _MAX_HIDDEN_LOSS = 0.15
 _ROUNDING = 1e-9  # a loss of 10 in 1,000 samples is 1%
-# The fewest lost samples that make a loss suspect: overall, in one class, and in one of many
-# classes.
+# The fewest lost samples that make a loss count: overall without truth, in one class, and in one of
+# many classes.
 _MIN_LOST = 2
 _MIN_LOST_OF_CLASS = 3
 _MIN_LOST_OF_MANY = 8
@@ -145,16 +147,48 @@ def check_default_limits(evaluation: Evaluation, *, names_option: bool = True) -
 
 
 def describe_unproven_damage(evaluation: Evaluation) -> str | None:
-    """Return a warning if a measured loss is too large, although the samples do not prove it."""
-    if not (
-        suspects := [metric for metric in evaluation.all_metrics if _is_suspect(metric, evaluation)]
-    ):
-        return None
-    means = [metric for metric in suspects if metric.part is None]
-    change = format_change(max(means or suspects, key=relative_damage), evaluation)
-    if evaluation.labelled:
-        return Code.DOUBTFUL_LOSS(change=change)
-    return Code.UNPROVEN_DAMAGE(change=change)
+    """Return a message that stops if a measured loss is too large, even if that may be chance.
+
+    A loss that only may be too large gets a warning.
+    """
+    if change := _describe_excess(evaluation):
+        if evaluation.labelled:
+            return Code.DOUBTFUL_LOSS(change=change)
+        return Code.UNPROVEN_DAMAGE(change=change)
+    worst = max(filter(_may_be_damage, evaluation.all_metrics), key=relative_damage, default=None)
+    return None if worst is None else Code.POSSIBLE_LOSS(change=format_change(worst, evaluation))
+
+
+def check_measured_losses(evaluation: Evaluation) -> Findings:
+    """Return the findings of `check_default_limits`, and else a loss that is measured too large."""
+    findings = check_default_limits(evaluation)
+    change = None if findings.broken else _describe_excess(evaluation)
+    return findings if change is None else replace(findings, broken=(change,))
+
+
+def as_warning(message: str) -> str:
+    """Return a quantiser's `message`; one that stops becomes a warning of the same loss."""
+    if level_of(message) is not Level.STOPS:
+        return message
+    return Code.POSSIBLE_LOSS(change=fields_of(message).get("change", "its answers change"))
+
+
+def warnings_beside_verdict(warnings: Iterable[str], *, allows_loss: bool) -> tuple[str, ...]:
+    """Return a quantiser's `warnings` without those that stop, which are reasons instead.
+
+    If the user `allows_loss`, they stop nothing, and remain as warnings.
+    """
+    if allows_loss:
+        return tuple(map(as_warning, warnings))
+    return tuple(warning for warning in warnings if level_of(warning) is not Level.STOPS)
+
+
+def _describe_excess(evaluation: Evaluation) -> str | None:
+    """Describe the worst measured loss that is above its threshold; a mean comes before a part."""
+    metrics = [metric for metric in evaluation.all_metrics if _is_excess(metric, evaluation)]
+    means = [metric for metric in metrics if metric.part is None]
+    worst = max(means or metrics, key=relative_damage, default=None)
+    return None if worst is None else format_change(worst, evaluation)
 
 
 def relative_damage(metric: Metric) -> float:
@@ -164,8 +198,8 @@ def relative_damage(metric: Metric) -> float:
     return _loss_or_zero(metric).value / damage_threshold(metric)
 
 
-def _is_suspect(metric: Metric, evaluation: Evaluation) -> bool:
-    """Return whether a loss looks like damage, proven or not; see the module's docstring."""
+def _is_excess(metric: Metric, evaluation: Evaluation) -> bool:
+    """Return whether a measured loss counts, proven or not; see the module's docstring."""
     if metric.noise is not None:
         return relative_damage(metric) > 1
     loss = _loss_or_zero(metric)
@@ -176,10 +210,20 @@ def _is_suspect(metric: Metric, evaluation: Evaluation) -> bool:
         is_noisy = evaluation.omitted or metric.name is MetricName.PRECISION
         min_lost = _MIN_LOST_OF_MANY if is_noisy else _MIN_LOST_OF_CLASS
         return loss.value > threshold and loss.value * metric.samples > min_lost - _ROUNDING
-    if loss.value > threshold + _ROUNDING:
-        return loss.value * metric.samples > _MIN_LOST - _ROUNDING
-    # Without truth the threshold is generous, so a loss that would be damage with it is enough.
-    return loss.high > threshold and loss.low > damage_threshold(metric, with_truth=True)
+    # Without truth, a single changed answer is as often a gain as a loss.
+    is_enough = metric.original is not None or loss.value * metric.samples > _MIN_LOST - _ROUNDING
+    return is_enough and loss.value > threshold + _ROUNDING
+
+
+def _may_be_damage(metric: Metric) -> bool:
+    """Return whether a mean loss may reach its threshold, and would be damage with truth."""
+    loss = _loss_or_zero(metric)
+    return (
+        metric.part is None
+        and metric.noise is None
+        and loss.high > damage_threshold(metric)
+        and loss.low > damage_threshold(metric, with_truth=True)
+    )
 
 
 def rules_out_damage(evaluation: Evaluation) -> bool:
@@ -268,6 +312,7 @@ def check_by_default(
     limits: Sequence[MetricLimit],
     *,
     accept_loss: bool = False,
+    warnings: Iterable[str] = (),
 ) -> Findings:
     """Return the reasons to reject a model's quality when ``--max-loss`` was not given.
 
@@ -277,6 +322,8 @@ def check_by_default(
         figures: The evaluation that `limits` are for; None if nothing was measured.
         limits: The user's limits on single metrics.
         accept_loss: Whether the user accepts damage.
+        warnings: Those of its quantiser, which has seen more samples than `compared` covers. They
+            are reasons if they stop.
     """
     of_user_limits = check_user_limits(figures or _EMPTY_EVALUATION, limits)
     if compared is None or accept_loss:
@@ -288,6 +335,8 @@ def check_by_default(
             f"quantising has damaged the model: {headline(default_findings.broken)}; "
             "--accept-loss allows that"
         )
+    else:
+        broken += find_stops(warnings)
     return Findings(
         tuple(broken),
         (*of_user_limits.doubts, *default_findings.doubts),

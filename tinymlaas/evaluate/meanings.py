@@ -25,8 +25,9 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning, OutputMeaning, TaskName
 from tinymlaas.contract.models.graph_facts import GraphFacts
-from tinymlaas.contract.models.heads import Head
+from tinymlaas.contract.models.heads import SPLITS, Head
 from tinymlaas.evaluate.dependence import Dependence
+from tinymlaas.evaluate.splits import confirms_split, fits_as_logit
 from tinymlaas.evaluate.truth import Truth, TruthKind, take_truth
 
 Array = npt.NDArray[Any]
@@ -150,6 +151,7 @@ def infer_meanings(outputs: Sequence[Array], context: Context) -> tuple[OutputMe
             "task": task,
             "unclear": unclear,
             "axis": axis,
+            "split_by_labels": stated_meaning is None and _is_split_by_labels(output, meaning),
         }
         # `of_numbers` reduces a meaning that names a task to what its numbers are.
         meanings.append(OutputMeaning(output=name, meaning=meaning.of_numbers, **facts))
@@ -368,14 +370,29 @@ def _infer_scalar_meaning(values: Array, labels: Array | None, context: Context)
     are_integers = bool((values == np.rint(values)).all())
     if labels is not None and are_integers and not np.isin(labels, (0, 1)).all():
         return Meaning.CLASS
-    if len(context.classes) == 2 and context.head is not None:  # as the header's helpers decide
-        is_logit = context.head is Head.SIGNED
+    has_two_names = len(context.classes) == 2
+    is_signed = values.min() < 0 < values.max() and not _are_scores(values)
+    if has_two_names and context.head not in (None, Head.SIGNED):  # as the header's helpers decide
+        is_logit = context.head is Head.LOGIT
+    elif labels is not None and (is_signed or _has_open_split(context)):
+        is_logit = fits_as_logit(values, labels)
     else:
-        signed = values.min() < 0 < values.max() and not _are_scores(values)
-        is_logit = signed and (labels is not None or len(context.classes) == 2)
+        is_logit = _has_open_split(context) or (is_signed and has_two_names)
     if is_logit:
         return Meaning.LOGITS
     return Meaning.SCORE if labels is not None or in_unit_range(values) else Meaning.VALUES
+
+
+def _has_open_split(context: Context) -> bool:
+    """Return whether the model leaves open where one number splits its two classes."""
+    return len(context.classes) == 2 and context.head is Head.SIGNED
+
+
+def _is_split_by_labels(output: _Output, meaning: Meaning) -> bool:
+    """Return whether the labels settle a split that the model leaves open, as `meaning` says."""
+    if output.labels is None or output.values.ndim != 1 or not _has_open_split(output.context):
+        return False
+    return meaning in SPLITS and confirms_split(output.values, output.labels, meaning)
 
 
 def _look_like_logits(output: _Output, subset: Array) -> bool:

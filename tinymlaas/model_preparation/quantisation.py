@@ -12,7 +12,7 @@ from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.requests.options import FeatureKeys, Options, Samples
 from tinymlaas.contract.results.quantisation import Activations, QuantisationReport, Quantised
 from tinymlaas.contract.text import path_text
-from tinymlaas.evaluate.limits import Findings, check_by_default
+from tinymlaas.evaluate.limits import Findings, check_by_default, warnings_beside_verdict
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.inputs.class_files import classes_of
 from tinymlaas.inputs.model_files import read_model
@@ -115,7 +115,8 @@ def quantise_to_file(
     )
     findings = check_quality_limits(done.report, criteria)
     report = done.report if findings.broken else write_quantised_model(done, target)
-    warnings = (*report.warnings, *findings.doubts, *warn_of_chance(report.evaluation))
+    warnings = warnings_beside_verdict(report.warnings, allows_loss=criteria.accept_loss)
+    warnings += (*findings.doubts, *warn_of_chance(report.evaluation))
     return report.model_copy(update={"warnings": warnings}), findings.broken
 
 
@@ -123,7 +124,11 @@ def check_quality_limits(report: QuantisationReport, criteria: Criteria) -> Find
     """Return the limits that a quantised model breaks, and any accuracy loss not accepted."""
     evaluation = report.evaluation
     return check_by_default(
-        evaluation, evaluation, criteria.limits, accept_loss=criteria.accept_loss
+        evaluation,
+        evaluation,
+        criteria.limits,
+        accept_loss=criteria.accept_loss,
+        warnings=report.warnings,
     )
 
 

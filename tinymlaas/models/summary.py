@@ -11,6 +11,7 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.float_origin import has_int8_weights
+from tinymlaas.models.input_rounding import find_rounded_input
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.onnx.quantised import float_io_notes
 from tinymlaas.models.static_shapes import Shapes, StaticModel
@@ -47,7 +48,7 @@ class InspectedModel:
     `model` has static shapes and is passed to compilers; `summary.digest` is its SHA-256. `notes`
     tell the user about this particular file. `packable` says that entropy coding its integer
     weights may save flash. `signature_names` pairs the name of each input and output tensor with
-    the name that the TFLite signature gives it.
+    the name that the TFLite signature gives it. For `rounded_input`, see `find_rounded_input`.
     """
 
     format: ModelFormat
@@ -56,6 +57,7 @@ class InspectedModel:
     notes: tuple[str, ...] = ()
     packable: bool = False
     signature_names: tuple[tuple[str, str], ...] = ()
+    rounded_input: TensorSpec | None = None
 
 
 def inspect(
@@ -92,7 +94,13 @@ def inspect(
     is_packable = has_integers and is_worth_packing(model, format)
     notes = (*signature_notes, *notes, *float_io_notes(summary))
     return InspectedModel(
-        format, model, summary, notes, is_packable, _signature_names(signature_model, summary)
+        format,
+        model,
+        summary,
+        notes,
+        is_packable,
+        _signature_names(signature_model, summary),
+        find_rounded_input(model, summary),
     )
 
 

@@ -16,6 +16,7 @@ from functools import partial
 from typing import NamedTuple
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.levels import put_warnings_first
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.results.quantisation import Activations, LayerPrecision
@@ -72,7 +73,8 @@ class EvaluatedModel:
         damaged: Whether it is clearly worse than the float model.
         only_on_data: Whether only ``--data`` shows the damage. Better calibration samples would
             then probably avoid it.
-        suspicion: A warning of a possible loss that is not proved. None if the model is `damaged`.
+        suspicion: A message on a loss that is not proved, which may stop the model. None if
+            `evaluation` proves damage.
         layers: The type of each layer, if the model has mixed precision.
         graph: The quantised graph, if the file was written from one.
     """
@@ -170,7 +172,7 @@ def evaluate_model(
     outputs, reference, remarks = run(play)
     # `taken` selects the calibration samples that the evaluator uses.
     evaluation = evaluator(outputs[evaluator.taken])
-    suspicion = _describe_suspicion(evaluator, outputs[evaluator.taken], evaluation)
+    suspicion = describe_suspicion(evaluator, outputs[evaluator.taken], evaluation)
     damaged = bool(limits.check_default_limits(evaluation).broken)
     only_on_data = False
     if data_evaluator is not None:
@@ -187,10 +189,18 @@ def evaluate_model(
             and data_evaluation.samples >= evaluation.samples
         ):
             suspicion = None
+        elif (
+            suspicion
+            and data_evaluation.samples >= evaluation.samples
+            and (data_evaluation.labelled or not evaluation.labelled)
+        ):
+            # More test samples are the way past a stop, so they decide.
+            suspicion = limits.as_warning(suspicion)
         if shows_damage or not damaged or data_evaluation.samples >= evaluation.samples:
             evaluation = data_evaluation
             evaluator = data_evaluator
-        suspicion = _describe_suspicion(data_evaluator, results, data_evaluation) or suspicion
+        suspicions = (describe_suspicion(data_evaluator, results, data_evaluation), suspicion)
+        suspicion = next(iter(put_warnings_first(filter(None, suspicions))), None)
         damaged, only_on_data = damaged or shows_damage, shows_damage and not damaged
     return EvaluatedModel(
         model=model,
@@ -202,14 +212,16 @@ def evaluate_model(
         evaluator=evaluator,
         damaged=damaged,
         only_on_data=only_on_data,
-        suspicion=None if damaged else suspicion,
+        suspicion=None if limits.check_default_limits(evaluation).broken else suspicion,
     )
 
 
-def _describe_suspicion(
+def describe_suspicion(
     evaluator: Evaluator, outputs: Outputs, evaluation: Evaluation
 ) -> str | None:
-    """Return a warning of a loss that is likely or possible, but not proved; None if none is."""
+    """Return a message on a loss that is likely or possible, but not proved; None if none is."""
     if not evaluation.labelled and (loss := evaluator.find_likely_loss(outputs)):
-        return Code.LIKELY_LOSS(points=100 * loss)
+        return Code.LIKELY_LOSS(
+            points=100 * loss, change=f"that probably costs {100 * loss:.0f} points of accuracy"
+        )
     return limits.describe_unproven_damage(evaluation)

@@ -220,6 +220,7 @@ def make_rebuild_job(
             sensor=record.sensor,
             detector=detector or record.detector,
             logit=record.logit,
+            open_split=record.open_split,
             box_meanings=record.box_meanings,
             **parameters.build_options() | {"box_layout": record.box_words},
         ),

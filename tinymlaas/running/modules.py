@@ -28,7 +28,7 @@ from tinymlaas.contract.results.report import CandidateReport, FileRun, RunRepor
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.evaluate.box_decoder import BoxLimits
-from tinymlaas.evaluate.limits import check_default_limits, describe_unproven_damage
+from tinymlaas.evaluate.limits import as_warning, check_default_limits, describe_unproven_damage
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
 from tinymlaas.inputs.data_set_summary import load_index
@@ -678,6 +678,6 @@ def _evaluation_warnings(evaluation: Evaluation) -> Iterator[str]:
     if findings.broken:
         yield f"the module is measurably worse than the original: {headline(findings.broken)}"
     elif suspicion := describe_unproven_damage(evaluation):
-        yield suspicion
+        yield as_warning(suspicion)
     yield from findings.doubts
     yield from warn_of_chance(evaluation)

@@ -191,11 +191,12 @@ def _find_classes(values: Sequence[Array], tensors: ModelTensors, task: TaskName
             return values[0]
         name_by_number = class_names.display_names(names, tensors.outputs, set(values[0].tolist()))
         return np.array([name_by_number[number] for number in values[0].tolist()])
-    if not names or not is_only_output or task not in _ONE_CLASS_TASKS:
+    has_open_split = first.size == 1 and tensors.head is Head.SIGNED
+    if not names or not is_only_output or has_open_split or task not in _ONE_CLASS_TASKS:
         return None
     # The output has scores: a single one for two classes, or else one for each class.
     scores = values[0].reshape(len(values[0]), -1)
     if first.size == 1 and len(names) == 2:  # split as the header's `best_class` does
-        is_second_class = scores[:, 0] > 0 if tensors.head is Head.SIGNED else scores[:, 0] >= 0.5
+        is_second_class = scores[:, 0] > 0 if tensors.head is Head.LOGIT else scores[:, 0] >= 0.5
         return np.array(names)[is_second_class.astype(int)]
     return np.array(names)[scores.argmax(axis=1)] if first.size == len(names) else None

@@ -103,6 +103,12 @@ static inline float {name}_class_score(const void *output, int32_t i) {{
 }}
 """
 
+_OPEN_SPLIT = """
+/* The output whose one number rises with class 1. For a function that gives the class, compile
+ * the model with --meaning logits (split at 0) or --meaning score (split at 0.5). */
+#define {upper}_SCORES_OUTPUT {number}u
+"""
+
 _BEST_BY_LOGIT = """
 /* Class 1 if its logit is above 0, else class 0. */
 static inline int32_t {name}_best_class(const void *output) {{
@@ -182,13 +188,15 @@ def class_code(
     scored: int | None,
     *,
     logit: bool = False,
+    open_split: bool = False,
     decision: Decision | None = None,
     labels: Sequence[int] = (),
     in_use: WeightsInUse | None = None,
 ) -> str:
     """Return the class-name and best-class code for a module's C header; empty if no `classes`.
 
-    `scored` is the index of the output that holds the class scores, or else one `logit`.
+    `scored` is the index of the output that holds the class scores, or else one `logit`. With
+    `open_split` nothing says where one number splits two classes, so there is no best class.
     `labels` are the numbers by which output 0 tells the classes, if these are not their indices.
     A `decision` says that the model picks one of two classes by a threshold of its own.
     `in_use` writes the C for values that may change when the module's weights are replaced.
@@ -223,6 +231,8 @@ def class_code(
             _BEST_BY_LABEL if decision and decision.threshold is None else _BEST_BY_THRESHOLD
         )
         code = (_SCORES_OUTPUT + decision_code if decision else _BEST) + _SCORE
+    elif open_split:
+        code = _OPEN_SPLIT
     else:
         score, best = (_LOGIT, _BEST_BY_LOGIT) if logit else (_SCORE_OF_TWO, _BEST_OF_TWO)
         code = score + (_BEST_BY_LABEL if decision else best)

@@ -211,6 +211,7 @@ def generate_header(
     detector: Detector | None = None,
     *,
     logit: bool = False,
+    open_split: bool = False,
     decision: Decision | None = None,
     user_names: Mapping[str, str] | None = None,
     labels: Sequence[int] = (),
@@ -230,13 +231,22 @@ def generate_header(
     `box_layout` gets a decoder.
 
     `scored` is the index of the output with the class scores, or with a single `logit`. A stream's
-    header states the sample `rate` in Hz, and the settings of its event `detector`.
+    header states the sample `rate` in Hz, and the settings of its event `detector`. For
+    `open_split`, see `class_code`.
     """
     upper = name.upper()
     in_use = WeightsInUse(name, code_id)
     inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
     helpers = class_code(
-        name, outputs, classes, scored, logit=logit, decision=decision, labels=labels, in_use=in_use
+        name,
+        outputs,
+        classes,
+        scored,
+        logit=logit,
+        open_split=open_split,
+        decision=decision,
+        labels=labels,
+        in_use=in_use,
     )
     helpers += header_code(name, compiled, threshold, in_use)
     if helpers:

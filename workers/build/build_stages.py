@@ -128,7 +128,7 @@ class PackedModule:
         threshold: Its anomaly threshold, if it has one.
         own_arithmetic: Set if it is judged by its loss in the model's task, and not verified.
         sample_work: Its mean and worst work over several inputs.
-        box_notes: A detector's layout in a sentence, or why it has no decoder.
+        header_notes: A detector's layout in a sentence, or why the header lacks a function.
         movable_weights: The arrays that the option ``weights=ram`` could copy into the arena.
         emulated: Whether it computes quantised layers in float; None if its compiler has not said.
     """
@@ -144,7 +144,7 @@ class PackedModule:
     sample_work: SampleWork | None = None
     movable_weights: MovableWeights | None = None
     emulated: bool | None = None
-    box_notes: tuple[str, ...] = ()
+    header_notes: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -172,6 +172,7 @@ class _Findings:
     evidence: LinkAndRunOutcome
     threshold: AnomalyThreshold | None
     boxes: _BoxDecision
+    open_split: bool
 
 
 class Stages:
@@ -275,6 +276,7 @@ class Stages:
         )
         graph_scale = scales.get(task.summary.inputs[0].name) if model.readings else None
         boxes = self._decide_box_layout(files, model)
+        open_split = self._job.open_split and decision is None
         # The header has facts on which the library does not depend, so it is written again.
         header = c_interface.generate_header(
             task.name,
@@ -285,6 +287,7 @@ class Stages:
             rate=sensor.rate if sensor else None,
             detector=self._job.detector,
             logit=self._job.logit,
+            open_split=open_split,
             decision=decision,
             user_names=model.user_tensor_names,
             labels=labels,
@@ -295,7 +298,9 @@ class Stages:
             box_layout=boxes.layout,
         )
         library = replace(library, header=header.encode())
-        box_notes = boxes.notes + self._verify_box_decoder(files, library, compiled, boxes.layout)
+        notes = boxes.notes + self._verify_box_decoder(files, library, compiled, boxes.layout)
+        if open_split and scored is not None:
+            notes += (Code.SPLIT_OPEN(output=repr(task.summary.outputs[scored].name[:40])),)
         findings = _Findings(
             model=model,
             scales=scales,
@@ -303,8 +308,9 @@ class Stages:
             evidence=evidence,
             threshold=threshold,
             boxes=boxes,
+            open_split=open_split,
         )
-        return replace(self._pack_module(output, library, findings), box_notes=box_notes)
+        return replace(self._pack_module(output, library, findings), header_notes=notes)
 
     def _decide_box_layout(self, files: ModelFiles, model: ModelFacts) -> _BoxDecision:
         """Return how the outputs hold boxes, if the model is an object detector."""
@@ -474,6 +480,7 @@ class Stages:
                 for model_name, name in model.user_tensor_names.items()
             },
             logit=job.logit,
+            open_split=findings.open_split,
             from_float=model.from_float,
             missing_values=missing_values.model_accepts_nan(self._task.summary),
             scales=findings.scales,

@@ -207,7 +207,7 @@ def _make_report(job: CandidateJob, product: PackedModule, digest: str) -> Candi
             "compiler": job.compiler,
             "kernels": job.task.kernels,
             "options": job.task.options,
-            "reasons": (*remarks, *product.box_notes, *slow_layer_notes(product.work)),
+            "reasons": (*remarks, *product.header_notes, *slow_layer_notes(product.work)),
             "module_digest": digest,
             "built_digest": digest,
             "sandbox": sandbox.sandbox_kind(),

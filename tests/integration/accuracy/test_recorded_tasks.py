@@ -21,7 +21,7 @@ from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest
 
-WARNINGS = (Code.DOUBTFUL_LOSS, Code.UNPROVEN_DAMAGE, Code.LIKELY_LOSS, Code.TOO_FEW_SAMPLES)
+WARNINGS = (Code.POSSIBLE_LOSS, Code.TOO_FEW_SAMPLES)
 
 
 class Verdict(NamedTuple):

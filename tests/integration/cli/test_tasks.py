@@ -8,8 +8,10 @@ import numpy as np
 import onnx
 import pytest
 from PIL import Image
+from sklearn.linear_model import LinearRegression
 from sklearn.metrics import r2_score
 
+from tests.integration.accuracy.tasks import chain_model
 from tests.support.accuracy.quantised_tasks import run_float
 from tests.support.accuracy.task_kinds import GeneratedTask, node
 from tests.support.quantise.models import onnx_model
@@ -53,19 +55,53 @@ def write_logit_with_own_classes(cli):
     onnx.save(model, cli.home / "m.onnx")
 
 
-def test_header_splits_a_logit_at_zero_if_the_model_names_its_own_classes(cli):
+def test_header_has_no_best_class_while_nothing_says_where_a_linear_output_splits(cli):
     write_logit_with_own_classes(cli)
-    assert cli("compile", "m.onnx", *HOST, "--name", "net").status == 0
-    assert best_classes(cli, [-0.1, 0.1, 0.6]) == [0, 1, 1]
+    made = cli("compile", "m.onnx", *HOST, "--name", "net", "--json")
+    assert made.status == 0
+    assert "split-open" in [entry["code"] for entry in made.json["codes"]]
+    header = zipfile.ZipFile(cli.home / "net-host.zip").read("include/net.h")
+    assert (b"net_class_name(" in header, b"net_best_class" in header) == (True, False)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        ("--data", "data.npz"),
+        pytest.param(("--calibration", "data.npz"), marks=pytest.mark.slow),
+        pytest.param(
+            ("--calibration", "fit.npz", "--data", "data.npz", "--max-loss", "5%"),
+            marks=pytest.mark.slow,
+        ),
+    ],
+)
+def test_samples_split_an_output_that_was_fitted_to_0_and_1_in_the_middle(options, cli):
+    labels = np.arange(400) % 2
+    x = np.random.default_rng(0).normal(2.5 * labels[:, None], 1, (400, 4)).astype(np.float32)
+    fit = LinearRegression().fit(x, labels)
+    steps = [("Gemm", fit.coef_[:, None], np.array([fit.intercept_]))]
+    (cli.home / "m.onnx").write_bytes(chain_model(steps, 4, 1))
+    np.savez(cli.home / "data.npz", x=x, labels=labels)
+    np.savez(cli.home / "fit.npz", x=x + np.float32(0.01))
+    made = cli("compile", "m.onnx", *HOST[:4], *NAMED, *options)
+    assert (made.status, "splits the classes at 0.5" in made.err) == (0, True), made.err
+    header = zipfile.ZipFile(cli.home / "net-host.zip").read("include/net.h").decode()
+    assert "net_class_score(output, 1) >= 0.5f" in header
+    assert cli("run", "net-host.zip", "data.npz", "--json").json["accuracy"] > 0.97
 
 
 @pytest.mark.slow
 def test_meaning_and_rebuild_keep_to_the_split_of_a_models_own_classes(cli):
     write_logit_with_own_classes(cli)
-    for stated, wanted in ((("--meaning", "score"), [0, 0, 1]), ((), [0, 1, 1])):
+    for stated, wanted in (
+        (("--meaning", "score"), [0, 0, 1]),
+        (("--data", "data.npz"), [0, 1, 1]),
+    ):
         assert cli("compile", "m.onnx", *HOST, "--name", "net", *stated).status == 0
         assert best_classes(cli, [-0.1, 0.1, 0.6]) == wanted
         assert cli.run_unforked("rebuild", "net-host.zip", "--model", "m.onnx").status == 0
+    assert cli("compile", "m.onnx", *HOST, "--name", "net").status == 0
+    assert cli.run_unforked("rebuild", "net-host.zip", "--model", "m.onnx").status == 0
 
 
 @pytest.mark.slow

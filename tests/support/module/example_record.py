@@ -18,6 +18,7 @@ BUILT = {
     "own_classes": ["1", "3"],
     "tensor_names": {"linear_1": "speed"},
     "logit": True,
+    "open_split": True,
     "from_float": True,
     "bounded_sums": True,
     "emulated": True,

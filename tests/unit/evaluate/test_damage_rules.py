@@ -8,6 +8,7 @@ import numpy as np
 import pytest
 
 from tests.unit.evaluate.evaluations import of
+from tinymlaas.contract.levels import level_of
 from tinymlaas.contract.models.evaluation import (
     Evaluation,
     Interval,
@@ -131,27 +132,40 @@ def test_the_mean_and_the_errors_of_values_are_left_to_the_overall_loss() -> Non
 
 
 @pytest.mark.parametrize(
-    ("suspect", "warned"),
+    ("suspect", "level"),
     [
-        (metric("accuracy", (0, 0.02, 0.1)), False),
-        (metric("accuracy", (0, 0.04, 0.1), samples=50), True),
-        (metric("accuracy", (0, 0.04, 0.1), samples=25), False),
-        (metric("recall", (0, 0.25, 1), part="a", samples=12), True),
-        (metric("recall", (0, 0.25, 1), part="a", samples=8), False),
-        (metric("recall", (0, 0.2, 1), part="a"), False),
-        (metric("precision", (0, 0.25, 1), part="a", samples=32), True),
-        (metric("precision", (0, 0.25, 1), part="a", samples=28), False),
-        (metric("f1", (0.04, 0.08, 0.11), truth=False), True),
-        (metric("f1", (0.03, 0.08, 0.11), truth=False), False),
-        (metric("f1", (0.04, 0.08, 0.1), truth=False), False),
+        (metric("accuracy", (0, 0.02, 0.1)), None),
+        (metric("accuracy", (0, 0.04, 0.1), samples=50), "stops"),
+        (metric("accuracy", (0, 0.04, 0.1), samples=25), "stops"),
+        (metric("disagreement", (0, 0.125, 0.5), samples=8, truth=False), None),
+        (metric("disagreement", (0, 0.125, 0.5), samples=16, truth=False), "stops"),
+        (metric("recall", (0, 0.25, 1), part="a", samples=12), "stops"),
+        (metric("recall", (0, 0.25, 1), part="a", samples=8), None),
+        (metric("recall", (0, 0.2, 1), part="a"), None),
+        (metric("precision", (0, 0.25, 1), part="a", samples=32), "stops"),
+        (metric("precision", (0, 0.25, 1), part="a", samples=28), None),
+        (metric("f1", (0.04, 0.08, 0.11), truth=False), "warns"),
+        (metric("f1", (0.03, 0.08, 0.11), truth=False), None),
+        (metric("f1", (0.04, 0.08, 0.1), truth=False), None),
     ],
 )
-def test_a_loss_that_is_measured_but_not_proven_gets_a_warning(suspect, warned) -> None:
-    assert bool(limits.describe_unproven_damage(evaluation(suspect))) == warned
+def test_a_measured_loss_above_the_threshold_stops_unless_it_is_accepted(suspect, level) -> None:
+    compared = evaluation(suspect)
+    message = limits.describe_unproven_damage(compared)
+    assert (message and level_of(message)) == level
+    assert bool(limits.check_measured_losses(compared).broken) == (level == "stops")
+    warnings = [message] if message else []
+    for accept_loss in (False, True):
+        findings = limits.check_by_default(
+            compared, None, (), accept_loss=accept_loss, warnings=warnings
+        )
+        assert bool(findings.broken) == (level == "stops" and not accept_loss)
+    accepted = limits.warnings_beside_verdict(warnings, allows_loss=True)
+    assert [level_of(warning) for warning in accepted] == ["warns"] * len(warnings)
 
 
 @pytest.mark.parametrize(("noise", "warned"), [(0.25, False), (0.26, True)])
-def test_noise_that_is_measured_but_not_proven_gets_a_warning(noise, warned) -> None:
+def test_noise_that_is_measured_but_not_proven_counts(noise, warned) -> None:
     assert bool(limits.describe_unproven_damage(noisy((0, noise, 1)))) == warned
 
 

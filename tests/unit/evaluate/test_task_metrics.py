@@ -1,8 +1,11 @@
 """Each task's metric equals that of scikit-learn or pycocotools, and the task is recognised."""
 
+from itertools import product
+
 import numpy as np
 import pytest
 from sklearn import metrics as sklearn
+from sklearn.linear_model import LinearRegression, LogisticRegression
 
 from tests.support.accuracy.task_kinds import RECIPES
 from tests.support.outside_metrics import coco_map, peak_f1
@@ -182,15 +185,45 @@ def test_steps_of_a_forecast_are_not_checked_as_classes(rng):
 def test_one_number_is_split_where_the_header_splits_it(rng):
     values = rng.normal(size=(300, 1))
     labels = (values[:, 0] > 0).astype(int)
-    for head, split in ((Head.SIGNED, 0), (None, 0), (Head.OTHER, 0.5)):
+    for head, split in ((Head.LOGIT, 0), (Head.SIGNED, 0), (None, 0), (Head.OTHER, 0.5)):
         found = of(None, values, labels=labels, classes="ab", head=head)
         assert metric(found, "accuracy").module.value == np.mean((values[:, 0] > split) == labels)
 
 
 def test_score_trained_towards_0_and_1_gets_advice_if_it_is_taken_for_a_logit(rng):
     labels = np.arange(300) % 2
-    found = of(None, rng.normal(labels, 0.1), labels=labels, classes="ab", head=Head.SIGNED)
+    found = of(None, rng.normal(labels, 0.1), labels=labels, classes="ab", head=Head.LOGIT)
     assert Code.DOUBTFUL_LOGIT.matches(*warn_of_chance(found))
+
+
+@pytest.mark.parametrize("share", [0.5, 0.2])
+@pytest.mark.parametrize("count", [40, 400])
+@pytest.mark.parametrize("distance", [1.5, 4])
+def test_labels_never_settle_a_linear_output_at_the_wrong_split(share, count, distance):
+    fits = {
+        "logits": lambda x, y: LogisticRegression().fit(x, y).decision_function(x),
+        "score": lambda x, y: LinearRegression().fit(x, y).predict(x),
+    }
+    settled = []
+    for seed, (meaning, fit) in product(range(5), fits.items()):
+        labels = (np.arange(count) < share * count).astype(int)
+        x = np.random.default_rng(seed).normal(distance * labels[:, None], 1, (count, 2))
+        values = fit(x, labels)[:, None]
+        (output,) = of(None, values, labels=labels, classes="ab", head=Head.SIGNED).outputs
+        assert output.meaning == meaning
+        settled.append(output.split_by_labels)
+    # Few samples of classes that overlap may leave it open.
+    assert all(settled) if distance > 2 else any(settled)
+
+
+@pytest.mark.parametrize(
+    ("centres", "counts"), [((20, 80), (50, 50)), ((0, 3), (50, 50)), ((-5, 5), (99, 1))]
+)
+def test_labels_leave_a_split_open_that_is_elsewhere_or_rests_on_one_sample(centres, counts, rng):
+    labels = np.repeat((0, 1), counts)
+    values = rng.normal(np.repeat(centres, counts), 0.15)[:, None]
+    (output,) = of(None, values, labels=labels, classes="ab", head=Head.SIGNED).outputs
+    assert not output.split_by_labels
 
 
 @pytest.mark.parametrize(("shift", "warned"), [(0, False), (1, True)])

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Literal
 from pydantic_core import core_schema
 
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 
@@ -21,6 +22,8 @@ _LAYOUTS = ("channels-last", "channels-first")
 _MAX_SIDE = 4096
 _WORK = {"nearest": 4, "bilinear": 20}  # the cost of one input value, in multiplications
 _RANGE_TOLERANCE = 0.1  # a mismatch beyond this share of the pixels' range is reported
+_WHITE = 255
+_MIN_KEPT_VALUES = _WHITE / 4  # of a pixel's; with fewer, the model counts as blind
 
 
 def image_schema() -> dict[str, Any]:
@@ -82,7 +85,7 @@ class ImageFrontEnd(Model):
 
     @property
     def described(self) -> str:
-        """A note for the user on how a frame is converted, with a warning on bad scaling."""
+        """A note for the user on how a frame is converted."""
         keys = self.features
         vertical, horizontal = keys.spans
         read = "all of it"
@@ -93,40 +96,62 @@ class ImageFrontEnd(Model):
             f"the module takes a frame of {keys.width}×{keys.height} {keys.format} pixels, and "
             f"makes the model's {keys.input_width}×{keys.input_height} {keys.channels} input from "
             f"{read} ({keys.interpolation}{', with borders' if bordered else ''})"
-            f"{self._pixel_range_warning()}"
         )
 
-    def _pixel_range_warning(self) -> str:
-        """Return a remark if the scaled pixels overflow the input's range, or use little of it."""
+    def check_pixel_range(self, *, accept_loss: bool = False) -> tuple[str, ...]:
+        """Return a note if the scaled pixels overflow the input's range, or use little of it.
+
+        It stops if a channel keeps too few of a pixel's values, unless the user accepts that.
+        """
         keys = self.features
         quantization = self.feeds.quantization
         if self.feeds.dtype is DType.FLOAT32:
-            return ""
+            return ()
         levels = 1 << (8 * self.feeds.dtype.itemsize)
         min_integer = 0 if self.feeds.dtype is DType.UINT8 else -levels // 2
         scale, zero_point = (
             (quantization.scale, quantization.zero_point) if quantization else (1, 0)
         )
-        input_min, input_max = (
-            (min_integer - zero_point) * scale,
-            (min_integer + levels - 1 - zero_point) * scale,
-        )
+        input_low = (min_integer - zero_point) * scale
+        input_high = (min_integer + levels - 1 - zero_point) * scale
+
+        def count_kept_values(low: float, high: float) -> float:
+            """Return how many pixel values the input tells apart after clipping and rounding."""
+            inside = min(high, input_high) - max(low, input_low)
+            return min(_WHITE * inside / (high - low), inside / scale)
+
         # Mean and deviation each have one number for all channels, or one for each.
-        black_and_white = [
-            (pixel - keys.mean[channel % len(keys.mean)])
-            / keys.deviation[channel % len(keys.deviation)]
+        channel_ranges = [
+            sorted(
+                (pixel - keys.mean[channel % len(keys.mean)])
+                / keys.deviation[channel % len(keys.deviation)]
+                for pixel in (0, _WHITE)
+            )
             for channel in range(keys.depth)
-            for pixel in (0, 255)
         ]
-        low, high = min(black_and_white), max(black_and_white)
-        clipped = max(input_min - low, high - input_max) > _RANGE_TOLERANCE * (high - low)
+        low, high = min(channel_ranges, key=lambda ends: count_kept_values(*ends))
+        if count_kept_values(low, high) < _MIN_KEPT_VALUES and not accept_loss:
+            deviation = _WHITE / (input_high - input_low)
+            stop = Code.BLIND_CAMERA(
+                low=low,
+                high=high,
+                input_low=input_low,
+                input_high=input_high,
+                mean=0 - input_low * deviation,
+                deviation=deviation,
+            )
+            return (stop,)
+        low = min(ends[0] for ends in channel_ranges)
+        high = max(ends[1] for ends in channel_ranges)
+        clipped = max(input_low - low, high - input_high) > _RANGE_TOLERANCE * (high - low)
         # The input has clearly fewer integer steps between black and white than a pixel's 255.
-        coarse = (high - low) / scale < 255 * (1 - 2 * _RANGE_TOLERANCE)
+        coarse = (high - low) / scale < _WHITE * (1 - 2 * _RANGE_TOLERANCE)
         if not clipped and not coarse:
-            return ""
+            return ()
         return (
-            f"; check mean and deviation: they give values from {low:.3g} to {high:.3g}, but the "
-            f"model's input holds {input_min:.3g} to {input_max:.3g}"
+            Code.PIXEL_RANGE_DIFFERS(
+                low=low, high=high, input_low=input_low, input_high=input_high
+            ),
         )
 
 

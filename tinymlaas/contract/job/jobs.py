@@ -8,7 +8,7 @@ from tinymlaas.contract.device import CapabilityClass, Fpu, MemoryKind
 from tinymlaas.contract.digest import Sha256, digest_of
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import AnyFrontEnd, GivenFeatures, front_end
-from tinymlaas.contract.front_ends.image_front_end import image_front_end
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_front_end
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import HeaderDetector, window_of
 from tinymlaas.contract.models.evaluation import Meaning
@@ -17,6 +17,7 @@ from tinymlaas.contract.module.anomaly import AnomalyScore
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.requests.wire_options import BuildOptions
 from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.contract.tensors import TensorSpec
 
 
 class Inspection(CodedModel):
@@ -49,6 +50,8 @@ class Inspection(CodedModel):
     converted: bool | None = omittable(None)
     # What the signature calls each input and output, by the tensor's own name.
     signature_names: dict[str, str] = omittable({})
+    # The integers to which the model rounds its first input, if that is a float.
+    rounded_input: TensorSpec | None = omittable(None)
 
     def with_features(
         self, features: GivenFeatures | None, target: CapabilityClass | None = None
@@ -101,6 +104,14 @@ class Inspection(CodedModel):
             )
         return self._with_front_end(extraction)
 
+    def check_camera(self, *, accept_loss: bool) -> tuple[str, ...]:
+        """Return a note, which may stop, if a camera's scaling does not suit the model's input."""
+        camera = self.summary.front_end
+        if not isinstance(camera, ImageFrontEnd):
+            return ()
+        camera = camera.model_copy(update={"feeds": self.rounded_input or camera.feeds})
+        return camera.check_pixel_range(accept_loss=accept_loss)
+
     def _with_front_end(self, extraction: AnyFrontEnd) -> Inspection:
         notes = (*self.notes, extraction.described)
         return self.model_copy(update={"summary": self.summary.behind(extraction), "notes": notes})
@@ -114,6 +125,7 @@ class ModuleSettings(BuildOptions):
     sensor: Sensor | None = omittable(None)
     detector: HeaderDetector | None = omittable(None)
     logit: bool = omittable(False)
+    open_split: bool = omittable(False)
     box_meanings: dict[str, Meaning] = omittable({})
 
     def action_facts(self) -> dict[str, object]:
@@ -155,6 +167,8 @@ class CandidateJob(Model):
     detector: HeaderDetector | None = omittable(None)
     # Whether the header splits two classes at 0, and not at 0.5.
     logit: bool = omittable(False)
+    # Whether nothing says where one linear output splits two classes.
+    open_split: bool = omittable(False)
     # The stated meanings of the outputs, if the model may be an object detector.
     box_meanings: dict[str, Meaning] = omittable({})
     # The SHA-256 of the samples, for a compiler that quantises the model itself.

@@ -69,7 +69,8 @@ class OutputMeaning(Model):
     Its `task` decides the metrics; older versions leave it out. It is `unclear` if nothing but the
     values suggests it. `axis` is that of the classes or channels of a map, where the samples are
     axis 0 and axes of length 1 are left out. `layout_doubt` says why a detector's metrics may read
-    its outputs wrongly.
+    its outputs wrongly. With `split_by_labels`, the samples have shown where one linear output
+    splits two classes, which the model leaves open.
     """
 
     output: str
@@ -79,6 +80,7 @@ class OutputMeaning(Model):
     unclear: bool = omittable(False)
     axis: int | None = omittable(None)
     layout_doubt: str = omittable("")
+    split_by_labels: bool = omittable(False)
 
 
 class MetricName(StrEnum):

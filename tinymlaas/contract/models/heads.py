@@ -34,11 +34,19 @@ _PASSING = frozenset(
 )  # fmt: skip
 
 
+SPLITS = {Meaning.LOGITS: 0.0, Meaning.SCORE: 0.5}
+"""Where one number splits two classes, by its meaning."""
+
+
 class Head(StrEnum):
-    """What a model ends in: a sigmoid, a layer whose results have either sign, or another one."""
+    """What a model ends in: a sigmoid, a layer whose results have either sign, or another one.
+
+    A module whose one number is known to be a logit has the head `LOGIT`. No graph shows that.
+    """
 
     SIGMOID = "sigmoid"
     SIGNED = "signed"
+    LOGIT = "logit"
     OTHER = "other"
 
 
@@ -61,13 +69,21 @@ def find_binary_score(summary: ModelSummary, classes: int) -> TensorSpec | None:
     return None if scored is None or summary.outputs[scored].size != 1 else summary.outputs[scored]
 
 
-def ends_in_one_logit(summary: ModelSummary, classes: int, meanings: Mapping[str, Meaning]) -> bool:
-    """Return whether a model tells two `classes` apart by one logit, and not by a probability."""
+def find_binary_head(
+    summary: ModelSummary, classes: int, meanings: Mapping[str, Meaning]
+) -> Head | None:
+    """Return what the one number is by which a model tells two `classes` apart, if it has one.
+
+    `Head.SIGNED` leaves that open: it may be a logit, or may have been fitted to 0 and 1.
+    """
     if (score := find_binary_score(summary, classes)) is None:
-        return False
+        return None
     if (meaning := meanings.get(score.name, meanings.get(EVERY_OUTPUT))) is not None:
-        return meaning is Meaning.LOGITS
-    return find_head(summary) is Head.SIGNED
+        return Head.LOGIT if meaning is Meaning.LOGITS else Head.OTHER
+    # Among several outputs, only a sigmoid can have made one number a probability.
+    has_sigmoid = any(use.name in _SIGMOIDS for use in summary.operators)
+    has_linear_layer = any(use.name in _SIGNED for use in summary.operators)
+    return find_head(summary) or (Head.SIGNED if has_linear_layer and not has_sigmoid else None)
 
 
 def _can_be_negative(output: TensorSpec) -> bool:

@@ -168,6 +168,7 @@ class BuildFacts(Model):
     - `own_classes`: the model's class names, if they differ.
     - `tensor_names`: maps the manifest's tensor names to the user's.
     - `logit`: one score separates two classes at 0.
+    - `open_split`: nothing says where that score splits them, so the header has no best class.
     - `from_float`: tinymlaas quantised the model, so samples are in the float model's units.
     - `missing_values`: samples may hold NaN.
     - `scales`: input and output scales that only an ONNX model's operators state.
@@ -189,6 +190,7 @@ class BuildFacts(Model):
     own_classes: tuple[str, ...] = omittable(())
     tensor_names: dict[str, str] = omittable({})
     logit: bool = omittable(False)
+    open_split: bool = omittable(False)
     from_float: bool = omittable(False)
     missing_values: bool = omittable(False)
     scales: dict[str, Quantization] = omittable({})

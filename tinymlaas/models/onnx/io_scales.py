@@ -48,11 +48,11 @@ def io_quantizations(model: bytes) -> dict[str, Quantization]:
             # Each operand is a value, a scale and a zero point. If the result's scale comes later
             # than index 3, there are two operands.
             for start in (0, 3) if _RESULT_SCALE.get(node.op_type, 0) > 3 else (0,):
-                scale = _scalar_quantization(constants, inputs[start + 1 : start + 3])
+                scale = scalar_quantization(constants, inputs[start + 1 : start + 3])
                 scales_by_tensor[origin.get(inputs[start], inputs[start])].add(scale)
         if start := _RESULT_SCALE.get(node.op_type, 0):
             scales_by_tensor[node.output[0]].add(
-                _scalar_quantization(constants, inputs[start : start + 2])
+                scalar_quantization(constants, inputs[start : start + 2])
             )
     io_scales = {}
     for value in (*runtime_inputs(graph), *graph.output):
@@ -62,7 +62,7 @@ def io_quantizations(model: bytes) -> dict[str, Quantization]:
     return io_scales
 
 
-def _scalar_quantization(constants: dict[str, Any], names: list[str]) -> Quantization | None:
+def scalar_quantization(constants: dict[str, Any], names: list[str]) -> Quantization | None:
     """Return the scale and the optional zero point with these names, if each is one number."""
     from onnx.numpy_helper import to_array
 

@@ -67,8 +67,8 @@ def summarise_tflite(model: bytes, digest: str) -> ModelSummary:
         digest=digest,
         format=ModelFormat.TFLITE,
         opset=None,
-        inputs=tuple(_tensor_spec(graph.tensors[index]) for index in graph.inputs),
-        outputs=tuple(_tensor_spec(graph.tensors[index]) for index in graph.outputs),
+        inputs=tuple(tensor_spec(graph.tensors[index]) for index in graph.inputs),
+        outputs=tuple(tensor_spec(graph.tensors[index]) for index in graph.outputs),
         operators=locate_operators(
             (operator.name, _operator_dtype(operator, graph, dtypes))
             for operator in graph.operators
@@ -121,7 +121,8 @@ def _tensor_dtype(tensor: TfliteTensor) -> DType:
     return module_dtype(f"tensor {tensor.name!r}", tensor.type.lower())
 
 
-def _tensor_spec(tensor: TfliteTensor) -> TensorSpec:
+def tensor_spec(tensor: TfliteTensor) -> TensorSpec:
+    """Return the name, shape, type and scale of a tensor."""
     parameters = tensor.quantization
     quantization = None
     if len(parameters.scales) == 1:

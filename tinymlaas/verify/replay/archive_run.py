@@ -80,7 +80,7 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
         columns=record.columns,
     )
     # One score is evaluated as the header splits it.
-    head = Head.SIGNED if record.logit else Head.OTHER
+    head = Head.SIGNED if record.open_split else Head.LOGIT if record.logit else Head.OTHER
     tensors = replace(tensors, head=head, known_headings=record.known_headings)
     return tensors.with_windows(record.training.windows if record.training else None)
 

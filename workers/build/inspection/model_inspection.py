@@ -138,6 +138,7 @@ def _inspect(
         binary=score is not None or None,
         converted=is_tensorflow_model(data) or None,
         signature_names=dict(inspected.signature_names),
+        rounded_input=inspected.rounded_input,
     )
 
 

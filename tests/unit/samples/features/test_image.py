@@ -206,14 +206,32 @@ def test_a_shape_that_does_not_fit_is_refused(shape, keys, message) -> None:
         settled(shape, **keys)
 
 
-def test_scaling_that_does_not_suit_a_quantised_input_is_noted() -> None:
-    def note(**keys) -> str:
-        return settled((1, 4, 4, 3), Quantization(scale=1 / 255, zero_point=-128), **keys).described
+UNIT_RANGE = Quantization(scale=1 / 255, zero_point=-128)
 
-    assert note(deviation=255).endswith("from its middle 6×6 pixels (bilinear)")
-    assert "from -1 to 1, but the model's input holds 0 to 1" in note(mean=127.5, deviation=127.5)
-    assert "from 0 to 255" in note()
-    assert "from 0 to 0.1" in note(deviation=2550)
+
+@pytest.mark.parametrize(
+    ("keys", "code"),
+    [
+        ({"deviation": 255}, None),
+        ({"mean": 127.5, "deviation": 127.5}, "pixel-range-differs"),
+        ({"deviation": 1}, "blind-camera"),
+        ({"deviation": 2550}, "blind-camera"),
+        ({"mean": 255, "deviation": 255}, "blind-camera"),
+        ({"deviation": [255, 25.5, 255]}, "blind-camera"),
+    ],
+)
+def test_scaling_that_does_not_suit_a_quantised_input_warns_or_stops(keys, code) -> None:
+    camera = settled((1, 4, 4, 3), UNIT_RANGE, **keys)
+    assert [note.code for note in camera.check_pixel_range()] == [code] * bool(code)
+    assert "blind-camera" not in [note.code for note in camera.check_pixel_range(accept_loss=True)]
+
+
+@pytest.mark.parametrize(("scale", "zero_point"), [(1 / 255, -128), (2 / 255, 0), (1, -128)])
+def test_the_scaling_that_a_blind_camera_is_advised_to_take_suits(scale, zero_point) -> None:
+    quantization = Quantization(scale=scale, zero_point=zero_point)
+    (stop,) = settled((1, 4, 4, 3), quantization, deviation=5000).check_pixel_range()
+    advice = {name: stop.fields[name] for name in ("mean", "deviation")}
+    assert settled((1, 4, 4, 3), quantization, **advice).check_pixel_range() == ()
 
 
 def test_camera_frames_cannot_be_streamed() -> None:

@@ -1,4 +1,4 @@
-"""Tells the user whether the module of an object detector gives boxes."""
+"""Tells the user whether a module's header gives a detector's boxes, or the best class."""
 
 from __future__ import annotations
 
@@ -14,13 +14,14 @@ _BOX_CODES = tuple(
 _MEANING_OF_TASK = {TaskName.DETECTION: "boxes", TaskName.PEAKS: "heatmap"}
 
 
-def box_notes(winner: CandidateReport) -> Iterator[str]:
-    """Yield what the `winner`'s build has said of its boxes, as notes on the whole job.
+def header_notes(winner: CandidateReport) -> Iterator[str]:
+    """Yield what the `winner`'s build has said of its header, as notes on the whole job.
 
     A build does not see the user's samples. If only these show a detector, say how to get boxes.
     """
     build_notes = [note for note in winner.reasons if code_of(note) in _BOX_CODES]
     yield from build_notes
+    yield from filter(Code.SPLIT_OPEN.matches, winner.reasons)
     outputs = winner.evaluation.outputs if winner.evaluation and not build_notes else ()
     for output in outputs[:1]:
         if output.task in _MEANING_OF_TASK and not output.stated:
