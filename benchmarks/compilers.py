@@ -21,13 +21,13 @@ from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import ALL, NATIVE
 from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import (
     NEAR,
     CandidateReport,
     CandidateStatus,
     CompileResult,
-    Objective,
     candidate_name,
 )
 from tinymlaas.scheduler.rules.race_rules import rank

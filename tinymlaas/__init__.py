@@ -58,6 +58,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.levels import level_of
     from tinymlaas.contract.progress import Progress
     from tinymlaas.contract.requests.activations import Activations
+    from tinymlaas.contract.requests.objective import Objective
     from tinymlaas.contract.requests.options import Options
     from tinymlaas.contract.requests.race import Limits, Race
     from tinymlaas.contract.results.data_set_summary import DataSetSummary
@@ -68,7 +69,6 @@ if TYPE_CHECKING:
         CandidateReport,
         CandidateStatus,
         CompileResult,
-        Objective,
         ResultStatus,
         RunReport,
     )

@@ -11,13 +11,13 @@ from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.compressed_modules import percent
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.own_arithmetic import UNDECIDED
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import NEAR, Limits, Race, objective_value
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,
-    Objective,
     ResultStatus,
     error_against_original,
 )

@@ -18,11 +18,11 @@ from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.support.workers.build.networks import five_layers
 from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
-    Objective,
     ResultStatus,
 )
 

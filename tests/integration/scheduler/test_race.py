@@ -13,12 +13,12 @@ from tests.support.compiler.onnx_networks import Net
 from tests.support.project.project import DIGITS, PLUGIN
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
-    Objective,
     ResultStatus,
 )
 from tinymlaas.scheduler.rules.race_rules import make_compile_result

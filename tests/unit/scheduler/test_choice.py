@@ -1,8 +1,8 @@
 import pytest
 
 from tests.support.scheduler.candidate_reports import BUILT, FAILED, REJECTED, VERIFIED, report
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.results.report import (
-    Objective,
     ResultStatus,
 )
 from tinymlaas.scheduler.rules.race_rules import make_compile_result, rank

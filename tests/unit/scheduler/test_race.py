@@ -11,11 +11,11 @@ from tests.support.scheduler.candidate_reports import BUILT, FAILED, REJECTED, V
 from tests.support.scheduler.facts import quantisation, summary
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import NEAR, Limits, Race
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
-    Objective,
     ResultStatus,
     error_against_original,
 )
