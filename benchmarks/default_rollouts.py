@@ -1,11 +1,13 @@
 """How often a rollout with default options removes bad models and keeps good ones.
 
-    python benchmarks/default_rollouts.py    # 240 rollouts
+    python benchmarks/default_rollouts.py              # 240 rollouts
+    python benchmarks/default_rollouts.py --at-rest    # each device sees one input for ever
 
 Each rollout runs for a simulated day through the device server's own membership, gates and
 judgement. Trained networks run on each device's inputs (`trained_world.py`), and the agent's C code
 compares their answers. It fails unless 95% of bad models are on no device after that day, 80% never
-reach more than a fifth of a fleet of 20 or more, and at most 2% of good ones are halted.
+reach more than a fifth of a fleet of 20 or more, at most 2% of good ones are halted, and at most 5%
+are *held*: they await evidence beyond their timeout, so that `rollout watch` fails.
 The judgement was developed on seeds below 400,000.
 """
 
@@ -106,6 +108,8 @@ class UpdatedDevice:
         self.former = world.former(inputs)
         self.new = world.new(inputs)
         self.meaning = meaning
+        # An agent skips the inputs that repeat the last one.
+        self.distinct_inputs = 1 if world.at_rest else len(inputs)
         self.done = 0
         self.reported = began
         self.comparisons: tuple[AnswerComparison, ...] = ()
@@ -118,7 +122,7 @@ class UpdatedDevice:
     def has_news(self, now: float) -> bool:
         """Return whether it reports by itself: after its trial, and when its count has doubled."""
         due = int(np.searchsorted(self.times, now, "right"))
-        doubled = due >= 16 and due.bit_length() > self.done.bit_length()
+        doubled = 16 <= due <= self.distinct_inputs and due.bit_length() > self.done.bit_length()
         return doubled or self.done < self.trial <= due
 
     def report(self, facts: DeviceFacts, now: float, compare: CompareRows) -> DeviceStatus:
@@ -131,10 +135,12 @@ class UpdatedDevice:
             return DeviceStatus(facts=facts.model_copy(update=given_up), online=True, seen=now)
         former, new = (each[self.done : due].ctypes for each in (self.former, self.new))
         code = _CODES.get(self.meaning, 0)
-        compare(self.sums, code, former, new, due - self.done, self.new.shape[1])
+        compared = min(due, self.distinct_inputs)
+        compare(self.sums, code, former, new, max(compared - self.done, 0), self.new.shape[1])
         self.done = due
         sums = bytearray(self.sums.raw)
-        sums[14] = due < len(GAPS)
+        struct.pack_into("<H", sums, 8, due - compared)
+        sums[14] = compared < len(GAPS)
         state = decode_state(struct.pack("<20xI80x", 2) + sums)
         self.comparisons = tally.add_comparison(self.comparisons, state.comparison, 2, (now, now))
         running = {"version": 2, "newest": 2, "on_trial": due < self.trial}
@@ -149,13 +155,19 @@ class UpdatedDevice:
 
 class Outcome(NamedTuple):
     """The last `status`, the devices that `ever` ran the model and that `still` do, and the
-    `seconds` until it was first done.
+    `seconds` until it was first done. It `was_held` if it was held before that.
     """
 
     status: RolloutStatus
     ever: int
     still: int
     seconds: float
+    was_held: bool
+
+
+def _is_held(rollout: Rollout) -> bool:
+    detail = rollout.status(()).detail
+    return detail.overdue and detail.evidence is not None and detail.evidence.waiting
 
 
 def simulate(world: World, compare: CompareRows) -> Outcome:
@@ -175,6 +187,7 @@ def simulate(world: World, compare: CompareRows) -> Outcome:
     now = 0.0
     ever = 0
     done_at = math.inf
+    was_held = False
 
     def show(status: DeviceStatus) -> None:
         rollout.on_device_status(status, _EPOCH + now)
@@ -199,14 +212,19 @@ def simulate(world: World, compare: CompareRows) -> Outcome:
             ever += rollout.progress[name].step is Step.UPDATING
             carry_out(name)
         done_at = min(done_at, now if rollout.state == "done" else math.inf)
-        now += _STEP_SECONDS if rollout.state == "running" else max(now / 2, _STEP_SECONDS)
+        is_held = _is_held(rollout)
+        was_held |= is_held and now < done_at
+        if is_held:
+            now += max(now / 20, _STEP_SECONDS)
+        else:
+            now += _STEP_SECONDS if rollout.state == "running" else max(now / 2, _STEP_SECONDS)
         # Polls of the last group are left out, which saves time and can only delay a verdict.
         polled = rollout.polled_devices if len(updated) <= world.size / 5 + 1 else ()
         for name, device in list(updated.items()):
             asked = name in polled and now - device.reported >= max(_POLL_SECONDS, world.period)
             if asked or device.has_news(min(now, DAY)):
                 show(device.report(facts[name], min(now, DAY), compare))
-    return Outcome(rollout.status(()), ever, len(updated), done_at)
+    return Outcome(rollout.status(()), ever, len(updated), done_at, was_held)
 
 
 def scenario(seed: int, tasks: tuple[str, ...] = TASKS) -> tuple[str, str, int]:
@@ -225,6 +243,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument(
         "--new-tasks", action="store_true", help="that were not used in development"
     )
+    parser.add_argument("--at-rest", action="store_true", help="inputs never vary; has no targets")
     given = parser.parse_args(arguments)
     counts = Counter[tuple[object, str]]()
     waits = []
@@ -235,12 +254,13 @@ def main(arguments: list[str] | None = None) -> int:
             task, kind, size = scenario(seed, tasks)
             if size > given.largest:
                 continue
-            world = World(seed, task, kind, size)
+            world = World(seed, task, kind, size, at_rest=given.at_rest)
             end = simulate(world, compare)
-            marks = {"good": True, "halted": end.status.state != "done"}
+            marks = {"good": True, "halted": end.status.state != "done", "held": end.was_held}
             if kind != GOOD:
                 marks = {"bad": True, "removed": not end.still, "large": size >= 20}
                 marks["contained"] = size >= 20 and end.ever <= size / 5
+                marks["done"] = math.isfinite(end.seconds)
             elif world.period <= 60 and not marks["halted"]:
                 waits.append(end.seconds)
             for row in (task, size, "all"):
@@ -250,16 +270,25 @@ def main(arguments: list[str] | None = None) -> int:
                 print(
                     f"{seed}: {kind} {task}, {size} devices, {world.period:g} s: {why}", flush=True
                 )
-    columns = (("removed", "bad"), ("contained", "large"), ("halted", "good"))
-    print(f"{'':<10}{'bad: removed':>16}{'within a fifth':>16}{'good: halted':>16}")
+    columns = {
+        "bad: removed": ("removed", "bad"),
+        "within a fifth": ("contained", "large"),
+        "ever done": ("done", "bad"),
+        "good: halted": ("halted", "good"),
+        "held": ("held", "good"),
+    }
+    print(f"{'':<10}" + "".join(f"{title:>16}" for title in columns))
     for row in (*tasks, *SIZES, "all"):
-        cells = (f"{counts[row, part]} of {counts[row, whole]}" for part, whole in columns)
+        cells = (f"{counts[row, part]} of {counts[row, whole]}" for part, whole in columns.values())
         print(f"{row!s:<10}" + "".join(f"{cell:>16}" for cell in cells))
     middle = np.median(waits) / 60
     longest = max(waits) / 60
     print(f"minutes until a good model is done: median {middle:.1f}, at most {longest:.1f}")
-    removed, contained, halted = (counts["all", a] / max(counts["all", b], 1) for a, b in columns)
-    return int(removed < 0.95 or contained < 0.8 or halted > 0.02)
+    removed, contained, _, halted, held = (
+        counts["all", part] / max(counts["all", whole], 1) for part, whole in columns.values()
+    )
+    is_missed = removed < 0.95 or contained < 0.8 or halted > 0.02 or held > 0.05
+    return int(is_missed and not given.at_rest)
 
 
 if __name__ == "__main__":

@@ -118,10 +118,14 @@ class World:
     """A fleet with its `former` model and a `new` one of this `kind`.
 
     `period` is the seconds between two inferences. Seeds of the same thousand share their trained
-    networks. `stated` says whether the owner has given `--meaning`.
+    networks. `stated` says whether the owner has given `--meaning`. If the devices are `at_rest`,
+    each of them sees one input for ever.
     """
 
-    def __init__(self, seed: int, task: str, kind: str, size: int) -> None:
+    def __init__(
+        self, seed: int, task: str, kind: str, size: int, *, at_rest: bool = False
+    ) -> None:
+        self.at_rest = at_rest
         self.seed = seed
         self.task = task
         self.size = size
@@ -190,6 +194,9 @@ class World:
         weights = (mix / np.bincount(cases))[cases]
         gain = site.uniform(0.85, 1.15)
         noise = site.uniform(0.02, 0.15)
+        if self.at_rest:
+            row = self._field.x[site.choice(len(cases), p=weights / weights.sum())]
+            return np.tile(row * gain, (len(times), 1))
         moment = np.random.default_rng([self.seed, device, int(times[0] + 2 * DAY)])
         spells, which = np.unique(times // self._dwell, return_inverse=True)
         rows = moment.choice(len(cases), len(spells), p=weights / weights.sum())[which]

@@ -62,7 +62,13 @@ def state_lines(rollout: RolloutSummary) -> list[str]:
         if detail.hold == "approval":
             lines.append(f"next        tinymlaas rollout approve {name}")
         elif detail.evidence is not None and detail.evidence.waiting:
-            lines.append(f"next        wait, or go on without it: tinymlaas rollout resume {name}")
+            advice = f"go on without it: tinymlaas rollout resume {name}"
+            if detail.evidence.open_difference:
+                advice = (
+                    f"undo it: tinymlaas rollout back {name}; to accept the difference: "
+                    f"tinymlaas rollout resume {name}"
+                )
+            lines.append(f"next        wait, or {advice}")
         elif detail.hold == "halted" and rollout.going_back:
             lines.append(
                 "next        roll out the model that they should run: tinymlaas rollout start MODEL"
@@ -149,6 +155,11 @@ def explain_unsuccessful_rollout(rollout: RolloutSummary) -> str | None:
         return f"is {rollout.state}" + (f": {reason}" if reason else "")
     if rollout.revoked:
         return f"must be replaced: {_describe_key_revocation(rollout)}"
+    if detail is not None and detail.evidence is not None and detail.evidence.open_difference:
+        return (
+            f"is done, but since then {detail.evidence.open_difference}: "
+            f"'tinymlaas rollout resume {rollout.rollout_id}' accepts that"
+        )
     if detail is not None and detail.incomplete:
         if not _count_devices(rollout) and detail.replaced:
             return "was replaced before it had reached a device"

@@ -47,6 +47,8 @@ _OUTLIER_SHARE = 0.1
 _HIDDEN_SHARE = 0.1
 _HIDDEN_STEPS = 32
 _FEW_SITES = 3
+# One input for each device shows no deviation. It is then taken to be this share of the mean.
+_RESTING_SHARE = 0.5
 
 
 class Yardstick(NamedTuple):
@@ -101,6 +103,7 @@ class AnswerPool:
             count_situations(c.compared, c.until - c.since) for c in self._answering
         ]
         self.situations = sum(self._situations)
+        self._is_at_rest = all(comparison.compared == 1 for comparison in self._answering)
         # Three histograms of 16 classes each, and then the number of changed answers.
         counts = np.zeros(3 * 16 + 1)
         for device, situations in zip(self._answering, self._situations, strict=True):
@@ -327,6 +330,9 @@ class AnswerPool:
         unit = max(
             math.sqrt(row.former_variance), yardstick.share * abs(row.former_mean), resolution
         )
+        if self._is_at_rest:
+            least = _HIDDEN_STEPS * self._step or 1.0
+            unit = max(unit, _RESTING_SHARE * abs(row.former_mean), least * yardstick.steady)
         if not unit:  # the former value is always 0, so nothing says what a large one is
             return None
         explained = 0.0
@@ -335,7 +341,8 @@ class AnswerPool:
         for expected_row in self.expected.values[number : number + 1]:
             explained = math.sqrt(expected_row.squared_difference)
             factor *= _measure_stretch(expected_row, resolution)
-        allowed = self._widen(limit * (2 if yardstick.rank and _ranks_alike(row) else 1))
+        may_rank_alike = yardstick.rank and (self._is_at_rest or _ranks_alike(row))
+        allowed = self._widen(limit * (2 if may_rank_alike else 1))
         explained_distance = self._widen(0, explained)
         noticeable = min(self._widen(limit), 1) / 2
         distance = math.sqrt(row.squared_difference)

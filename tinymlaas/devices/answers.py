@@ -63,7 +63,8 @@ class AnswerVerdict:
 
     `signals` were compared. `difference` is the worst that was found. Without one, `missing` says
     why the answers are not judged, if that is so. More inputs are `awaited` if they are on their
-    way, and could change the verdict.
+    way, and could change the verdict. The answers `may_differ` if their classes do, but it is not
+    known that they are classes.
     """
 
     devices: int
@@ -72,6 +73,7 @@ class AnswerVerdict:
     difference: ModuleDifference | None = None
     missing: str = ""
     awaited: bool = False
+    may_differ: bool = False
 
 
 def judge_answers(
@@ -113,6 +115,8 @@ def judge_answers(
         default=None,
     )
     verdict = AnswerVerdict(len(useful), pool, findings.signals, worst, findings.missing)
+    if findings.may_differ:
+        return replace(verdict, may_differ=True, awaited=pool.is_running)
     # Nothing was compared, so more inputs can matter only for finding a dead output.
     if not (findings.signals or findings.needs_more or worst):
         return replace(
@@ -135,6 +139,16 @@ def judge_answers(
     min_inputs = MIN_PAIRS * min(len(useful), MIN_SITUATIONS)
     open_ended = bool(worst) or findings.needs_more or pool.inputs < min_inputs
     return replace(verdict, awaited=open_ended and pool.is_running)
+
+
+def describe_difference(
+    pool: AnswerPool, task: TaskName | None, meaning: Meaning | None, limits: Limits
+) -> str:
+    """Say how the pool's answers exceed the `limits`, proven or not; empty if they do not."""
+    findings = _check_task(pool, task, meaning, limits, ())
+    if findings.differences:
+        return findings.differences[0].words
+    return findings.missing if findings.may_differ else ""
 
 
 def _has_classes(pool: AnswerPool, task: TaskName | None, meaning: Meaning | None) -> bool:
@@ -228,8 +242,10 @@ def _check_logits_or_values(
         )
         return ComparisonFindings(values.signals, (values.differences[0]._replace(proven=proven),))
     if classes.differences or values.differences:
+        # Values alone hold no gate: the logits of two good classifiers often differ.
         return ComparisonFindings(
-            missing=_NO_MEANING.format("classes" if classes.differences else "values")
+            missing=_NO_MEANING.format("classes" if classes.differences else "values"),
+            may_differ=bool(classes.differences),
         )
     if not (classes.signals and values.signals):
         return ComparisonFindings()

@@ -42,12 +42,14 @@ class ComparisonFindings:
     """The result of comparing two modules on some `signals`, such as errors or classes.
 
     `missing` says why there is no verdict yet. `needs_more` is true if more inputs could give one.
+    The answers `may_differ` if their classes do, but it is not known that they are classes.
     """
 
     signals: tuple[Signal, ...] = ()
     differences: tuple[ModuleDifference, ...] = ()
     missing: str = ""
     needs_more: bool = False
+    may_differ: bool = False
 
 
 def count_situations(inputs: float, seconds: float) -> float:

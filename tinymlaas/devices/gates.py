@@ -117,7 +117,12 @@ class Gatekeeper:
     def _resume(self, now: float) -> None:
         """Override the current hold on the owner's behalf, and retry the excluded devices."""
         gates = self.gates
-        if self.hold is Hold.HALTED:
+        if self._judgement.seen_difference and (self.awaits_evidence or self.state is State.DONE):
+            # A hold within a group must not approve the gate after it.
+            is_at_gate = self._judgement.watch.at_gate
+            self._update_gates(accepts_difference=True, approved=gates.approved or is_at_gate)
+            self._judgement.accept_difference()
+        elif self.hold is Hold.HALTED:
             waived = (*gates.waived, *filter(None, [gates.tripped]))
             self._update_gates(accepted=now, waived=waived, tripped=None)
             self._judgement.force_new_comparison()
@@ -231,7 +236,9 @@ class Gatekeeper:
             ready = set()
         elif ready:
             hold = self._hold_for_unconfirmed() or (
-                self._try_pass_gate(group, now) if group > self.gates.cleared else None
+                self._try_pass_gate(group, now)
+                if group > self.gates.cleared
+                else self._hold_for_difference()
             )
         elif not (updating or reconnected or self.gates.finished):
             hold = self._hold_before_finishing(sizes, now)
@@ -291,11 +298,7 @@ class Gatekeeper:
             return None
         if silence := self._hold_for_silent_devices(now):
             return silence
-        if (
-            needs_verdict
-            and not self.gates.approved
-            and (hold := self._hold_for_evidence(now, last=last))
-        ):
+        if needs_verdict and (hold := self._hold_for_evidence(now, last=last)):
             return hold
         if self._order.approve and not last and not self.gates.approved:
             return Hold.APPROVAL, "the next group needs approval"
@@ -304,12 +307,22 @@ class Gatekeeper:
             self._judgement.end_group(last=last)
         return None
 
+    def _hold_for_difference(self) -> Held:
+        """Return a hold while the answers that were compared so far are beyond their limit."""
+        difference = self._judgement.seen_difference
+        return (Hold.DEVICES, Code.NOT_ENOUGH_EVIDENCE(why=difference)) if difference else None
+
     def _hold_for_evidence(self, now: float, *, last: bool) -> Held:
         """Return a hold while more counts could change the verdict.
 
-        Comparisons on the same inputs are waited for only up to the timeout, and not by the `last`
-        group, since they go on after the rollout is done.
+        Answers that differ beyond their limit hold every gate, also an approved one. Comparisons
+        that show no difference are waited for only up to the timeout, and not by the `last` group,
+        since they go on after the rollout is done.
         """
+        if hold := self._hold_for_difference():
+            return hold
+        if self.gates.approved:
+            return None
         if reason := self._judgement.why_wait(last=last):
             return Hold.DEVICES, Code.NOT_ENOUGH_EVIDENCE(why=reason)
         if last or not self._judgement.awaits_answers:

@@ -23,6 +23,7 @@ from typing import NamedTuple
 from tinymlaas.contract.fleets.field import (
     ANSWER_SIGNALS,
     LIMITS,
+    AnswerComparison,
     Counters,
     Evidence,
     ExpectedChange,
@@ -32,7 +33,8 @@ from tinymlaas.contract.fleets.field import (
 )
 from tinymlaas.contract.fleets.rollout_status import DeviceProgress, Gates, RolloutStatus, Step
 from tinymlaas.devices import field
-from tinymlaas.devices.answers import AnswerVerdict, judge_answers
+from tinymlaas.devices.answer_pool import AnswerPool
+from tinymlaas.devices.answers import AnswerVerdict, describe_difference, judge_answers
 from tinymlaas.devices.comparison import ControlGroupComparison, Regression, Snapshots
 from tinymlaas.devices.differences import MIN_SITUATIONS, ModuleDifference
 from tinymlaas.devices.events import ClassHistory, EventVerdict
@@ -143,6 +145,17 @@ class RolloutEvaluator:
         if not last:
             self._members.restart_measurement_period()
 
+    @property
+    def seen_difference(self) -> str:
+        """How the answers to the same inputs exceed their limit, while that is not yet proven."""
+        return self.evidence.open_difference if self.evidence else ""
+
+    def accept_difference(self) -> None:
+        """Note that the owner has accepted the `seen_difference`; the evidence still names it."""
+        if self.evidence:
+            self.evidence = self.evidence.model_copy(update={"differ": False})
+            self.changed = True
+
     def why_wait(self, *, last: bool) -> str:
         """Return why a group should wait at its gate for more evidence; empty if it need not.
 
@@ -181,15 +194,16 @@ class RolloutEvaluator:
             proven, answers, events, finished=gates.finished, has_labels=bool(self._expected)
         )
         signals = [regression.signal for regression in regressions]
+        difference = self._describe_seen_difference(limits, stragglers, answers, events)
         if gates.finished and self.evidence:
-            if not (finding or answers or events.difference):
+            if not (finding or answers or events.difference or difference or self.seen_difference):
                 # The evidence of the last group says more.
                 self.evidence = self.evidence.model_copy(update={"events": events.rates})
                 return None
             signals += (signal for signal in self.evidence.signals if signal not in ANSWER_SIGNALS)
         # Find the reason, if any, why the module cannot be called no worse.
-        if finding or suspected:
-            reason = finding.why if finding else _describe_doubt(suspected)
+        if finding or difference or suspected:
+            reason = finding.why if finding else difference or _describe_doubt(suspected)
             self._within_limits = False
         elif answers:
             reason = self._doubt_about_answers(answers, events)
@@ -215,7 +229,7 @@ class RolloutEvaluator:
             paired_devices=answers.devices if answers else 0,
             paired_inputs=answers.pool.inputs if answers else 0,
             values=Signal.VALUES in signals,
-            differ=bool(finding and finding.differ),
+            differ=finding.differ if finding else bool(difference) and not gates.accepts_difference,
             events=events.rates,
         )
         return finding and finding._replace(why=self._describe_finding(finding))
@@ -252,6 +266,39 @@ class RolloutEvaluator:
         qualifier = " more than on your samples" if self._expected else ""
         return f"it differs from the former version{qualifier}: {finding.why}; {_ADVICE}"
 
+    def _select_comparisons(self, stragglers: set[str]) -> dict[str, AnswerComparison]:
+        comparisons = self._members.comparisons.items()
+        return {name: comparison for name, comparison in comparisons if name not in stragglers}
+
+    def _describe_seen_difference(
+        self,
+        limits: Mapping[Signal, float],
+        stragglers: set[str],
+        answers: AnswerVerdict | None,
+        events: EventVerdict,
+    ) -> str:
+        """Describe how the answers to the same inputs exceed their limit; empty if they do not.
+
+        A device whose input never changes can prove nothing, but its one answer has been seen too.
+        """
+        if difference := answers and answers.difference:
+            return _describe_doubt(difference)
+        if events.certain and events.difference:
+            return _describe_doubt(events.difference)
+        if answers and answers.may_differ:
+            return answers.missing
+        comparisons = [row for row in self._select_comparisons(stragglers).values() if row.compared]
+        if not comparisons:  # a device takes its comparison along when it leaves the rollout
+            return self.seen_difference
+        resting = sum(comparison.is_fruitless for comparison in comparisons)
+        if not resting:
+            return ""
+        image = self._order.images[0]
+        pool = AnswerPool(comparisons, len(self._members.progress), self._expected)
+        words = describe_difference(pool, image.task, image.meaning, limits)
+        doubt = f"the inputs of {resting:,} of {len(comparisons):,} devices do not vary"
+        return words and f"{words}; {doubt}, so chance may explain that"
+
     def _judge_answers(
         self, limits: Mapping[Signal, float], stragglers: set[str], *, stops_if_dead: bool
     ) -> AnswerVerdict | None:
@@ -261,11 +308,7 @@ class RolloutEvaluator:
         """
         members = self._members
         order = self._order
-        pairs = {
-            name: comparison
-            for name, comparison in members.comparisons.items()
-            if name not in stragglers
-        }
+        pairs = self._select_comparisons(stragglers)
         if not pairs:
             return None
         counters = (row.after for name in pairs if (row := members.progress.get(name)))
@@ -333,7 +376,7 @@ class RolloutEvaluator:
 
     def _doubt_about_answers(self, answers: AnswerVerdict, events: EventVerdict) -> str:
         """Return why the comparisons on the same inputs do not clear the module, if they do not."""
-        if doubt := _describe_doubt(answers.difference or events.difference):
+        if doubt := _describe_doubt(events.difference):
             return doubt
         if not (answers.signals or answers.missing):
             return self._explain_uncompared_answers()

@@ -13,6 +13,7 @@ from benchmarks.default_rollouts import CompareRows
 from tests.support.devices.counting_fleet import Counting
 from tests.support.devices.rollout_world import World, held
 from tests.unit.devices.compared_answers import CLASSIFIER, DAY, of_values
+from tinymlaas.cli.rollout_view import explain_unsuccessful_rollout
 from tinymlaas.contract.fleets.device_report import decode_state
 from tinymlaas.contract.fleets.devices import DeviceStatus
 from tinymlaas.contract.fleets.field import LIMITS, AnswerComparison
@@ -92,7 +93,7 @@ def test_group_waits_for_slow_devices_only_until_the_timeout(resumed: bool) -> N
 
 @pytest.mark.parametrize(("later", "state"), [(DAY - 600, "back"), (DAY, "done")])
 def test_model_is_judged_for_a_day_after_its_rollout_is_done(later: int, state: str) -> None:
-    world = Comparing(3, np.zeros_like, rate=0)
+    world = Comparing(3, lambda was: was * (len(was) == 2), rate=0)  # the first two answers agree
     world.start(groups=("100%",))
     world.run(50)
     world.restart()
@@ -135,6 +136,113 @@ def test_answers_that_only_differ_are_not_called_worse() -> None:
     world.run(900)
     assert rollout.status().detail.evidence.summary.startswith("differs: ")
     assert re.fullmatch("it differs from .*--data.*--change-answers.*", rollout.going_back)
+
+
+class Resting(Comparing):
+    """Devices whose input never changes, and gets the outputs `former` and then `new`."""
+
+    def __init__(self, count: int, former: list[float], new: list[float]) -> None:
+        self.comparison = of_values(np.array([former]), np.array([new]), skipped=9)
+        super().__init__(count)
+
+    def change(self, name: str, online: bool = True, **facts: object) -> None:
+        changed = self.devices[name].facts.model_copy(update=facts)
+        compared = (self.comparison,) if changed.version == 2 else ()
+        self.devices[name] = DeviceStatus(facts=changed, online=online, comparisons=compared)
+        for rollout in self.rollouts:
+            rollout.on_device_status(self.devices[name], self.now)
+
+
+@pytest.mark.parametrize("count", [1, 20])
+@pytest.mark.parametrize(
+    ("meaning", "former", "new", "why"),
+    [
+        (Meaning.PROBABILITIES, [0.9, 0.1], [0.1, 0.9], "100% of the same inputs get another"),
+        (Meaning.PROBABILITIES, [0.9, 0.1], [0.8, 0.2], ""),
+        (Meaning.SCORE, [0.1], [0.9], "100% of the same inputs get another"),
+        (Meaning.VALUES, [20.0], [68.0], "its output is 68"),
+        (Meaning.VALUES, [20.0], [23.0], ""),
+        (Meaning.VALUES, [0.01], [0.1], ""),
+        (None, [20.0], [-20.0], "its output is -20"),
+        (None, [0.3, 0.1], [0.1, 0.3], "its classes differ, but its image has no --meaning"),
+        (None, [3.0, 1.0], [6.0, 2.0], ""),
+    ],
+)
+def test_answer_to_an_input_that_never_varies_holds_the_gate_if_it_differs(
+    count: int, meaning: Meaning | None, former: list[float], new: list[float], why: str
+) -> None:
+    world = Resting(count, former, new)
+    rollout = world.start(images=(CLASSIFIER.model_copy(update={"meaning": meaning}),))
+    assert sum(world.run(50)) == (1 if why else count)
+    if why:
+        assert (world.run(2000), held(rollout)) == ([], ("running", "devices"))
+        assert why in explain_unsuccessful_rollout(rollout.status())
+        assert (rollout.status().has_ended, rollout.status().detail.evidence.waiting) == (
+            True,
+            True,
+        )
+        world.restart()
+        (rollout,) = world.rollouts
+        rollout.apply_command(Command.RESUME, world.now)
+        assert sum(world.run(50)) == count - 1
+    assert explain_unsuccessful_rollout(rollout.status()) is None
+
+
+@pytest.mark.parametrize("count", [1, 20])
+def test_unproven_difference_holds_the_gate_beyond_the_timeout_until_it_is_gone(count: int) -> None:
+    world = Comparing(count, lambda was: was if len(was) > 2 else 2 - was, rate=0)
+    rollout = world.start()
+    assert (world.run(2000), held(rollout)) == ([1], ("running", "devices"))
+    assert "get another class" in rollout.status().detail.why
+    world.rate = 1
+    assert (sum(world.run()), rollout.state) == (count - 1, "done")
+
+
+def test_resumed_difference_is_still_rolled_back_once_it_is_proven() -> None:
+    world = Comparing(2, lambda was: 2 - was, rate=0)
+    rollout = world.start()
+    world.run()
+    rollout.apply_command(Command.RESUME, world.now)
+    assert (world.run(), rollout.state) == ([1], "done")
+    world.rate = 1
+    world.run()
+    assert (rollout.state, world.versions()) == ("back", {1})
+
+
+def test_approval_and_pause_do_not_accept_a_difference_that_has_appeared_since() -> None:
+    world = Resting(20, [0.9, 0.1], [0.9, 0.1])
+    rollout = world.start(approve=True)
+    assert (world.run(), held(rollout)) == ([1], ("paused", "approval"))
+    world.comparison = Resting(0, [0.9, 0.1], [0.1, 0.9]).comparison
+    world.run()
+    for commands in ([Command.RESUME], [Command.PAUSE, Command.RESUME]):
+        for command in commands:
+            rollout.apply_command(command, world.now)
+        assert (world.run(), held(rollout)) == ([], ("running", "devices"))
+
+
+def test_difference_that_is_seen_after_the_end_fails_a_watch_and_holds_latecomers() -> None:
+    world = Resting(3, [0.9, 0.1], [0.9, 0.1])
+    rollout = world.start()
+    world.run()
+    world.comparison = Resting(0, [0.9, 0.1], [0.1, 0.9]).comparison
+    world.run()
+    assert explain_unsuccessful_rollout(rollout.status()).startswith("is done, but since then 100%")
+    world.join(1)
+    assert (world.run(), held(rollout)) == ([], ("running", "devices"))
+    rollout.apply_command(Command.RESUME, world.now)
+    assert (world.run(), explain_unsuccessful_rollout(rollout.status())) == ([1], None)
+
+
+def test_difference_still_holds_when_its_device_has_taken_a_newer_module() -> None:
+    world = Resting(5, [0.9, 0.1], [0.1, 0.9])
+    world.start()
+    world.run(10)
+    (canary,) = world.groups[0]
+    world.run()
+    world.change(canary, version=3, newest=3)
+    world.restart()
+    assert (world.run(), held(world.rollouts[0])) == ([], ("running", "devices"))
 
 
 class Straggling(Comparing):
@@ -379,6 +487,15 @@ def test_simulated_default_rollout_removes_only_bad_trained_models(
     good = kind == trained_world.GOOD
     assert (bool(end.status.going_back), end.still) == (not good, size * good)
     assert good or end.ever <= max(1, size / 5)
+
+
+@pytest.mark.parametrize(("kind", "ever"), [("shifted", 1), ("retrained", 5)])
+def test_simulated_devices_at_rest_hold_only_a_model_that_changes_their_answer(
+    compare_rows: CompareRows, kind: str, ever: int
+) -> None:
+    world = trained_world.World(1, "digits", kind, 5, at_rest=True)
+    end = default_rollouts.simulate(world, compare_rows)
+    assert (end.ever, end.was_held) == (ever, kind != trained_world.GOOD)
 
 
 @pytest.mark.slow

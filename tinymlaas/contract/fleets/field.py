@@ -290,7 +290,8 @@ class Evidence(Model):
     `paired_devices` have run both modules on the same `paired_inputs`. `values` is set if that
     signal was compared: older versions would refuse it among the `signals`. For the same reason,
     answers of which nothing shows that they are worse have that verdict, and are marked as ones
-    that only `differ`. `events` are the rates of a detector's rare classes.
+    that only `differ`. With too little evidence, `differ` marks an `open_difference`. `events`
+    are the rates of a detector's rare classes.
     """
 
     # The outcome of the comparison.
@@ -319,6 +320,11 @@ class Evidence(Model):
     differ: bool = omittable(False)
     # The rates of a detector's rare classes.
     events: tuple[EventRate, ...] = omittable(())
+
+    @property
+    def open_difference(self) -> str:
+        """How the answers to the same inputs exceed their limit, until proven or accepted."""
+        return self.why if self.differ and self.verdict is Verdict.NOT_ENOUGH else ""
 
     @property
     def summary(self) -> str:

@@ -149,6 +149,8 @@ class Gates(Model):
         tripped: The signal that has halted the rollout. ``resume`` adds it to `waived`.
         answers_due: Until when the group waits for its devices to compare both modules.
         judged_until: Until when the module is still judged after the rollout has `finished`.
+        accepts_difference: The owner has resumed although the answers differed. They then hold no
+            further gate, but still halt the rollout if the difference is proven.
     """
 
     cleared: int = 0
@@ -161,6 +163,7 @@ class Gates(Model):
     finished: bool = False
     answers_due: float = omittable(0.0)
     judged_until: float = omittable(0.0)
+    accepts_difference: bool = omittable(False)
 
 
 class RolloutSummary(Model):
