@@ -20,7 +20,7 @@ from typing import Any
 
 from pydantic import Field
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.fleets.device_report import LastReport
 from tinymlaas.contract.fleets.devices import DeviceList, DeviceStatus, Enrolled, Enrolment
@@ -63,12 +63,21 @@ class DeviceServerInbox:
     enrolment: int
     rollouts: dict[int, int]
 
+    @property
+    def latest_rollout(self) -> int:
+        """The highest number of a rollout, or 0 if there is none. Later ones get higher numbers."""
+        return max(self.rollouts, default=0)
+
 
 class DeviceEntry(Model):
-    """One device's enrolment settings, if it is enrolled, and when it was last `removed`."""
+    """One device's enrolment settings, if it is enrolled, and when it was last `removed`.
+
+    `joined_after` is the number of the latest rollout when it was enrolled.
+    """
 
     enrolled: Enrolled | None = None
     removed: float = 0.0
+    joined_after: int = omittable(0)
 
 
 class IdentityHolders(Model):
@@ -87,7 +96,11 @@ def _split_enrolment(enrolment: Enrolment) -> tuple[Enrolment, dict[str, DeviceE
     devices = enrolment.devices
     removed = enrolment.removed
     return Enrolment(), {
-        name: DeviceEntry(enrolled=devices.get(name), removed=removed.get(name, 0.0))
+        name: DeviceEntry(
+            enrolled=devices.get(name),
+            removed=removed.get(name, 0.0),
+            joined_after=enrolment.joined_after.get(name, 0),
+        )
         for name in {**devices, **removed}
     }
 
@@ -96,6 +109,9 @@ def _join_enrolment(_: Enrolment, entries: dict[str, DeviceEntry]) -> Enrolment:
     return Enrolment(
         devices={name: device.enrolled for name, device in entries.items() if device.enrolled},
         removed={name: device.removed for name, device in entries.items() if device.removed},
+        joined_after={
+            name: device.joined_after for name, device in entries.items() if device.joined_after
+        },
     )
 
 

@@ -108,6 +108,7 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
     if device.facts.runs_linked_weights:
         lines["version"] += " (the linked weights)"
     lines["code"] = lines.pop("code_id", "")
+    lines["linked"] = lines.pop("linked_id", "")
     if lines.pop("trusted_keys", None):
         lines["keys"] = device_keys.format_trusted_keys(device.facts.trusted_keys)
     lines["interface"] = lines.pop("module_interface", "")

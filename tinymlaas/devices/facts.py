@@ -16,10 +16,10 @@ from aiocoap import Code
 
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
 from tinymlaas.contract.fleets.device_report import (
-    CODE_ID_BYTES,
     ON_TRIAL,
     DeviceReport,
     DeviceState,
+    decode_code,
     decode_state,
     decode_trusted_keys,
 )
@@ -201,11 +201,10 @@ def _record_module(
         facts["module_interface"] = registry.interfaces.get(to_int(str(facts["version"])), "")
     facts["trusted_keys"] = decode_trusted_keys(resource_values.get(_TRUSTED_KEYS))
     fault = to_int(resource_values.get(_FAULT))
-    code_id = resource_values.get(_CODE_ID)
     for number, name in _FACTS_BY_FAULT.items():
         facts[name] = facts["fault_version"] if fault == number else 0
     facts["flash_overlap"] = fault == _OVERLAP_FAULT
-    facts["code_id"] = code_id[:CODE_ID_BYTES].hex() if isinstance(code_id, bytes) else ""
+    facts["code_id"], facts["linked_id"] = decode_code(resource_values.get(_CODE_ID))
     if facts["code_id"] != device.facts.code_id:  # one version then stands for another module
         device.counters = device.reading = None
     registry.add_reading(
@@ -224,7 +223,7 @@ def record_relayed(registry: Registry, device: Device, report: DeviceReport) -> 
         "scaled_tensors": state.scaled,
     }
     resource_values: dict[int, Value] = {_COUNTERS: state.counters, _TRUSTED_KEYS: report.keys}
-    resource_values[_CODE_ID] = report.code_id
+    resource_values[_CODE_ID] = report.code
     resource_values |= {
         resource_id: str(numbers[name])
         for resource_id, (name, _) in _FACTS[MODULE].items()

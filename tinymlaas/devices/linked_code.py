@@ -9,7 +9,6 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.devices.management.fleet_room import measure_room, measure_room_without_frame
@@ -21,7 +20,7 @@ from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.module.exports.tflm_layout import format_module_id
 from tinymlaas.module.image import Image
 from tinymlaas.module.notice import NOTICE_PATH
-from tinymlaas.module.updatable import linked_weights, read_constants
+from tinymlaas.module.updatable import compute_linked_id, linked_weights, read_constants
 
 _BYTES_A_LINE = 16
 _HEADER = """\
@@ -137,19 +136,6 @@ def code_sources(archive: Archive) -> dict[str, bytes]:
     facts = {"name": name, "module_id": format_module_id(archive)}
     files[f"{name}_code.c"] += render("tflm/agent.c", facts)
     return files
-
-
-def compute_linked_id(linked: Image, constants: bytes) -> bytes:
-    """Return an 8-byte fingerprint of a module's code and of the weights built into the firmware.
-
-    This is the agent's ``struct linked_id``. It covers the `constants`, and the scales, class names
-    and thresholds in `linked`. Devices drop their downloaded weights when it changes, so every
-    later release must give the same bytes. Raises ValueError if `linked` is an image of code.
-    """
-    if linked.code_id is None:
-        raise ValueError("only an image of weights can be linked")
-    digests = (linked.code_id, sha256(linked.content + constants))
-    return b"".join(bytes.fromhex(digest)[:4] for digest in digests)
 
 
 def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes]:

@@ -68,6 +68,7 @@ class Device:
             resources were last read. While it stays the same, they are not read again.
         report: The last report of a device whose reports a gateway relays.
         order: The answer to such a device's reports.
+        joined_after: The number of the latest rollout when it was enrolled or first seen.
         reported: Set and cleared at once at each report, which wakes the tasks that wait.
     """
 
@@ -92,6 +93,7 @@ class Device:
     report: DeviceReport | None = None
     last_report: LastReport | None = None
     order: ReportAnswer | None = None
+    joined_after: int = 0
     reported: asyncio.Event = field(default_factory=asyncio.Event)
 
     @property
@@ -129,7 +131,8 @@ class Registry:
     `ordered` is set when a relayed device's order has changed, which must be stored at once.
     `heard` collects those that were seen again. `interfaces` are the inputs and outputs of modules
     by their versions, for devices that do not report them, and `scales` their scales by version and
-    by code id or core. Refusals are raised as aiocoap's errors, which become the answer.
+    by code id or core. `latest_rollout` is the number of the newest rollout. Refusals are raised as
+    aiocoap's errors, which become the answer.
     """
 
     def __init__(
@@ -148,6 +151,7 @@ class Registry:
         self.interfaces: dict[int, str] = {}
         self.scales: dict[tuple[int, str], str] = {}
         self.meanings: dict[int, Meaning] = {}  # of each module's first output, by version
+        self.latest_rollout = 0
         self._reported = reported
         self._faulted = faulted
         self._locations: dict[str, Device] = {}
@@ -155,6 +159,7 @@ class Registry:
         self._names: dict[str, str] = {}  # by PSK identity
         self._enrolled: Mapping[str, Enrolled] = {}
         self._removed: Mapping[str, float] = {}
+        self._enrolled_after: Mapping[str, int] = {}
 
     def status(self, name: str) -> DeviceStatus:
         """Return a device's status; an empty one if it was removed."""
@@ -174,6 +179,7 @@ class Registry:
             comparisons=device.comparisons,
             last_report=device.last_report,
             order=device.order,
+            joined_after=device.joined_after,
         )
 
     def label(self, device: Device, label: str) -> str:
@@ -214,6 +220,7 @@ class Registry:
             device.reading = status.reading
             device.comparisons = status.comparisons
             device.last_report = status.last_report
+            device.joined_after = status.joined_after
             if registration is not None and not registration.relayed:
                 self._locations[registration.location] = device
                 if (
@@ -235,6 +242,7 @@ class Registry:
         enrolled = enrolment.devices
         self._enrolled = enrolled
         self._removed = enrolment.removed
+        self._enrolled_after = enrolment.joined_after
         keyed = [
             (name, credentials.identity)
             for name, credentials in enrolled.items()
@@ -286,7 +294,7 @@ class Registry:
             secure=peer.identity is not None,
             root=resources.parse_alternate_path(links),
         )
-        device = self.devices.setdefault(name, Device(DeviceFacts(name=name)))
+        device = self._find_or_add_device(name)
         if device.peer == peer:  # abandoning this peer would cancel the current request
             self._set_peer(device, None)
         self._deregister(device)
@@ -304,7 +312,7 @@ class Registry:
         report_stamp = LastReport.of(report, key)
         if device and device.last_report and not device.last_report.is_older_than(report_stamp):
             return None
-        device = self.devices.setdefault(name, Device(DeviceFacts(name=name)))
+        device = self._find_or_add_device(name)
         if not device.relayed:
             self._deregister(device)
         lifetime = min(report.lifetime or _DAY, _MAX_LIFETIME_SECONDS)
@@ -409,6 +417,12 @@ class Registry:
         if totals != device.comparisons:
             device.comparisons = totals
             self.changed.add(device.facts.name)
+
+    def _find_or_add_device(self, name: str) -> Device:
+        is_enrolled = name in self._enrolled
+        joined_after = self._enrolled_after.get(name, 0) if is_enrolled else self.latest_rollout
+        new_device = Device(DeviceFacts(name=name), joined_after=joined_after)
+        return self.devices.setdefault(name, new_device)
 
     def _may_use_name(self, name: str, peer: Peer) -> bool:
         """Return whether `peer` has the key of `name`, or uses plain CoAP if that has none."""

@@ -194,7 +194,9 @@ class DeviceService:
         await self._wait_as_standby()
         before = await asyncio.to_thread(self._store.read_devices)
         await asyncio.to_thread(self._store.compact_enrolment, time.time() - KEPT_SECONDS)
-        await self._read_enrolment((await asyncio.to_thread(self._store.read_inbox)).enrolment)
+        inbox = await asyncio.to_thread(self._store.read_inbox)
+        await self._read_enrolment(inbox.enrolment)
+        self.registry.latest_rollout = inbox.latest_rollout
         self._secure.public = addresses.public
         await self._secure.open(self.server.context, *addresses.secure)
         urls = [f"coaps://{self._secure.hostinfo}"]
@@ -353,6 +355,7 @@ class DeviceService:
         inbox = await asyncio.to_thread(self._store.read_inbox)
         new_orders = inbox.rollouts != self._commands
         await self._read_enrolment(inbox.enrolment)
+        self.registry.latest_rollout = inbox.latest_rollout
         if look.reports and self.registry.has_keys:
             await self._reports.take_reports(self._unlisted)
         if new_orders or (self.registry.changed and self._pace.are_key_lists_stale):

@@ -171,3 +171,16 @@ def _list_thresholds(
     return tuple(
         thresholds.get(index, math.nan) for index in range(max(thresholds, default=-1) + 1)
     )
+
+
+def compute_linked_id(linked: Image, constants: bytes) -> bytes:
+    """Return an 8-byte fingerprint of a module's code and of the weights built into the firmware.
+
+    This is the agent's ``struct linked_id``. It covers the `constants`, and the scales, class names
+    and thresholds in `linked`. Devices drop their downloaded weights when it changes, so every
+    later release must give the same bytes. Raises ValueError if `linked` is an image of code.
+    """
+    if linked.code_id is None:
+        raise ValueError("only an image of weights can be linked")
+    digests = (linked.code_id, sha256(linked.content + constants))
+    return b"".join(bytes.fromhex(digest)[:4] for digest in digests)

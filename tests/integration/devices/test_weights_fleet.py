@@ -169,7 +169,7 @@ def relayed(
     def live() -> None:
         while not stopped.wait(0.3):
             infer(device)
-            order = site.fleet.report(device.write_report(size=804))
+            order = site.fleet.report(device.write_report(size=812))
             if order.action is Action.FETCH:
                 device.update(site.fleet.image(order.image), inferences=0)
             elif order.action is Action.BACK and device.standing()[0] == order.version:
@@ -191,7 +191,8 @@ def test_relayed_device_takes_weights_and_returns_to_the_linked_ones(
     site: Site, tmp_path: Path
 ) -> None:
     with relayed(site, tmp_path) as device:
-        assert site.device("pump").facts.code_id == NET.code_id
+        facts = site.device("pump").facts
+        assert (facts.code_id, facts.linked_id) == (NET.code_id, "6e340b9c20d65444")
         first = start(site, 2, OTHER.image(5), NET.image(9))
         assert site.end(first).devices == DeviceCounts(done=1)
         bad = site.end(start(site, 3, NET.image(7, fails=True)))

@@ -57,6 +57,7 @@ def test_weights_are_compared_with_the_linked_ones_and_then_with_the_last(
         assert "against the weights that are linked into net" in better.err
         order = site.fleet.order(re.findall(r"rollout +(\S+)", better.out)[0])
         assert (order.classes, order.expected.former) == (("a", "b", "c"), LINKED_VERSION)
+        assert order.linked_ids == (site.device("sim-1").facts.linked_id,)
         assert site.end(order.rollout_id).devices.done == 2
         site.until(lambda: site.versions() == {order.version})
 
@@ -77,6 +78,7 @@ def test_a_farm_gives_each_device_the_weights_for_its_code(
     int8 = ("--calibration", "x.npz")
     small = compile_module(cli, "1.onnx", *int8, "--int8", board="host")
     exact = compile_module(cli, "1.onnx", "-o", "float", board="host")
+    unshipped = compile_module(cli, "2.onnx", "-o", "unshipped", board="host")
     programs = []
     for name, module in (("small", small), ("exact", exact)):
         (tmp_path / name).mkdir()
@@ -88,11 +90,12 @@ def test_a_farm_gives_each_device_the_weights_for_its_code(
     assert cli("image", "2.onnx", "--for", exact).status == 0
 
     with site.devices(programs[0], 1, key=key), site.devices(programs[1], 2, 2, key=key):
-        both = ("--for", small, "--for", exact, *int8, "--data", "x.npz")
+        both = ("--for", small, "--for", exact, "--for", unshipped, *int8, "--data", "x.npz")
         ran = cli("rollout", "start", "2.onnx", *both, "--canary", "100%", "--change-scales")
         assert ran.status == 0, ran.err
         order = site.fleet.order(re.findall(r"rollout +(\S+)", ran.out)[0])
         assert len({each.code_id for each in order.images}) == 2
+        assert len(order.linked_ids) == 3
         assert site.end(order.rollout_id).devices.done == 3
         site.until(lambda: site.versions() == {order.version})
 

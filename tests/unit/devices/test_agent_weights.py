@@ -25,6 +25,7 @@ from tests.support.devices.updater_device import (
 from tests.support.devices.weights import NET, OTHER, RETRAINED, Code
 from tests.support.devices.weights_device import Device, compile_library
 from tests.support.farms.versions.released import released
+from tinymlaas.contract.fleets.device_report import decode_code
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.devices.tally import decode_counters
 from tinymlaas.module.image import Image
@@ -61,7 +62,7 @@ def device(library: ctypes.CDLL) -> Device:
 
 def test_linked_weights_run_until_others_come_and_those_survive_a_reset(device: Device) -> None:
     assert (device.factor(), device.standing()) == (LINKED, (LINKED_VERSION, 0, 0))
-    assert device.report().code_id.hex() == NET.code_id
+    assert decode_code(device.report().code) == (NET.code_id, "6e340b9c20d65444")
     for version, factor in ((2, 9), (3, 11), (4, 13)):
         device.update(weights(version, factor))
         device.restart()
@@ -164,7 +165,7 @@ def test_device_without_code_refuses_weights(
     for each in (device, UpdaterDevice(updater)):
         assert each.write(0, weights(2, 9), last=True) == UNSUITABLE
         each.install(images.signed(net, SIGNER, 3))
-        assert (each.report().state.version, each.report().code_id) == (3, b"")
+        assert (each.report().state.version, each.report().code) == (3, b"")
 
 
 def test_version_of_the_linked_weights_is_never_taken(device: Device) -> None:
@@ -238,7 +239,10 @@ def test_firmware_with_other_code_ignores_stored_weights_and_is_updated_again(
     for _ in range(2):
         assert device.factor() == OTHER.linked_factor
         assert device.standing() == (LINKED_VERSION, OTHER_CODE, lost)
-        assert (device.report().code_id.hex(), device.report().received) == (OTHER.code_id, 0)
+        assert (decode_code(device.report().code)[0], device.report().received) == (
+            OTHER.code_id,
+            0,
+        )
         device.restart()
     device.update(weights(3, 11, OTHER))  # one rollout may have weights for both
     assert (device.factor(), device.standing()) == (11, (3, 0, 0))

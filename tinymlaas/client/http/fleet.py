@@ -38,7 +38,12 @@ from tinymlaas.devices.management.fleet import (
 )
 from tinymlaas.devices.management.fleet_devices import SEED_BYTES
 from tinymlaas.devices.management.fleet_room import warn_of_uncompared_devices
-from tinymlaas.devices.management.rollout_images import Modules, make_images, with_limits
+from tinymlaas.devices.management.rollout_images import (
+    Modules,
+    make_images,
+    with_limits,
+    with_linked_ids,
+)
 from tinymlaas.module import image
 
 if TYPE_CHECKING:
@@ -55,7 +60,7 @@ _KEYS_AT_ONCE_BYTES = 7 << 20  # the API takes 8 MiB
 _MAX_ROLLOUT_IMAGES = 32  # that the API takes for a rollout
 _KEYS = "/v1/device-keys"
 # The fields of a rollout's plan that an older farm may refuse.
-_NEWER_PLAN_FIELDS = {"accept_worse", "classes", "expected"}
+_NEWER_PLAN_FIELDS = {"accept_worse", "classes", "expected", "linked_ids"}
 
 
 class _FarmTooOldError(UsageError):
@@ -183,7 +188,7 @@ class HttpFleet:
             self._maker.sign(
                 new_images, next_image_version(used_versions, target_devices), signers
             ),
-            plan,
+            with_linked_ids(plan, modules),
         )
 
     def start_images(
@@ -209,7 +214,7 @@ class HttpFleet:
         with contextlib.suppress(Rejection):
             matching = (device.facts for device in self.devices(plan.to).devices)
             warn_of_uncompared_devices(self, [*map(image.decode, files)], matching, plan)
-        return self._send(files, plan)
+        return self._send(files, with_linked_ids(plan, modules))
 
     def _send(self, files: Sequence[bytes], plan: RolloutPlan) -> RolloutOrder:
         """Start a rollout. If an older farm refuses the plan's newer fields, leave them out."""
@@ -223,8 +228,15 @@ class HttpFleet:
             return post(set())
         except Rejection as refusal:
             newer = _NEWER_PLAN_FIELDS & plan.model_dump().keys()
-            if not any(_is_unknown_field(name, refusal) for name in newer):
+            refused_fields = {name for name in newer if _is_unknown_field(name, refusal)}
+            if not refused_fields:
                 raise
+        if refused_fields == {"linked_ids"}:  # a farm of 0.7.0, which takes the other fields
+            self.remarks.append(
+                "the farm is too old to spare devices that join later with newer weights: stop "
+                "this rollout when you release a new model"
+            )
+            return post(refused_fields)
         if plan.expected:
             self.remarks.append(
                 "the farm is too old to judge devices by your samples: a model that answers very "

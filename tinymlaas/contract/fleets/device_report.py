@@ -45,7 +45,8 @@ _HEADER = struct.Struct("<4s8I6BH")
 _STATE = struct.Struct("<4B4I")
 # The size of `struct tinymlaas_counters`, which begins with the module's version.
 _COUNTERS_BYTES = 84
-CODE_ID_BYTES = 32
+_CODE_ID_BYTES = 32
+_LINKED_ID_BYTES = 8
 # `struct tinymlaas_comparison`. Unpacked, 0 to 7 are single integers, 8 is the step, 9 to 56 are
 # three histograms of 16 classes, and 57 to 76 are four rows of five `Moments`.
 _COMPARISON = struct.Struct("<I5H2Bf48H20f")
@@ -98,7 +99,7 @@ class DeviceReport:
     """A report that came by another transport than LwM2M; `is_signed_by` checks it.
 
     `number` rises from report to report. The device holds `received` bytes of the image with
-    `received_version`, and has begun `attempts` images since its start, modulo 256. `code_id` is
+    `received_version`, and has begun `attempts` images since its start, modulo 256. `code` is
     empty unless its firmware has an updatable module.
     """
 
@@ -134,8 +135,8 @@ class DeviceReport:
     keys: bytes
     # The `TEXTS` by name, not decoded.
     texts: dict[str, bytes]
-    # Identifies the firmware's updatable module; empty if it has none.
-    code_id: bytes = b""
+    # Identifies the firmware's updatable module, if it has one; see `decode_code`.
+    code: bytes = b""
 
     @property
     def name(self) -> str:
@@ -270,7 +271,7 @@ def decode_report(data: bytes) -> DeviceReport:
         state=state,
         keys=data[keys_at : keys_at + key_bytes],
         texts=dict(zip(TEXTS, texts, strict=False)),
-        code_id=b"".join(texts[len(TEXTS) :])[:CODE_ID_BYTES],
+        code=b"".join(texts[len(TEXTS) :]),
     )
     if not re.fullmatch(DEVICE, report.name):
         raise VerificationError(
@@ -278,6 +279,19 @@ def decode_report(data: bytes) -> DeviceReport:
             "printable ASCII characters and no blank"
         )
     return report
+
+
+def decode_code(value: object) -> tuple[str, str]:
+    """Return the code id and the id of the linked weights that a device reports, in hexadecimal.
+
+    Either is empty if it is missing. Agents before 0.8.0 report only the code id, and the other id
+    is all zeros if an early release has written the firmware's ``NAME_code.c``.
+    """
+    if not isinstance(value, bytes):
+        return "", ""
+    linked_id = value[_CODE_ID_BYTES : _CODE_ID_BYTES + _LINKED_ID_BYTES]
+    is_stated = len(linked_id) == _LINKED_ID_BYTES and any(linked_id)
+    return value[:_CODE_ID_BYTES].hex(), linked_id.hex() if is_stated else ""
 
 
 def decode_trusted_keys(value: object) -> DeviceKeys | None:

@@ -77,6 +77,7 @@ class DeviceFacts(Model):
         scaled_tensors: Bit n is set if the firmware reads the scale of tensor n at run time. Inputs
             come first, and bit 30 also stands for all later tensors.
         code_id: Identifies the firmware's updatable module. Such a device takes only weights.
+        linked_id: Identifies the weights that are linked into that module, if the agent says so.
         fault_version, module_fault: The version that the device last gave up, and why.
         revoked_version: A version that was dropped because its signing key was revoked.
         other_code_version: A version that was refused or dropped as not made for `code_id`.
@@ -134,6 +135,7 @@ class DeviceFacts(Model):
     other_code_version: int = omittable(0)
     superseded_version: int = omittable(0)
     flash_overlap: bool = omittable(False)
+    linked_id: str = omittable("")
 
     @property
     def runs_linked_weights(self) -> bool:
@@ -148,6 +150,14 @@ class DeviceFacts(Model):
     def fault_with(self, version: int) -> Fault:
         """Return why the device abandoned the module with this version, or `Fault.NONE`."""
         return self.module_fault if self.fault_version == version else Fault.NONE
+
+    def explain_fault(self, version: int) -> str:
+        """Return the fault that the device holds against this version; empty if there is none."""
+        fault = self.fault_with(version)
+        reason = MODULE_FAULTS.get(fault, "")
+        if fault is Fault.REJECTED and self.code_id and self.scaled_tensors:
+            return f"{reason}, as TFLM's interface does if weights exceed the linked ones' range"
+        return reason
 
     def accepts(self, version: int) -> bool:
         """Return whether the device accepts a module version: a newer one, or one it has lost."""
@@ -190,6 +200,7 @@ class DeviceStatus(Model):
         comparisons: How the running module's answers differ from the former module's. After a reset
             there are two entries: the sum up to the reset, and the results since then.
         order: For a device behind a gateway, the answer to its next report.
+        joined_after: The number of the latest rollout when the device was enrolled or first seen.
     """
 
     facts: DeviceFacts
@@ -202,6 +213,7 @@ class DeviceStatus(Model):
     comparisons: tuple[AnswerComparison, ...] = omittable(())
     last_report: LastReport | None = omittable(None)
     order: ReportAnswer | None = omittable(None)
+    joined_after: int = omittable(0)
 
     def meets(self, conditions: Iterable[str]) -> bool:
         """Return whether the device matches all filters ``NAME=PATTERN,…`` on facts or labels.
@@ -245,10 +257,14 @@ class Enrolled(Model):
 
 
 class Enrolment(Model):
-    """The DTLS keys and labels of devices, by name, and the times when devices were `removed`."""
+    """The DTLS keys and labels of devices, by name, and the times when devices were `removed`.
+
+    `joined_after` has the number of the latest rollout when a device was enrolled, unless it is 0.
+    """
 
     devices: dict[str, Enrolled] = {}
     removed: dict[str, float] = omittable({})
+    joined_after: dict[str, int] = omittable({})
 
 
 class ImportedKeys(Model):

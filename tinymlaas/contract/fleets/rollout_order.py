@@ -22,6 +22,7 @@ from tinymlaas.contract.patterns import GROUP, ROLLOUT
 MAX_NAMED_CLASSES = 1024
 FIRMWARE_OBJECT = 5  # the number of LwM2M's Firmware Update object
 _MAX_REPORTED_TEXT_CHARS = 120  # a device cuts the texts that it reports to this length
+_LinkedId = Annotated[str, Field(pattern=r"^[0-9a-f]{16}$")]
 
 
 class RolloutImage(Model):
@@ -195,6 +196,8 @@ class RolloutPlan(Model):
         accept_worse: Start even if labelled samples show that the module is worse.
         classes: The class names of the first output; by default those of the module.
         expected: The changes in answers that labelled samples showed. It is set at the start.
+        linked_ids: The linked weights that new weights may replace. The start adds those of the
+            modules that they were made for, and those of the fleet's devices.
     """
 
     to: tuple[str, ...] = ()
@@ -216,6 +219,7 @@ class RolloutPlan(Model):
     accept_worse: bool = omittable(False)
     classes: Annotated[tuple[str, ...], Field(max_length=MAX_NAMED_CLASSES)] = omittable(())
     expected: ExpectedChange | None = omittable(None)
+    linked_ids: tuple[_LinkedId, ...] | None = omittable(None)
 
 
 class RolloutOrder(RolloutPlan):
@@ -260,7 +264,29 @@ class RolloutOrder(RolloutPlan):
 
     def obstacle_for(self, device: DeviceStatus) -> str:
         """Return why a device cannot install the rollout's module or firmware; "" if it can."""
-        return self.firmware.obstacle(device) if self.firmware else self.obstacle(device.facts)
+        if self.firmware:
+            return self.firmware.obstacle(device)
+        return self.obstacle(device.facts) or self._explain_unknown_weights(device)
+
+    def _explain_unknown_weights(self, device: DeviceStatus) -> str:
+        """Return why a device's linked weights may be newer than this rollout; empty if not.
+
+        Without an id on both sides, they count as known if the device was known at the start.
+        Rollouts of 0.7.0 have no ids, and its devices have no `joined_after`.
+        """
+        facts = device.facts
+        if facts.linked_id and self.linked_ids is not None:
+            is_known = facts.linked_id in self.linked_ids
+            doubt = "its firmware links weights that the rollout did not know of"
+        else:
+            is_known = device.joined_after < int(self.rollout_id.rpartition("-")[2])
+            doubt = "it has joined after the rollout began, with linked weights that are not known"
+        if is_known or not facts.code_id:
+            return ""
+        return (
+            f"{doubt}, and they may be newer: to replace them, run 'tinymlaas rollout start MODEL "
+            "--for MODULE.zip' again"
+        )
 
     def image_for(self, facts: DeviceFacts) -> RolloutImage | None:
         """Return the image that makes the most of a device's core, or None if it can run none."""

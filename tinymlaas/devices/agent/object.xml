@@ -309,7 +309,7 @@
         <Type>Opaque</Type>
         <RangeEnumeration></RangeEnumeration>
         <Units></Units>
-        <Description>The 32 bytes that name the updatable module in the firmware. The device then takes only images of weights with this id. Empty or absent if it takes images of code.</Description>
+        <Description>The 32 bytes that name the updatable module in the firmware. The device then takes only images of weights with this id. Another 8 bytes may follow, which tell its linked weights from others. Empty or absent if it takes images of code.</Description>
       </Item>
       <Item ID="30">
         <Name>Scaled Tensors</Name>

@@ -129,8 +129,9 @@ NOINLINE void read_module_resource(const struct tinymlaas_agent *agent, uint16_t
     case 29:
         value->kind = BYTES;
         if (agent->port->code != 0) {
-            value->at = tinymlaas_weights_of(agent->port->code->linked)->code_id;
-            value->bytes = TINYMLAAS_CODE_ID_BYTES;
+            slots_name_code(agent->port->code, (uint8_t *)value->own.text);
+            value->at = value->own.text;
+            value->bytes = CODE_NAME_BYTES;
         }
         break;
 #endif

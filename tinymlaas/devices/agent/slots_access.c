@@ -19,6 +19,14 @@ struct linked_id slots_linked_id(const struct tinymlaas_port *port)
     return id;
 }
 
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+void slots_name_code(const struct tinymlaas_code *code, uint8_t name[CODE_NAME_BYTES])
+{
+    memcpy(name, tinymlaas_weights_of(code->linked)->code_id, TINYMLAAS_CODE_ID_BYTES);
+    memcpy(name + TINYMLAAS_CODE_ID_BYTES, code->linked->signature, sizeof(struct linked_id));
+}
+#endif
+
 bool slots_is_linked(const struct tinymlaas_agent *agent, uint8_t slot)
 {
     return slots_code(agent->port) != 0 && slot == SLOT_LINKED;

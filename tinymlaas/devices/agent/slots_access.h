@@ -24,6 +24,13 @@ struct linked_id {
 /* Returns the id of this firmware's linked weights, or zeros if it has none. */
 struct linked_id slots_linked_id(const struct tinymlaas_port *port);
 
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+enum { CODE_NAME_BYTES = TINYMLAAS_CODE_ID_BYTES + sizeof(struct linked_id) };
+
+/* Writes what the server is told of the firmware's module: its code id, and then the id of its linked weights. */
+void slots_name_code(const struct tinymlaas_code *code, uint8_t name[CODE_NAME_BYTES]);
+#endif
+
 /* Whether `slot` stands for the weights that are linked into the firmware. */
 bool slots_is_linked(const struct tinymlaas_agent *agent, uint8_t slot);
 

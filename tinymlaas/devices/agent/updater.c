@@ -264,10 +264,9 @@ uint32_t tinymlaas_updater_report(struct tinymlaas_agent *agent, const uint8_t *
     }
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     if (port->code != 0) { /* behind a zero, so that earlier servers take it for further texts */
-        used = append_text(report, used, size, 0, 0) + TINYMLAAS_CODE_ID_BYTES;
+        used = append_text(report, used, size, 0, 0) + CODE_NAME_BYTES;
         if (used <= size) {
-            memcpy(report + used - TINYMLAAS_CODE_ID_BYTES, tinymlaas_weights_of(port->code->linked)->code_id,
-                   TINYMLAAS_CODE_ID_BYTES);
+            slots_name_code(port->code, report + used - CODE_NAME_BYTES);
         }
     }
 #endif

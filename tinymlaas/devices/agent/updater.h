@@ -67,7 +67,7 @@ void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinyml
 
 /* Enough while the port's texts have 170 characters in all. */
 #ifdef TINYMLAAS_WEIGHTS_ONLY
-#define TINYMLAAS_REPORT_BYTES 804
+#define TINYMLAAS_REPORT_BYTES 812
 #else
 #define TINYMLAAS_REPORT_BYTES 768
 #endif

@@ -52,6 +52,7 @@ from tinymlaas.devices.management.rollout_images import (
     Modules,
     make_images,
     with_limits,
+    with_linked_ids,
 )
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
@@ -135,6 +136,7 @@ class Fleet(Devices):
             self, images, target_devices, plan, options.data, options.calibration
         )
         warn_of_uncompared_devices(self, images, target_devices, plan)
+        plan = with_linked_ids(plan, modules)
         name = Path(model).name if isinstance(model, str | Path) else images[0].name
         while True:
             # If another client takes this number first, the images are signed and stored again.
@@ -181,6 +183,7 @@ class Fleet(Devices):
             )
         matching = (device.facts for device in self._devices_matching_plan(plan))
         warn_of_uncompared_devices(self, images, matching, plan)
+        plan = with_linked_ids(plan, modules)
         while True:
             order = _make_order(files, plan, images[0].name, self._store.next_rollout_number())
             self._check_version(order)
@@ -443,6 +446,7 @@ class Fleet(Devices):
         examples = dict[str, str]()
         lists = self._key_lists() if order.images else []
         _check_signatures(order, lists)
+        order = self._with_linked_ids_of_fleet(order)
         for device in (
             _with_key_lists(status, lists) for status in self._devices_matching_plan(order)
         ):
@@ -477,6 +481,16 @@ class Fleet(Devices):
             which = f"{count:,} of {target_count:,} devices cannot install the update"
             self.remarks.append(f"{which}; {examples[obstacle]}: {obstacle}")
         return order
+
+    def _with_linked_ids_of_fleet(self, order: RolloutOrder) -> RolloutOrder:
+        """Let a rollout of weights also replace the linked weights that devices have now."""
+        code_ids = {rollout_image.code_id for rollout_image in order.images} - {""}
+        if not code_ids:
+            return order
+        devices = (device.facts for device in self.each_device()[1])
+        linked_ids = {facts.linked_id for facts in devices if facts.code_id in code_ids} - {""}
+        linked_ids.update(order.linked_ids or ())
+        return order.model_copy(update={"linked_ids": tuple(sorted(linked_ids))})
 
     def _find_earlier_rollout(self, files: Sequence[bytes], running: Mapping[str, int]) -> str:
         return fleet_history.find_earlier_rollout(

@@ -319,6 +319,7 @@ class Devices:
         distinct = {id(label_set): label_set for label_set in labels.values()}
         checked = {key: _validate_labels(label_set) for key, label_set in distinct.items()}
         valid_labels = {name: checked[id(label_set)] for name, label_set in labels.items()}
+        latest_rollout = self._store.read_inbox().latest_rollout
 
         def change(old: dict[str, DeviceEntry], tags: Mapping[str, int]) -> dict[str, DeviceEntry]:
             new = {}
@@ -340,7 +341,11 @@ class Devices:
                 enrolled = before.model_copy(
                     update={"key": key, "labels": merged_labels, "identity": identity}
                 )
-                new[name] = DeviceEntry(enrolled=enrolled, removed=entry.removed)
+                new[name] = DeviceEntry(
+                    enrolled=enrolled,
+                    removed=entry.removed,
+                    joined_after=entry.joined_after if entry.enrolled else latest_rollout,
+                )
             return new
 
         with contextlib.ExitStack() as identity_tracking:

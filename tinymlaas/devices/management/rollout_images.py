@@ -114,6 +114,20 @@ def with_limits(
     return replace(options, **limits)
 
 
+def with_linked_ids(plan: RolloutPlan, modules: Modules) -> RolloutPlan:
+    """Return the plan with the ids of the weights that are linked into the updatable `modules`."""
+    if not modules:
+        return plan
+    from tinymlaas.module.updatable import compute_linked_id, linked_weights, read_constants
+    from tinymlaas.running.modules import verify
+
+    linked_ids = set(plan.linked_ids or ())
+    for path in [modules] if isinstance(modules, str | Path) else modules:
+        archive = verify(Path(path)).archive
+        linked_ids.add(compute_linked_id(linked_weights(archive), read_constants(archive)).hex())
+    return plan.model_copy(update={"linked_ids": tuple(sorted(linked_ids))})
+
+
 def make_images(
     maker: ImageBuilder,
     model: ModelSource,
