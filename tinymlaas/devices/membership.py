@@ -18,7 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from tinymlaas.contract.fleets.devices import MODULE_FAULTS, DeviceStatus, Fault
+from tinymlaas.contract.fleets.devices import DeviceStatus, Fault
 from tinymlaas.contract.fleets.field import AnswerComparison
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder
 from tinymlaas.contract.fleets.rollout_status import DeviceProgress, RolloutStatus, Step
@@ -181,7 +181,7 @@ class Membership:
             if progress.step is Step.DONE and progress.former_firmware == facts.firmware != "":
                 self._end_update(name, Step.FAILED, now, "it has gone back to its former firmware")
             return progress.step is Step.DONE
-        reason = MODULE_FAULTS.get(facts.fault_with(order.version))
+        reason = facts.explain_fault(order.version)
         if reason and progress.step in (Step.WAITING, Step.UPDATING):
             self._end_update(name, Step.FAILED, now, reason)
         elif name in self.roster.on_trial:

@@ -289,7 +289,7 @@ class Update:
         _log.warning("a transfer has failed", device=self.device.facts.name, reason=reason)
 
     def _check_faults(self) -> None:
-        if reason := MODULE_FAULTS.get(self.device.facts.fault_with(self.version)):
+        if reason := self.device.facts.explain_fault(self.version):
             raise Failed(reason)
 
     async def _await_self_test(self) -> str:

@@ -37,7 +37,8 @@ _INSTALL_WITH_ARRAY = (
     "build with it instead of TensorFlow Lite Micro, and use the file in its replacement/"
 )
 _INSTALL_WITH_AGENT = (
-    "; with the agent, read the scales at each inference, or call {name}_tflm_keep_scales()"
+    "; with the agent, new weights must fit the linked range, unless your code reads the scales at "
+    "each inference and calls {name}_tflm_follow_scales()"
 )
 
 

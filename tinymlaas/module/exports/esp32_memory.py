@@ -14,6 +14,7 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.example import count_sample_bytes
 from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.systems import TFLM, BuildSystem
+from tinymlaas.module.graph_scales import io_tensors_with_scales
 from tinymlaas.module.record import read_record
 from tinymlaas.targets.esp32_chips import BOOT_BYTES, FLASH_MEGABYTES, Esp32Board, find_esp32_board
 
@@ -242,6 +243,8 @@ def _count_ram(
         arena += _TFLM_INTERPRETER_BYTES + tensors * _TFLM_TENSOR_BYTES
         if _runs_with_agent(archive, system):  # see templates/tflm/updates.h.j2
             arena += tensors * _TFLM_SCALE_BYTES
+            if any(tensor.spec.quantization for tensor in io_tensors_with_scales(archive)):
+                arena += sum(tensor.spec.nbytes for tensor in manifest.outputs)  # for kept scales
             static += COMPONENT_RAM_BYTES
             copies_inputs = True
     if copies_inputs:

@@ -18,6 +18,7 @@ static void infer()
     static tflite::AllOpsResolver resolver;
     static tflite::MicroInterpreter interpreter(tflite::GetModel(model), resolver, arena, sizeof arena);
 
+    digits_tflm_follow_scales();
     interpreter.AllocateTensors();
     const TfLiteTensor &input = *interpreter.input(0), &output = *interpreter.output(0);
     for (size_t i = 0; i < input.bytes; i++) {

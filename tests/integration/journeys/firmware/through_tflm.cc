@@ -12,7 +12,12 @@ static uint8_t arena[0x4000];
 static tflite::MicroMutableOpResolver<1> resolver;
 static tflite::MicroInterpreter interpreter(tflite::GetModel(g_model), resolver, arena, sizeof arena);
 
-bool start_model() { return interpreter.AllocateTensors() == kTfLiteOk; }
+extern "C" __attribute__((weak)) void net_tflm_follow_scales();  // only an updatable module has it
+
+bool start_model() {
+  if (net_tflm_follow_scales) net_tflm_follow_scales();
+  return interpreter.AllocateTensors() == kTfLiteOk;
+}
 
 template <typename Element>
 static void write_integers(TfLiteTensor *input, float most) {

@@ -35,13 +35,27 @@ _FLAGS = (
 _DENSE = FullyConnectedOptions(0, 0, False, 0, False)
 
 
+# The scale and zero point of the input and of the output. Training 1 is linked, the ranges of 2 and
+# 3 are far wider, and those of 4 lie within the tolerance. Each later one exceeds a single end.
+_QUANTISATIONS = {
+    1: ((0.01, 7), (0.04, -5)),
+    2: ((0.02, 14), (0.06, -10)),
+    3: ((0.03, 21), (0.08, -15)),
+    4: ((0.0102, 12), (0.025, 20)),
+    5: ((0.01, 27), (0.04, -5)),
+    6: ((0.01, 7), (0.04, -25)),
+}
+FOLLOW = "net_tflm_follow_scales();"
+
+
 def make_int8_model(training: int) -> bytes:
     """Each training has other weights, scales and zero points."""
+    of_input, of_output = _QUANTISATIONS[training]
     weights = np.random.default_rng(training).integers(-127, 128, (3, 8), np.int8)
     model = Model()
-    source = model.input(T((1, 8), "int8", 0.01 * training, 7 * training))
+    source = model.input(T((1, 8), "int8", *of_input))
     constant = model.add(T((3, 8), "int8", 0.01, 0, weights))
-    result = T((1, 3), "int8", 0.02 + 0.02 * training, -5 * training)
+    result = T((1, 3), "int8", *of_output)
     model.outputs.append(model.op("FULLY_CONNECTED", (source, constant, -1), result, _DENSE))
     return model.to_bytes()
 
@@ -127,9 +141,9 @@ class Firmware:
             shutil.move(path, objects / path.name)
 
 
-def infer(label: str, samples: np.ndarray = SAMPLES) -> str:
+def infer(label: str, samples: np.ndarray = SAMPLES, function: str = "Infer") -> str:
     rows = (", ".join(f"{value:.9e}f" for value in row) for row in samples)
-    return "\n".join(f'Infer("{label}", {{{row}}});' for row in rows)
+    return "\n".join(f'{function}("{label}", {{{row}}});' for row in rows)
 
 
 def read_rows(printed: str, label: str) -> np.ndarray:
@@ -151,6 +165,7 @@ def test_application_takes_new_weights_and_goes_back_from_rejected_ones(
     firmware: Firmware, second_training: str
 ) -> None:
     printed = firmware.run(
+        FOLLOW,
         "Setup(); tinymlaas_confirm(tinymlaas::InferenceOf(*interpreter));",
         infer("before-agent"),
         "firmware_agent_start();",
@@ -186,43 +201,80 @@ def test_application_takes_new_weights_and_goes_back_from_rejected_ones(
     assert read_rows(printed, "compared")[1] >= len(SAMPLES)
 
 
-def test_application_with_constant_scales_gets_converted_values(
+def test_application_that_reads_its_scales_once_is_right_after_an_update(
+    firmware: Firmware,
+) -> None:
+    printed = firmware.run(
+        "firmware_agent_start(); Setup();",
+        infer("linked", function="InferWithFirstScales"),
+        firmware.make_update(make_int8_model(4), version=2),
+        'Invoke("self-test");',
+        infer("new", function="InferWithFirstScales"),
+        "PrintStatus();",
+    )
+    np.testing.assert_array_equal(read_rows(printed, "linked"), answer_with_tflm(1))
+    # Two steps of the new output, as inputs are rounded twice, and half a step of the linked one.
+    np.testing.assert_allclose(read_rows(printed, "new"), answer_with_tflm(4), atol=0.071)
+    assert read_rows(printed, "status").tolist() == [[0, 0]]
+
+
+@pytest.mark.parametrize("training", [2, 5, 6])
+def test_weights_that_the_kept_scales_would_saturate_never_answer(
+    firmware: Firmware, training: int
+) -> None:
+    printed = firmware.run(
+        "firmware_agent_start(); Setup();",
+        firmware.make_update(make_int8_model(training), version=2),
+        infer("answer", function="InferWithFirstScales"),
+        "PrintStatus();",
+    )
+    np.testing.assert_array_equal(read_rows(printed, "answer"), answer_with_tflm(1))
+    assert read_rows(printed, "status").tolist() == [[0, REJECTED]]
+    assert printed.count("need a wider range") == 1
+
+
+def test_wider_weights_that_an_earlier_firmware_has_confirmed_are_converted(
     firmware: Firmware, second_training: str
 ) -> None:
     printed = firmware.run(
-        "net_tflm_keep_scales(); firmware_agent_start(); Setup();",
+        FOLLOW,
+        "firmware_agent_start(); Setup();",
         second_training,
         'Invoke("self-test");',
+        infer("trial"),
+        "net_tflm_keep_scales(); firmware_agent_start(); Setup();",
         infer("second"),
         'printf("scales %g %g\\n", input->params.scale, output->params.scale);',
     )
     assert "scales 0.01 0.04" in printed
+    assert printed.count("need a wider range") == 1
     # One step of the new output, and half a step of the linked one.
     np.testing.assert_allclose(read_rows(printed, "second"), answer_with_tflm(2), atol=0.081)
 
 
-def test_linked_weights_answer_while_the_agent_holds_an_update_back(
-    firmware: Firmware, second_training: str
+@pytest.mark.parametrize(("mode", "training", "fault"), [(FOLLOW, 2, 0), ("", 1, REJECTED)])
+def test_weights_that_answer_before_their_trial_after_a_reset_are_checked_too(
+    firmware: Firmware, second_training: str, mode: str, training: int, fault: int
 ) -> None:
     """Most applications halt for good if AllocateTensors or Invoke fails."""
     printed = firmware.run(
+        mode,
         "firmware_agent_start(); Setup();",
         second_training,
         "firmware_agent_start(); firmware_agent_start(); Setup();",
         'if (!input) { puts("done"); return 0; }',
-        infer("held-back", SAMPLES[:1]),
-        infer("second"),
+        infer("answer"),
         "PrintStatus();",
     )
     assert "allocated 0" not in printed
-    np.testing.assert_array_equal(read_rows(printed, "held-back"), answer_with_tflm(1)[:1])
-    np.testing.assert_array_equal(read_rows(printed, "second")[1:], answer_with_tflm(2)[1:])
-    assert read_rows(printed, "status").tolist() == [[0, 0]]
+    np.testing.assert_array_equal(read_rows(printed, "answer"), answer_with_tflm(training))
+    assert read_rows(printed, "status").tolist() == [[0, fault]]
 
 
 def test_small_arena_loses_only_the_comparison(firmware: Firmware, second_training: str) -> None:
-    (needed,) = re.findall(r"too small; bytes needed: (\d+)", firmware.run("Setup(100);"))
+    (needed,) = re.findall(r"too small; bytes needed: (\d+)", firmware.run(FOLLOW, "Setup(100);"))
     printed = firmware.run(
+        FOLLOW,
         f'firmware_agent_start(); Setup({needed}); puts("smallest");',
         "size_t bytes = 100; do Setup(++bytes); while (!input);",
         second_training,

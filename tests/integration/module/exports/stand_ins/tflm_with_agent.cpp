@@ -52,6 +52,21 @@ void Infer(const char *label, std::initializer_list<float> sample) {
   Invoke(label);
 }
 
+// As TFLM's examples do, which take the scales after AllocateTensors, or have them as constants.
+void InferWithFirstScales(const char *label, std::initializer_list<float> sample) {
+  static const TfLiteQuantizationParams of_input = input->params;
+  static const TfLiteQuantizationParams of_output = output->params;
+  int i = 0;
+  for (const float real : sample) input->data.int8[i++] = roundf(real / of_input.scale) + of_input.zero_point;
+  if (interpreter->Invoke() != kTfLiteOk) exit(1);
+  printf("%s", label);
+  for (i = 0; i < output->dims->data[1]; i++) {
+    printf(" %.9g", static_cast<double>((output->data.int8[i] - of_output.zero_point) * of_output.scale));
+  }
+  printf("\n");
+  tinymlaas_updater_tick(&firmware_agent);
+}
+
 void Install(std::initializer_list<uint8_t> image) {
   if (tinymlaas_updater_write(&firmware_agent, 0, image.begin(), image.size(), true) != TINYMLAAS_OK) exit(1);
   if (tinymlaas_updater_activate(&firmware_agent, false) != TINYMLAAS_OK) exit(1);
