@@ -169,7 +169,9 @@ class Core:
         """Return a term with no job and no task."""
         jobs: dict[JobKey, FarmJob] = {}
         planning_queue = PlanningQueue(self._policy)
-        actions = Actions(self._policy, self._effects, self._meter, self._current, self._observer)
+        actions = Actions(
+            self._policy, self._effects, self._meter, self._current, self._observer, self._service
+        )
         ending = JobEnder(
             jobs=jobs,
             effects=self._effects,

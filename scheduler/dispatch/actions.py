@@ -79,8 +79,10 @@ class Actions:
         meter: Meter,
         current: CurrentJobs,
         observer: JobObserver,
+        service: str,
     ) -> None:
-        """Start with no pending work and no known worker pools."""
+        """Start with no pending work and no known pools. `service` is this scheduler's version."""
+        self._service = service
         self._policy = policy
         self._effects = effects
         self._meter = meter
@@ -407,7 +409,8 @@ class Actions:
 
         A task that no worker can read looks like one that only waits in the queue. So after many
         sendings a wake-up call is queued behind it, and it fails only if a worker answers that.
-        Until then the pauses grow, since its copies pile up.
+        Until then the pauses grow, since its copies pile up. Workers of another release refuse a
+        task with a field that they do not know, so it waits until they have been upgraded.
         """
         action = self._actions.get(digest)
         if action is None:
@@ -425,7 +428,8 @@ class Actions:
             return None
         # `unseen` counts the sendings in a row that no worker has begun.
         action.unseen += 1
-        if action.is_overtaken and action.unseen > _MAX_PROMPT_SENDINGS:
+        is_unreadable = action.is_overtaken and action.unseen > _MAX_PROMPT_SENDINGS
+        if is_unreadable and not pool.workers.has_other_release(self._service):
             reason = (
                 f"the task was sent {action.unseen} times and no idle worker of {pool.name} "
                 "started it: see the dead letters of the pool"

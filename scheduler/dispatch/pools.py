@@ -209,6 +209,11 @@ class LiveWorkers:
         """Return the workers that have a task."""
         return [worker for worker in self._workers.values() if worker.action is not None]
 
+    def has_other_release(self, service: str) -> bool:
+        """Return whether a worker, other than a board's, has another version than `service`."""
+        workers = self._workers.values()
+        return any(worker.board is None and worker.service != service for worker in workers)
+
     def other_capable_workers(self, item: WorkItem, *excluded: str) -> list[LiveWorker]:
         """Return the pool's workers, other than `excluded`, that can run the task `item`."""
         return [w for name, w in self._workers.items() if name not in excluded and w.can_do(item)]

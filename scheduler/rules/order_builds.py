@@ -120,7 +120,6 @@ def _make_module_settings(
         anomaly=_anomaly_score(order, inspection.summary),
         detector=_header_detector_settings(order, inspection.summary),
         sensor=order.sensor,
-        # A worker of the last release knows no open split, and takes such a number for a logit.
         logit=head in (Head.LOGIT, Head.SIGNED),
         open_split=head is Head.SIGNED,
         box_meanings=select_box_meanings(

@@ -7,10 +7,11 @@ from typing import Any
 import pytest
 
 from tests.support.scheduler.facts import compiler
-from tests.support.scheduler.world import SERVICE, World, ended, request
+from tests.support.scheduler.world import SERVICE, Worker, World, ended, request
 from tests.unit.scheduler.updating_farm import NEW, Updating
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
+from tinymlaas.scheduler.dispatch.messages import WAKE_ACTION
 from tinymlaas.scheduler.jobs.admission import Policy
 
 
@@ -97,3 +98,31 @@ def test_another_build_of_the_compiler_counts_as_another_version() -> None:
     world.end(world.workers[0], TaskStatus.STALE)
     world.settle()
     assert world.started[-1][2].work.build == "another"
+
+
+class Unreadable(Updating):
+    """Workers of another release set each task aside unanswered, as if it had an unknown field."""
+
+    def _start(self, worker: Worker) -> None:
+        assert worker.task is not None
+        if worker.service == SERVICE or worker.task.action == WAKE_ACTION:
+            super()._start(worker)
+        else:
+            worker.task = None
+            self._hello(worker)
+
+
+def test_a_task_that_another_release_cannot_read_waits_for_the_upgrade() -> None:
+    world = Unreadable(pools={"cc": 2})
+    pool = [worker for worker in world.workers if worker.pool == "cc"]
+    for worker in pool:
+        worker.service = "the last release"
+    world.beat()
+    world.beats(3000)
+    world.submit(request("a", "1"))
+    world.run(until=1500)
+    assert not world.events
+    for worker in pool:
+        worker.service = SERVICE
+    world.run()
+    assert [event.data.state for event in world.events] == [JobState.DONE]
