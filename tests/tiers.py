@@ -135,7 +135,7 @@ AREAS = {
     "commands": "checks cli inputs rebuild reports",
     "max_loss": "cli/test_max_loss cli/test_max_loss_combined",
     "clients": "client journeys portable web",
-    "modules": "module stored_modules",
+    "modules": "module stored_data stored_modules",
     "builds": "targets toolchain verify workers/boards workers/build",
     "training": "accuracy compression evaluate frameworks models quantise samples training",
     "devices": "devices",
