@@ -42,9 +42,7 @@ from tinymlaas.contract.results.report import (
 from tinymlaas.inputs.model_files import UserModelFile
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.sources import has_vector_kernels
-from tinymlaas.module.record import has_job_facts
 from tinymlaas.outputs.delivery import check_directory, check_module_path
-from tinymlaas.outputs.side_files import find_headings
 from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
@@ -300,9 +298,6 @@ def _compile_for_board(
     remarks = tuple[str, ...]()
     if status.status is JobState.DONE:
         module = farm.module(status, farm.trust(), order)
-        if not has_job_facts(module.verified.archive):
-            facts = module.facts.model_copy(update={"headings": find_headings(options)})
-            module = replace(module, facts=facts)
         written = module_download.write(module, status, directory / module.filename, plan.output)
         path = written[0].module
         remarks = written[1]

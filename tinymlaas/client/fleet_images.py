@@ -287,7 +287,7 @@ class ImageMaker:
         # Each class must get the same types of inputs and outputs, so the job is not free to
         # choose between a float and a quantised build.
         quantised = arguments["calibration"] is not None
-        device = profile_of(facts).model_copy(update={"flash": None})  # older farms refuse it
+        device = profile_of(facts).model_copy(update={"flash": None})  # it has its slots already
         return self._submit(model, device=device, quantised_only=quantised, **arguments)
 
     def _make_image_that_fits(
@@ -347,7 +347,9 @@ class ImageMaker:
                 new_image = image.decode(read(key))
         new_image = new_image or images.link_image(module.archive).image
         self._archives[_identify(new_image)] = module.archive
-        return images.describe_image(new_image, module.archive, loaded.facts.task)
+        return images.describe_image(
+            new_image, module.archive, read_record(loaded.verified.archive).task
+        )
 
 
 def _identify(module_image: Image) -> str:

@@ -7,7 +7,6 @@ image (.tmi), and keeps its code.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from os import PathLike
@@ -71,8 +70,6 @@ if TYPE_CHECKING:
     from tinymlaas.running.modules import CheckedModule
     from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
-# How a server of an earlier version refuses the field `training`, or a newer field inside it.
-_UNKNOWN_TO_FARM = re.compile(r"\btraining(\.\w+)?: Extra inputs are not permitted")
 # A training searches for a network whose estimated needs meet the limits. If the compiled module
 # misses one, each retry aims at the next of these shares of every limit.
 _HEADROOMS = (0.75, 0.5)
@@ -464,14 +461,9 @@ def _train_and_write(
 
     def run_job(headroom: float) -> CompileOutcome:
         sent = replace(file, training=training.model_copy(update={"headroom": headroom}))
-        try:
-            return compilation.compile_anywhere(
-                farm, sent, job.board, job.directory, job.options, progress, systems=systems
-            )
-        except Rejection as error:
-            if farm is None or not _UNKNOWN_TO_FARM.search(str(error)):
-                raise
-            raise Failure(Code.CANNOT_TRAIN(part="servers are")) from None
+        return compilation.compile_anywhere(
+            farm, sent, job.board, job.directory, job.options, progress, systems=systems
+        )
 
     # The first attempt aims at the whole of each limit.
     outcome = run_job(1.0)
@@ -512,7 +504,7 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     archive = read_archive(path.read_bytes())
     record = read_record(archive)
     if record.training is None:
-        raise Failure(Code.CANNOT_TRAIN(part="compilers' workers are"))
+        raise Failure("the module's record has no report of its training")
     if record.holds_user_data:  # the farm's scheduler is of an earlier version
         done = replace(done, remarks=(*done.remarks, Code.MODULE_HOLDS_DATA()))
     report = done.result.training or record.training  # only the result has the preview

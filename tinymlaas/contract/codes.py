@@ -282,10 +282,6 @@ class Code(Enum):
     BELOW_MIN_ACCURACY = _Stops(
         "the accuracy is {accuracy:.1%}, and --min-accuracy asks for {least:.1%}"
     )
-    CANNOT_TRAIN = _Stops(
-        "the farm cannot train, as its {part} of an earlier version: ask its operator to update "
-        "it, or train on this machine with --farm none"
-    )
     # Notes on a model
     COMPUTED_IN_FLOAT32 = "the model uses {types}: the module takes, computes and returns float32"
     EXPORTERS_NAMES = (
@@ -683,28 +679,13 @@ GENERAL_CODES = {
 }
 """The codes that `with_default_code` gives to messages which `Code` does not list."""
 
-# Released versions send and store these sentences without a code, and their clients look for them.
-_RELEASED_BEGINNINGS = {
-    "did not race: ": Code.DID_NOT_RACE,
-    "the model was compressed; its loss: ": Code.COMPRESSED,
-    "cancelled": Code.CANCELLED,
-    "the farm's operator: ": Code.NEEDS_OPERATOR,
-    "not enough evidence: ": Code.NOT_ENOUGH_EVIDENCE,
-    "compressed it may fit: ": Code.TRY_COMPRESSING,
-}
-
 
 def code_of(message: str) -> str | None:
     """Return the code of a note, reason or hint, or None if it has none.
 
     A message from tinymlaas is a string that also has the attributes `code` and `fields`.
     """
-    if isinstance(message, Message):
-        return message.code
-    matching_kinds = (
-        kind for start, kind in _RELEASED_BEGINNINGS.items() if message.startswith(start)
-    )
-    return next((kind.code for kind in matching_kinds), None)
+    return message.code if isinstance(message, Message) else None
 
 
 def fields_of(message: str) -> Mapping[str, FieldValue]:

@@ -17,7 +17,7 @@ The archive's layout is the same for all compilers:
     verify/boxes.json     a detector's made-up outputs and their boxes (`module.box_self_test`)
     verify/work.json      cycles and reads of flash, by layer (`contract.module.timing`)
     verify/weights.bin    an updatable module's constants, and in weights-layout.json their layout
-    verify/classes.json … parts of the record, for earlier versions (`module.former_files`)
+    verify/classes.json   the names of its classes, as in the record
     sbom.cdx.json         what it was built from and with (`module.sbom`)
     NOTICE.txt            whose code and constants it may contain, under which licences
 """
@@ -38,6 +38,7 @@ from tinymlaas.module.source_list import SOURCE_LIST_PATH
 from tinymlaas.targets.cores import record_of
 
 FOLDERS = ("include", "lib", "src", "verify")
+CLASSES_PATH = "verify/classes.json"
 MODEL_PATH = "verify/model.tflite"
 TRAINED_MODEL_PATH = "verify/trained-model"  # TFLite or ONNX
 

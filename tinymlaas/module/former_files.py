@@ -1,8 +1,7 @@
-"""Reads and writes a module's facts where versions before ``record.json`` kept them.
+"""Reads a module's facts where versions before ``record.json`` kept them.
 
 These are archive members below ``verify/``, a sentence in the bill of materials, and three
-unsigned files beside the module. Only `record` reads them. New modules still get the members,
-because an older version would silently misinterpret a module without them. Add no new facts here.
+unsigned files beside the module. Only `record` reads them.
 """
 
 from __future__ import annotations
@@ -22,12 +21,13 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
-from tinymlaas.contract.module.module_record import JobFacts, ModuleRecord, OutputTask
+from tinymlaas.contract.module.module_record import ModuleRecord, OutputTask
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.tensors import Quantization
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.archive_layout import CLASSES_PATH
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.system.inputs import read_input
 
@@ -40,7 +40,7 @@ _OBJECTS: dict[str, tuple[str, type[Model]]] = {
     "anomaly_threshold": ("verify/anomaly.json", AnomalyThreshold),
     "own_arithmetic": ("verify/own_arithmetic.json", OwnArithmetic),
 }
-_LISTS = {"classes": "verify/classes.json", "own_classes": "verify/own_classes.json"}
+_LISTS = {"classes": CLASSES_PATH, "own_classes": "verify/own_classes.json"}
 _FLAGS = {
     "logit": ("verify/logit", b""),
     "missing_values": ("verify/inputs.json", b'{"missing_values": true}'),
@@ -113,13 +113,18 @@ def read_side_files(archive: Archive, path: Path) -> dict[str, Any]:
     task = _parse_side_file(_beside(path, _TASK), _TaskFile, "--meaning")
     if task is not None and task.archive == archive.digest:
         facts["task"] = OutputTask(meaning=task.meaning, task=task.task)
-    if _beside(path, _BOARD).is_file():
+    if board_file_of(path).is_file():
         from tinymlaas.targets import check
 
-        board = check.load_file(_beside(path, _BOARD))
+        board = check.load_file(board_file_of(path))
         if board.capability_class().describes(archive.manifest.target):
             facts["board"] = board
     return facts
+
+
+def board_file_of(path: Path) -> Path:
+    """Return the file beside the module at `path` that may have its board. It names no module."""
+    return _beside(path, _BOARD)
 
 
 def _parse_side_file(path: Path, kind: type[M], option: str) -> M | None:
@@ -133,40 +138,3 @@ def _parse_side_file(path: Path, kind: type[M], option: str) -> M | None:
 
 def _beside(path: Path, suffix: str) -> Path:
     return path.with_name(path.name + suffix)
-
-
-def encode_members(record: ModuleRecord) -> dict[str, bytes]:
-    """Return the archive files, by path, from which older versions read the facts in `record`."""
-    facts = dict(record)
-    if record.sensor is not None:  # older versions know no columns of labels and groups
-        facts["sensor"] = Sensor(columns=record.sensor.columns, rate=record.sensor.rate)
-    members = {member: content for name, (member, content) in _FLAGS.items() if facts[name]}
-    for name, member in _LISTS.items():
-        if facts[name]:
-            members[member] = json.dumps(facts[name]).encode()
-    for name, (member, _) in _OBJECTS.items():
-        if facts[name] is not None:
-            members[member] = facts[name].model_dump_json().encode()
-    if record.scales:
-        members[_SCALES] = _Scales(tensors=record.scales).model_dump_json().encode()
-    return members
-
-
-def encode_side_files(digest: str, facts: JobFacts, path: Path) -> dict[Path, bytes | None]:
-    """Return the contents, by path, of the files to write beside the module at `path`.
-
-    They hold the job's headings, task and board, which an older farm leaves out of the module.
-    `digest` ties them to this module. A content of None means that the file is to be deleted.
-    """
-    files: dict[str, bytes | None] = dict.fromkeys((_COLUMNS, _TASK, _BOARD))
-    if facts.headings:
-        columns = _ColumnFile(archive=digest, headings=facts.headings).model_dump_json().encode()
-        files[_COLUMNS] = columns + b"\n" if len(columns) < _MAX_SIDE_FILE_BYTES else None
-    if facts.task is not None:
-        task = _TaskFile(archive=digest, meaning=facts.task.meaning, task=facts.task.task)
-        files[_TASK] = task.model_dump_json().encode() + b"\n"
-    if facts.board is not None:
-        from tinymlaas.targets import profile_text
-
-        files[_BOARD] = profile_text.as_toml(facts.board).encode()
-    return {_beside(path, suffix): content for suffix, content in files.items()}

@@ -10,7 +10,7 @@ from tinymlaas.contract.module.module_record import RECORD_PATH, JobFacts, Modul
 from tinymlaas.models.class_names import UserClassNames
 from tinymlaas.module import former_files
 from tinymlaas.module.archive import Archive, write_archive
-from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
+from tinymlaas.module.archive_layout import CLASSES_PATH, TRAINED_MODEL_PATH
 
 
 def read_record(archive: Archive, path: Path | None = None) -> ModuleRecord:
@@ -30,11 +30,6 @@ def read_record(archive: Archive, path: Path | None = None) -> ModuleRecord:
     return record.model_copy(update=former_files.read_side_files(archive, path))
 
 
-def has_job_facts(archive: Archive) -> bool:
-    """Return whether a module's record has its job's details, which older schedulers omit."""
-    return has_record(archive) and read_record(archive).job_facts != JobFacts()
-
-
 def has_record(archive: Archive) -> bool:
     """Return whether a module's archive has ``record.json``; those of earlier versions do not."""
     return RECORD_PATH in archive.members
@@ -48,9 +43,10 @@ def class_names_of(record: ModuleRecord) -> UserClassNames:
 
 
 def encode_record(record: ModuleRecord) -> dict[str, bytes]:
-    """Return the archive's members for `record`, with the copies that earlier versions read."""
+    """Return the archive's members for `record`."""
     text = json.dumps(record.model_dump(mode="json"), sort_keys=True, indent=1, ensure_ascii=False)
-    return {RECORD_PATH: f"{text}\n".encode(), **former_files.encode_members(record)}
+    classes = {CLASSES_PATH: json.dumps(record.classes).encode()} if record.classes else {}
+    return {RECORD_PATH: f"{text}\n".encode(), **classes}
 
 
 def add_job_facts(archive: Archive, facts: JobFacts, trained: bytes | None = None) -> bytes:

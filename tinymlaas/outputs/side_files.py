@@ -1,32 +1,11 @@
-"""Keeps a job's facts beside a module from a farm whose scheduler is of an earlier version."""
+"""Finds the column headings of a job's samples."""
 
 from __future__ import annotations
 
 import contextlib
 from pathlib import Path
 
-from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.module.archive import Archive
-from tinymlaas.module.former_files import encode_side_files
-from tinymlaas.module.record import has_job_facts
-from tinymlaas.outputs.delivery import write_file
-
-
-def write_side_files(archive: Archive, facts: JobFacts, module: Path) -> None:
-    """Write a job's `facts` to files beside `module`, unless the module's record has them.
-
-    Outdated side files are removed.
-
-    Raises:
-        UsageError: a file cannot be written.
-    """
-    side_facts = JobFacts() if has_job_facts(archive) else facts
-    for path, content in encode_side_files(archive.digest, side_facts, module).items():
-        if content is not None:
-            write_file(path, content)
-        elif path.is_file():
-            path.unlink(missing_ok=True)
 
 
 def find_headings(options: Options) -> tuple[str, ...]:

@@ -114,26 +114,6 @@ def test_respelt_options_leave_the_code_with_its_sentence() -> None:
     assert (entry.code, "add max_loss=1%" in entry.text) == ("try-compressing", True)
 
 
-@pytest.mark.parametrize(
-    ("released", "message"),
-    [
-        ("did not race: tvm (slow)", Code.DID_NOT_RACE(compilers="tvm (slow)", advice="")),
-        ("the model was compressed; its loss: 1%", Code.COMPRESSED(loss="1%")),
-        ("cancelled", Code.CANCELLED()),
-        ("the farm's operator: in pool a, b", Code.NEEDS_OPERATOR(part="pool a", why="b")),
-        ("not enough evidence: few", Code.NOT_ENOUGH_EVIDENCE(why="few")),
-        (
-            "compressed it may fit: add --max-loss 1% --calibration SAMPLES.npz --data OTHERS.npz",
-            suggest_compressing(),
-        ),
-    ],
-)
-def test_sentences_that_released_versions_look_for_are_sent_and_recognised(
-    released: str, message: str
-) -> None:
-    assert (message, code_of(message)) == (released, code_of(released))
-
-
 def test_every_code_is_used_and_gets_the_fields_of_its_sentence() -> None:
     folders, used = ("tinymlaas", "scheduler", "workers"), set()
     texts = (f.read_text("utf-8") for folder in folders for f in (ROOT / folder).rglob("*.py"))

@@ -16,16 +16,12 @@ from tests.support.module.example_record import (
     built_module,
     module_with,
 )
-from tinymlaas.client.jobs.module_download import _find_job_facts
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.module.module_record import RECORD_PATH, BuildFacts, JobFacts, ModuleRecord
 from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import read_archive, write_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import add_job_facts, encode_record, read_record
-from tinymlaas.outputs.side_files import write_side_files
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import Builder, build_statement
 from tinymlaas.signing.verify import trusted_key, verify_module
@@ -83,30 +79,11 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
     assert other == ModuleRecord(), "the files are about another archive and target"
 
 
-def test_new_modules_keep_the_members_that_earlier_versions_read() -> None:
+def test_of_the_former_members_a_new_module_has_only_its_classes() -> None:
     members = built_module().members
-    for path, content in FORMER.items():
-        assert json.loads(members[path] or "0") == json.loads(content or "0"), path
-
-
-@pytest.mark.parametrize("old_workers", [True, False])
-def test_side_files_are_written_only_if_no_job_has_completed_the_record(
-    old_workers: bool, tmp_path: Path
-) -> None:
-    old, path = module_with({}) if old_workers else built_module(), tmp_path / "net.zip"
-    write_side_files(old, FACTS, path)
-    beside = JobFacts(headings=FACTS.headings, task=FACTS.task, board=BOARD)
-    assert read_record(old, path).job_facts == beside
-    finished = read_archive(add_job_facts(built_module(), JobFacts(origin=FACTS.origin)))
-    assert read_record(finished, path).board is None, "an unsigned file changes no job's facts"
-    write_side_files(finished, FACTS, path)
-    assert list(tmp_path.iterdir()) == []
-
-
-def test_a_download_takes_the_board_from_the_order_if_no_last_step_has_run() -> None:
-    order = CompileOrder(tenant="acme", device=BOARD, model=Payload.of(b"x", "acme"))
-    job = JobStatus.model_construct(candidates=(), chosen=None)
-    assert _find_job_facts(built_module(), job, order).board == BOARD
+    assert {path: members[path] for path in FORMER if path in members} == {
+        "verify/classes.json": FORMER["verify/classes.json"]
+    }
 
 
 @pytest.mark.parametrize(("name", "option"), [("task", "--meaning"), ("columns", "--columns")])

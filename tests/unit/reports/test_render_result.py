@@ -159,7 +159,10 @@ def test_an_error_that_has_multiplied_is_given_as_a_factor(new: float, change: s
 
 
 def test_only_details_list_the_compilers_that_were_left_out() -> None:
-    notes = ["did not race: tvm (too slow)", "the check is weak: all inputs give one output"]
+    notes = [
+        Code.DID_NOT_RACE(compilers="tvm (too slow)", advice=""),
+        "the check is weak: all inputs give one output",
+    ]
     assert summary_rows.notes_to_show(notes, details=False) == notes[1:]
     assert summary_rows.notes_to_show(notes, details=True) == notes
 

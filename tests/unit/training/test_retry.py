@@ -11,7 +11,6 @@ import pytest
 from tinymlaas.client import compilation
 from tinymlaas.client.compilation import CompileOutcome
 from tinymlaas.client.training import TrainingJob, train_anywhere
-from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.requests.race import Limits
@@ -53,26 +52,3 @@ def test_a_miss_is_retried_also_without_the_hint_to_compress_which_trees_never_g
     job = TrainingJob(UserFile.of(b"", "set"), "host", Options(), Path(), None, None)
     assert train_anywhere(None, job, Silent()).result.reasons == (reported,)
     assert asked == headrooms
-
-
-@pytest.mark.parametrize(
-    ("reason", "is_too_old"),
-    [
-        ("training: Extra inputs are not permitted", True),
-        ("training.stream: Extra inputs are not permitted", True),
-        ("training.window: Input should be greater than or equal to 1", False),
-        ("unknown board 'training-kit'", False),
-    ],
-)
-def test_a_farm_is_called_too_old_only_if_it_does_not_know_a_field(
-    reason: str, is_too_old: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
-) -> None:
-    def reject_request(*_: Any, **__: Any) -> CompileOutcome:
-        raise UsageError(reason)
-
-    monkeypatch.setattr(compilation, "compile_anywhere", reject_request)
-    farm: Any = object()
-    job = TrainingJob(UserFile.of(b"", "set"), "host", Options(), tmp_path, None, None)
-    kind, message = (Failure, "cannot train") if is_too_old else (UsageError, reason)
-    with pytest.raises(kind, match=message):
-        train_anywhere(farm, job, Silent())

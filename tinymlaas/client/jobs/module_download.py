@@ -15,12 +15,10 @@ from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.job.order import CompileOrder
-from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.patterns import BOARD
-from tinymlaas.contract.results.report import find_task
-from tinymlaas.module.archive import Archive
-from tinymlaas.module.record import has_job_facts, read_record
+from tinymlaas.module.former_files import board_file_of
+from tinymlaas.module.record import has_record
 from tinymlaas.outputs.delivery import (
     check_directory,
     check_module_path,
@@ -28,7 +26,6 @@ from tinymlaas.outputs.delivery import (
     write_file,
     write_module,
 )
-from tinymlaas.outputs.side_files import write_side_files
 from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.signing import dsse
 from tinymlaas.signing.provenance import LOCAL_BUILDER, envelope_name, pool_builder
@@ -41,17 +38,13 @@ from tinymlaas.system.host import is_linux
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
-_NO_FACTS = JobFacts()
 Read = Callable[[keys.Key], bytes]
 _ARCHIVE = re.compile(r"tenants/[a-z0-9-]+/modules/([0-9a-f]{64})/module\.zip")
 
 
 @dataclass(frozen=True)
 class Module:
-    """A downloaded and verified module: its archive, its signed provenance, and its file name.
-
-    `facts` are those in its record, or what is known of a job on a farm of an earlier version.
-    """
+    """A downloaded and verified module: its archive, its signed provenance, and its file name."""
 
     archive: bytes
     envelope: bytes
@@ -59,7 +52,6 @@ class Module:
     signer: str
     verified: VerifiedModule
     image: bytes | None = None
-    facts: JobFacts = _NO_FACTS
 
 
 def trust_single_key(pem: bytes, job: JobStatus) -> Trust:
@@ -100,20 +92,7 @@ def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = 
     if order is not None and symbol_prefix(order.name) == name:  # as for a module called `string`
         name = order.name
     filename = _filename(job, name)
-    facts = _find_job_facts(verified.archive, job, order)
-    return Module(archive, envelope, filename, verified.key.fingerprint, verified, facts=facts)
-
-
-def _find_job_facts(archive: Archive, job: JobStatus, order: CompileOrder | None) -> JobFacts:
-    """Return the job's facts from the module's record, or else from its status and order."""
-    if has_job_facts(archive):
-        return read_record(archive).job_facts
-    # None if no candidate was chosen, or if the record's index is out of range.
-    winner = dict(enumerate(job.candidates)).get(-1 if job.chosen is None else job.chosen)
-    meanings = order.criteria.meanings if order else {}
-    outputs = archive.manifest.outputs
-    task = find_task(winner, meanings, outputs[0].spec.name) if outputs else None
-    return JobFacts(task=task, board=order.device if order else None)
+    return Module(archive, envelope, filename, verified.key.fingerprint, verified)
 
 
 def with_image(module: Module, read: Read, job: JobStatus) -> Module:
@@ -160,7 +139,8 @@ def write(
     check_module_path(path)
     remarks = output.check() if output is not None else ()
     write_module(module.archive, module.envelope, path)
-    write_side_files(module.verified.archive, module.facts, path)
+    if has_record(module.verified.archive):  # it would get the board of the module that was here
+        board_file_of(path).unlink(missing_ok=True)
     if module.image is not None:
         write_file(path.with_name(image_name(path.name)), module.image)
     if output is not None:

@@ -22,6 +22,8 @@ from tests.support.web.status.facts import (
     view,
 )
 from tests.support.web.status.page_text import Outline, ready, text_of
+from tinymlaas.contract.coded_model import entries_of
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.queue_messages import PoolQueue, QueueStatusReply
@@ -140,11 +142,15 @@ def test_a_finished_job_says_what_the_command_line_says() -> None:
 
 @pytest.mark.parametrize("has_module", [True, False])
 def test_skipped_compilers_lead_a_jobs_page_only_if_it_has_no_module(has_module: bool) -> None:
-    notes = ["did not race: emx (too slow)", "the check is weak: all inputs give one output"]
+    notes = [
+        Code.DID_NOT_RACE(compilers="emx (too slow)", advice=""),
+        "the check is weak: all inputs give one output",
+    ]
     refusal = CompileResult(status=ResultStatus.REJECTED, reasons=("it does not fit",))
     ended = record() if has_module else record(state=JobState.REJECTED, result=refusal)
     farm = Farm()
-    farm.keep(ended.model_copy(update={"notes": json.dumps(notes)}))
+    codes = json.dumps([entry.model_dump() for entry in entries_of(notes)])
+    farm.keep(ended.model_copy(update={"notes": json.dumps(notes), "notecodes": codes}))
     page = farm.page("/jobs/acme/done-1")
     first_box = page.split('id="standing"')[1].split("</div>")[0]
     assert page.count(notes[0]) == 1
