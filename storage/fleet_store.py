@@ -1,7 +1,7 @@
 """Stores a tenant's devices and rollouts. Clients and the device server share no other data.
 
 Everything that clients write for the server is announced under one prefix, so one list request
-finds it. Only devices' reports lie apart, since released servers would misread them there.
+finds it. Only devices' reports lie apart.
 
 `enrolled` is the document of the devices' keys and labels, and `listed` that of their status. Each
 is a `PagedDocument`: a *head*, and a *row* for each device. A *tag* is a property by which rows are

@@ -39,7 +39,7 @@ class HeldOutSet:
         indices: Their positions in that file. For a stream, these count the module's calls.
         expected: The original's results for them, an array for each output.
         context: Their labels, the names of outputs and classes, and how much they overlap.
-        meanings: What each output means. Empty if an older worker has stored the samples.
+        meanings: What each output means.
         spec: The output that the labels are for.
     """
 

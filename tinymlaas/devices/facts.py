@@ -49,7 +49,7 @@ _REPORT = 28
 _CODE_ID = 29
 _RELAYED_NUMBERS = ("fpu", "mve", "dsp", "float_abi", "arena_bytes", "slot_bytes", "stack_bytes")
 _NO_SUCH_RESOURCE = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED)
-# An agent's fault codes that are not in `Fault`, as older clients reject unknown values.
+# An agent's fault codes that are not in `Fault`, as clients reject unknown values.
 _FACTS_BY_FAULT = {10: "revoked_version", 11: "other_code_version", 12: "superseded_version"}
 _OVERLAP_FAULT = 13
 # Binary resources. A client without TLV support is asked for each of them separately.

@@ -78,8 +78,7 @@ class Gatekeeper:
     def awaits_evidence(self) -> bool:
         """Whether the rollout waits for more counters from its devices before it can be judged.
 
-        This has no `Hold` value of its own, because released clients reject events with unknown
-        values.
+        This has no `Hold` value of its own, because clients reject events with unknown values.
         """
         return self.held is not None and Code.NOT_ENOUGH_EVIDENCE.matches(self.held[1])
 

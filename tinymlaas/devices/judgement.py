@@ -508,7 +508,7 @@ def _choose_finding(
     """Return what is proven against the module. On the same inputs, only it can be the cause.
 
     Until the rollout is `finished`, the control group says more than the devices' own past.
-    All signals of the answers are accepted together, under the name that old clients know.
+    All signals of the answers are accepted together, under the name ``classes``.
     """
     of_events = events.difference if events.certain or finished else None
     for difference, certain in (

@@ -441,7 +441,7 @@ class DeviceService:
         for due_names in due:
             due_names.clear()
         devices = tuple(map(self.registry.status, names & self.registry.devices.keys()))
-        # Released clients and servers know no other sign of life than a recent date.
+        # Clients and other servers know no other sign of life than a recent date.
         lease = self._pace.lease_seconds if self._id else 0.0
         device_list = DeviceList(written=time.time() + lease, server=self._id, devices=devices)
         try:

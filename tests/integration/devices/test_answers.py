@@ -21,7 +21,6 @@ from tests.support.project.project import ROOT
 from tests.support.web.api.served_api import ACME, served
 from tinymlaas import HttpClient
 from tinymlaas.client.fleet_images import ImageMaker
-from tinymlaas.client.http import fleet as http_fleet
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.contract.fleets.field import ExpectedChange
@@ -154,19 +153,10 @@ def test_start_warns_of_devices_without_room_for_both_modules(
     assert any(each.startswith(said) for each in stored.fleet.remarks) == warns
 
 
-@pytest.mark.parametrize("is_older", [False, True])
-def test_expected_change_reaches_a_farm_over_http_unless_that_is_too_old(
-    good: Image, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_older: bool
-) -> None:
-    class NewerPlan(RolloutPlan):
-        unknown: bool = True
-
-    monkeypatch.setattr(http_fleet, "_NEWER_PLAN_FIELDS", {"expected", "unknown"})
+def test_expected_change_reaches_a_farm_over_http(good: Image, tmp_path: Path) -> None:
     fleet = HttpClient(served(SimpleNamespace(fleet=StoredFleet(tmp_path).fleet)), ACME).fleet
-    plan = (NewerPlan if is_older else RolloutPlan)(expected=ExpectedChange(changed=0.5))
-    order = fleet.start_images([images.signed(good, SIGNER)], plan)
-    assert order.expected == (None if is_older else plan.expected)
-    assert any("the farm is too old" in each for each in fleet.remarks) == is_older
+    plan = RolloutPlan(expected=ExpectedChange(changed=0.5))
+    assert fleet.start_images([images.signed(good, SIGNER)], plan).expected == plan.expected
 
 
 def test_farm_that_refuses_only_the_linked_ids_gets_the_rest_of_the_plan(

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
-import re
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -59,15 +57,6 @@ _MAX_ANSWER_BYTES = 512 << 20  # enough for a list of all devices
 _KEYS_AT_ONCE_BYTES = 7 << 20  # the API takes 8 MiB
 _MAX_ROLLOUT_IMAGES = 32  # that the API takes for a rollout
 _KEYS = "/v1/device-keys"
-# The fields of a rollout's plan that an older farm may refuse.
-_NEWER_PLAN_FIELDS = {"accept_worse", "classes", "expected", "linked_ids"}
-
-
-class _FarmTooOldError(UsageError):
-    """The farm is too old to have the HTTP route that lists the keys its devices trust."""
-
-    def __init__(self, *_: str) -> None:
-        super().__init__("this farm does not know the keys of its devices: upgrade it")
 
 
 class HttpFleet:
@@ -102,13 +91,10 @@ class HttpFleet:
         identity: str | None = None,
     ) -> Enrolment:
         """Enrol devices with DTLS keys; see `Fleet.add`. Existing keys are returned empty."""
-        newer = {} if identity is None else {"identity": identity}  # older farms refuse it
-        body = partial(_json, names=names, labels=dict(labels or {}), key=key, **newer)
-        post = partial(self._requests.call, "POST", "/v1/devices")
-        try:  # with a seed, the repetition after a lost answer shows the keys that were made
-            answer = post(body(seed=secrets.token_hex(SEED_BYTES)))
-        except UsageError:  # older farms refuse the seed; any other mistake is told again
-            answer = post(body())
+        # With a seed, the repetition after a lost answer shows the keys that were made.
+        seed = secrets.token_hex(SEED_BYTES)
+        body = _json(names=names, labels=dict(labels or {}), key=key, identity=identity, seed=seed)
+        answer = self._requests.call("POST", "/v1/devices", body)
         return self._requests.parse(answer, Enrolment)
 
     def import_keys(
@@ -167,7 +153,7 @@ class HttpFleet:
         options = with_limits(base_options, limits, modules)
         target_devices = select_rollout_devices(self.devices(plan.to).devices, plan)
         # Choose the signing keys that these devices trust.
-        lists = fleet_keys.stored_key_lists(self._keys_if_known())
+        lists = fleet_keys.stored_key_lists(self.keys())
         signers = fleet_keys.signers_for(target_devices, lists, sign_with, self.remarks)
         new_images = make_images(
             self._maker, model, target_devices, modules, plan, options, say, meaning
@@ -201,7 +187,7 @@ class HttpFleet:
         **limits: Any,
     ) -> RolloutOrder:
         """Roll out module images that are already signed; see `Fleet.start_images`."""
-        self._maker.check_keys(files, self._keys_if_known)
+        self._maker.check_keys(files, self.keys)
         plan = plan or RolloutPlan()
         options = with_limits(Options(data=data), limits, modules, SAMPLE_LIMITS)
         self._maker.check_weights(map(image.decode, files), modules, options)
@@ -217,7 +203,7 @@ class HttpFleet:
         return self._send(files, with_linked_ids(plan, modules))
 
     def _send(self, files: Sequence[bytes], plan: RolloutPlan) -> RolloutOrder:
-        """Start a rollout. If an older farm refuses the plan's newer fields, leave them out."""
+        """Start a rollout. If a farm of 0.7 refuses the plan's `linked_ids`, leave them out."""
 
         def post(without: set[str]) -> RolloutOrder:
             fields = {"plan": plan.model_dump_json(exclude=without)}
@@ -227,22 +213,13 @@ class HttpFleet:
         try:
             return post(set())
         except Rejection as refusal:
-            newer = _NEWER_PLAN_FIELDS & plan.model_dump().keys()
-            refused_fields = {name for name in newer if _is_unknown_field(name, refusal)}
-            if not refused_fields:
+            if "plan.linked_ids: " not in str(refusal):
                 raise
-        if refused_fields == {"linked_ids"}:  # a farm of 0.7.0, which takes the other fields
-            self.remarks.append(
-                "the farm is too old to spare devices that join later with newer weights: stop "
-                "this rollout when you release a new model"
-            )
-            return post(refused_fields)
-        if plan.expected:
-            self.remarks.append(
-                "the farm is too old to judge devices by your samples: a model that answers very "
-                "differently needs --change-answers"
-            )
-        return post(newer)
+        self.remarks.append(
+            "the farm is too old to spare devices that join later with newer weights: stop "
+            "this rollout when you release a new model"
+        )
+        return post({"linked_ids"})
 
     def start_firmware(
         self,
@@ -276,7 +253,7 @@ class HttpFleet:
 
     def keys(self) -> FleetKeys:
         """Group the devices by the signing keys that they trust; see `Fleet.keys`."""
-        answer = self._requests.call("GET", _KEYS, errors={HTTPStatus.NOT_FOUND: _FarmTooOldError})
+        answer = self._requests.call("GET", _KEYS)
         return self._requests.parse(answer, FleetKeys)
 
     def trust(self, keys: Sequence[str] = (), *, former_root: Path | None = None) -> FleetKeys:
@@ -287,12 +264,6 @@ class HttpFleet:
         """Upload a signed list of keys for devices to trust; see `Fleet.add_key_list`."""
         answer = self._requests.call("POST", _KEYS, _json(list=data.hex()))
         return self._requests.parse(answer, FleetKeys)
-
-    def _keys_if_known(self) -> FleetKeys:
-        try:
-            return self.keys()
-        except _FarmTooOldError:
-            return FleetKeys()
 
     def status(
         self, rollout_id: str, *, after: str | None = None, limit: int | None = None
@@ -351,11 +322,6 @@ class HttpFleet:
             method, path, body, errors=_ROLLOUT_ERRORS, limit=_MAX_ANSWER_BYTES
         )
         return self._requests.parse(answer, RolloutStatus)
-
-
-def _is_unknown_field(name: str, refusal: Exception) -> bool:
-    """Return whether `refusal` is about the plan's field `name` itself, not a part of it."""
-    return re.search(rf"plan\.{name}\b[^.[]", f"{refusal} ") is not None
 
 
 def _clamp(limit: int | None) -> int | None:

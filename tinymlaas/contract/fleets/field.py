@@ -288,8 +288,8 @@ class Evidence(Model):
     evidence. `unjudged` counts the groups that passed without enough.
 
     `paired_devices` have run both modules on the same `paired_inputs`. `values` is set if that
-    signal was compared: older versions would refuse it among the `signals`. For the same reason,
-    answers of which nothing shows that they are worse have that verdict, and are marked as ones
+    signal was compared: it is never among the `signals`.
+    Answers of which nothing shows that they are worse have that verdict, and are marked as ones
     that only `differ`. With too little evidence, `differ` marks an `open_difference`. `events`
     are the rates of a detector's rare classes.
     """
@@ -340,7 +340,7 @@ class Evidence(Model):
         # `values` is a bool, so this adds that signal once or not at all.
         signals = [*self.signals, *[Signal.VALUES] * self.values]
         passed = f"no worse in {', '.join(signals)}"
-        if not set(signals) & set(ANSWER_SIGNALS):  # an older server gives that verdict too
+        if not set(signals) & set(ANSWER_SIGNALS):  # as in old records
             passed = "not enough evidence: its answers were not compared"
         text = {
             Verdict.NO_WORSE: passed,

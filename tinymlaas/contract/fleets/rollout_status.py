@@ -192,7 +192,7 @@ class RolloutSummary(Model):
     def revoked(self) -> int:
         """The number of updated devices that dropped the module because its key was revoked."""
         device_count = self.detail.revoked if self.detail else 0
-        # Released servers give only the reason.
+        # Old records have only the reason.
         return device_count or self.reasons.get(KEY_REVOKED, 0)
 
     @property
