@@ -455,3 +455,22 @@ def test_a_message_that_can_never_be_processed_ends_as_a_dead_letter(
         with Received(amqp_url, names.pool_dead_queue("p")) as dead:
             assert dead.get().body == b"x"
     assert counts == list(range(TASK_DELIVERIES))
+
+
+def test_only_an_empty_queue_gets_a_wake_up_call(amqp_url: str, names: Names) -> None:
+    pool_queue = names.pool_queue("p")
+    outcomes: queue.SimpleQueue[str] = queue.SimpleQueue()
+    with opened(amqp_url) as publisher:
+        assert publisher.await_ready(30)
+        sender = FarmPublisher(publisher, names, observe=lambda _, outcome: outcomes.put(outcome))
+        sender.wake("p", b"{}")
+        assert outcomes.get(timeout=30) == "taken"
+        sender.wake("p", b"{}")
+        sender.wake("missing", b"{}")
+        assert outcomes.get(timeout=30) == "returned"
+        assert count(amqp_url, pool_queue) == 1
+        sender.purge("p")
+        until(lambda: count(amqp_url, pool_queue) == 0)
+        sender.wake("p", b"{}")
+        assert outcomes.get(timeout=30) == "taken"
+        assert publisher.standing == (True, 1)
