@@ -58,15 +58,15 @@ def back_up(
     """
     check_new_folder(folder)
     work = BulkWork("backup", progress)
-    listed = list(work.count("listed", store.list()))
-    if not allow_empty and not listed:
+    listing = list(work.count("listed", store.list()))
+    if not allow_empty and not listing:
         raise UsageError(
             f"the store {name} is empty, so there is nothing to back up: for a farm, start it and "
             "load its operator.env; if this is the right store, add --allow-empty"
         )
     backup = _Backup(store, DirectoryStore(folder), work)
     backup.copy_listed(
-        info for info in listed if not (_is_content(info.key) or keys.is_step_result(info.key))
+        info for info in listing if not (_is_content(info.key) or keys.is_step_result(info.key))
     )
     for tenant in fleet_store.list_tenants(store):
         for document in fleet_store.FleetStore(store, tenant).paged_documents():

@@ -99,14 +99,14 @@ def sweep(
     limit = now - older_than
     inventory = _Inventory(store, BulkWork("gc", progress))
     inventory.list_all()
-    listed = inventory.objects
-    needed = _keys_to_keep(inventory, limit, now) | _latest_ledgers(listed)
-    removed = _sort_referrers_first(listed.keys() - needed)
+    first_listing = inventory.objects
+    needed = _keys_to_keep(inventory, limit, now) | _latest_ledgers(first_listing)
+    removed = _sort_referrers_first(first_listing.keys() - needed)
     if not dry_run:
         removed = _remove_all(inventory, removed, limit, now)
-    removed_bytes = sum(listed[key].size for key in removed)
-    kept_bytes = sum(version.size for version in listed.values()) - removed_bytes
-    return SweepResult(tuple(removed), removed_bytes, len(listed) - len(removed), kept_bytes)
+    removed_bytes = sum(first_listing[key].size for key in removed)
+    kept_bytes = sum(version.size for version in first_listing.values()) - removed_bytes
+    return SweepResult(tuple(removed), removed_bytes, len(first_listing) - len(removed), kept_bytes)
 
 
 class _Version(NamedTuple):
@@ -442,11 +442,11 @@ class _ContentRemover:
         self._has_listed_records = True
         records = self._inventory.list_new_records()
         for record, digests in self._inventory.read_digests(records).items():
-            named = (
+            named_keys = (
                 key for digest in digests for key in self._late_references.under.get(digest, ())
             )
             tenant = layout.tenant_of(record)
-            lost_files = {key for key in named if key in self._gone and module_of(key)}
+            lost_files = {key for key in named_keys if key in self._gone and module_of(key)}
             # The archive comes last, since a copy counts as complete once it has that.
             for key in sorted(lost_files, key=lambda key: key.path.endswith(".zip")):
                 if layout.tenant_of(key) == tenant:

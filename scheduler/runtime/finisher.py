@@ -204,8 +204,8 @@ class StoreWriter:
     def _write_copy(self, copy: keys.ModuleCopy, files: dict[keys.Key, bytes]) -> None:
         """Write the `files` of a module, which are given by their shared keys."""
         archive = keys.module_archive(copy.digest)
-        others = {copy.key_for(key): data for key, data in files.items() if key != archive}
-        list(self._threads.map(self._store.overwrite, others.keys(), others.values()))
+        other_files = {copy.key_for(key): data for key, data in files.items() if key != archive}
+        list(self._threads.map(self._store.overwrite, other_files.keys(), other_files.values()))
         # Last, so that a copy is complete once it has the archive.
         self._store.overwrite(copy.key_for(archive), files[archive])
 
