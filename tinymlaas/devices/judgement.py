@@ -294,7 +294,8 @@ class RolloutEvaluator:
         if not resting:
             return ""
         image = self._order.images[0]
-        pool = AnswerPool(comparisons, len(self._members.progress), self._expected)
+        fleet = max(len(self._members.progress), len(comparisons))
+        pool = AnswerPool(comparisons, fleet, self._expected)
         words = describe_difference(pool, image.task, image.meaning, limits)
         doubt = f"the inputs of {resting:,} of {len(comparisons):,} devices do not vary"
         return words and f"{words}; {doubt}, so chance may explain that"

@@ -62,6 +62,13 @@ def test_agent_sources_compile_for_cortex_m4_and_are_small(
     assert sum(sizes.values()) < limit, sizes  # with its own SHA-256 and P-256
 
 
+def test_port_has_the_field_crashed_only_in_a_comment(folder: Path) -> None:
+    """A stub that returns false would keep an update that crashes."""
+    code = subprocess.check_output(["gcc", "-fpreprocessed", "-E", "port.c"], cwd=folder, text=True)
+    assert ".crashed = crashed," in (folder / "port.c").read_text()
+    assert "crashed" not in code
+
+
 @pytest.mark.parametrize(("flags", "limit"), [((), 16_040), ((WEIGHTS,), 17_250)])
 def test_agent_without_lwm2m_is_small(folder: Path, flags: tuple[str], limit: int) -> None:
     names = ("updater", "slots", "module")
