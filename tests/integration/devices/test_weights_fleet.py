@@ -110,7 +110,9 @@ def test_device_whose_firmware_has_other_code_is_updated_again(
     with firmware(OTHER):
         facts = site.device("sim-1").facts
         assert (facts.runs_linked_weights, facts.other_code_version) == (True, 2)
-        assert site.end(start(site, 3, OTHER.image(5), NET.image(11))).state == "done"
+        of_net = site.fleet.order(only_net).linked_ids  # as --for gives them
+        both = start(site, 3, OTHER.image(5), NET.image(11), linked_ids=of_net)
+        assert site.end(both).state == "done"
     with firmware(NET):  # the last rollout has weights for it too
         site.until(lambda: versions(site) == [3] and not site.device("sim-1").facts.on_trial)
         assert site.device("sim-1").facts.code_id == NET.code_id
