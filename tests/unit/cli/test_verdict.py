@@ -44,7 +44,7 @@ def test_json_adds_near_without_changing_the_status(capsys) -> None:
     assert CompileResult.model_validate_json(text) == result
 
 
-def test_stored_and_sent_results_have_only_fields_old_readers_know() -> None:
+def test_stored_and_sent_results_omit_unset_fields_and_the_verdict() -> None:
     off, known = (
         report(max_rel_error=0.02),
         {name for name, field in CandidateReport.model_fields.items() if not field.exclude_if}

@@ -110,7 +110,7 @@ def test_a_new_scheduler_finishes_the_job(moment: float) -> None:
     assert world.list_kinds() == ["build", "finish"]
 
 
-def test_a_pool_of_an_earlier_version_is_not_sent_the_task() -> None:
+def test_a_winner_without_a_built_digest_gets_no_last_step() -> None:
     world = World()
     world.submit(request("a", "1", **LOGITS))
     assert BUILT in ended(world)[0].result.module

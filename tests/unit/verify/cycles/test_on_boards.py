@@ -79,7 +79,7 @@ def test_the_same_modules_rank_differently_on_another_flash():
     assert rank(fast, Objective.LATENCY).chosen == 0
 
 
-def test_instructions_decide_if_an_older_worker_has_built_a_candidate():
+def test_instructions_decide_if_a_candidate_has_no_cycles():
     found = rank([candidate(1000, None), candidate(1500, work(900, 0))], Objective.LATENCY)
     assert found.won == "the fewest instructions (1,000) of 2"
 
