@@ -145,6 +145,7 @@ nav:
           - Inputs and results of train: reference/train.md
           - The search of train: reference/training.md
           - The rules of train --stream: reference/train-stream.md
+          - Old against new: reference/retraining.md
           - Front ends and streams: reference/front-ends.md
           - Board profiles: reference/board-profiles.md
       - What is supported:

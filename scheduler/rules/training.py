@@ -8,6 +8,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
 from tinymlaas.contract.job.training import TrainedModel, Training, TrainingGoal
+from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.prepared import Prepared
@@ -55,7 +56,7 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
     def refer_to(digest: str, name: str) -> Payload:
         return Payload(digest=digest, reference=upload_key(order.tenant, digest), filename=name)
 
-    origin = {"converted_from": order.model.digest}
+    origin = {"converted_from": trained.recordings or order.model.digest}
     changes: dict[str, object] = {
         "training": None,
         "model": refer_to(trained.model, trained.filename),
@@ -76,11 +77,11 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
 
 
 def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, ...]:
-    """Return why a trained model is rejected: it learnt nothing, or its accuracy is too low.
+    """Return why a trained model is rejected: it learnt nothing, too little, or is worse.
 
     `least` is the minimum accuracy, from 0 to 1. For a stream, it applies to the events found.
     """
-    reasons = []
+    reasons = list[str]()
     if not report.learnt:
         # The score of a classifier, of an anomaly detector, or of a regression.
         score = report.balanced_accuracy or report.auc or report.r2
@@ -98,4 +99,6 @@ def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, .
     accuracy = report.stream.found if report.stream else report.accuracy
     if least is not None and accuracy is not None and accuracy.value < least:
         reasons.append(Code.BELOW_MIN_ACCURACY(accuracy=accuracy.value, least=least))
+    if report.comparison is not None:
+        reasons += find_stops([report.comparison.to_message()])
     return tuple(reasons)

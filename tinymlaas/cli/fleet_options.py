@@ -26,6 +26,21 @@ ToOption = Annotated[
     list[str] | None,
     typer.Option(metavar="'NAME=PATTERN …'", help="Which devices: 'board=nucleo-* site=oslo'."),
 ]
+AcceptWorseOption = Annotated[
+    bool,
+    typer.Option(
+        "--accept-worse", help="Take the new module even if labelled samples show it to be worse."
+    ),
+]
+DropLimitOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--drop-limit",
+        metavar="NAME",
+        help="Do not hold new weights to this limit of the module, such as min-accuracy or "
+        "recall:fault; repeatable.",
+    ),
+]
 SignWithOption = Annotated[
     str | None,
     typer.Option(

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from tinymlaas.cli.arguments import JsonOption, KeyOption, MeaningOption, model_path
-from tinymlaas.cli.fleet_options import SignWithOption
+from tinymlaas.cli.fleet_options import AcceptWorseOption, DropLimitOption, SignWithOption
 from tinymlaas.cli.options import job_options, with_class_names
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
@@ -47,6 +48,8 @@ def image(
     key: KeyOption = None,
     as_json: JsonOption = False,
     sign_with: SignWithOption = None,
+    accept_worse: AcceptWorseOption = False,
+    drop_limits: DropLimitOption = None,
     *,
     options: Options,
 ) -> None:
@@ -55,6 +58,7 @@ def image(
     The module is verified first, and the image is run in the simulator.
     The image for an updatable module holds only weights: its own, or those of a new model.
     New weights must meet the module's limits, unless you give others.
+    On labelled --data, they must not be worse than the module's own.
     """
     from tinymlaas.devices import images
     from tinymlaas.outputs.delivery import choose_output
@@ -72,6 +76,9 @@ def image(
             raise UsageError(
                 f"{flag(stray_option)} is for a new model: give MODEL --for MODULE.zip"
             )
+        if accept_worse or drop_limits:
+            stray_flag = "--accept-worse" if accept_worse else "--drop-limit"
+            raise UsageError(f"{stray_flag} is for a new model: give MODEL --for MODULE.zip")
         checked = modules.verify(module, key)
         report = images.write_image(
             checked, target, version, slot, meaning=meaning, sign_with=sign_with, module=module
@@ -86,10 +93,11 @@ def image(
             model=module,
             module=modules.verify(code, key),
             target=target,
-            options=options,
+            options=replace(options, drop_limits=drop_limits),
             version=version,
             meaning=meaning,
             sign_with=sign_with,
+            accept_worse=accept_worse,
         )
     if as_json:
         printer.json(report)

@@ -13,6 +13,8 @@ import typer
 from tinymlaas.cli import rollout_view as view
 from tinymlaas.cli.arguments import JsonOption, MeaningOption, model_path
 from tinymlaas.cli.fleet_options import (
+    AcceptWorseOption,
+    DropLimitOption,
     SignWithOption,
     ToOption,
     open_fleet,
@@ -150,12 +152,8 @@ def start(
             "samples.",
         ),
     ] = False,
-    accept_worse: Annotated[
-        bool,
-        typer.Option(
-            "--accept-worse", help="Start even if the new module is worse on labelled samples."
-        ),
-    ] = False,
+    accept_worse: AcceptWorseOption = False,
+    drop_limits: DropLimitOption = None,
     data: Annotated[
         Path | None,
         typer.Option(
@@ -199,7 +197,9 @@ def start(
     if on_failure.lower() not in tuple(OnFailure):
         raise UsageError(f"--on-failure takes back or pause, not {on_failure[:40]!a}")
     output = Output(as_json)
-    options = with_class_names(replace(options, data=data).checked(flag), output)
+    options = with_class_names(
+        replace(options, data=data, drop_limits=drop_limits).checked(flag), output
+    )
     limits = _find_stated_limits(options, has_modules=bool(modules))
     plan = RolloutPlan(
         to=split_pairs(to, "--to"),
@@ -273,6 +273,10 @@ def _find_stated_limits(options: Options, *, has_modules: bool) -> dict[str, Any
     }
     if stated_limits and not has_modules:
         raise UsageError(f"{flag(min(stated_limits))} is for new weights: give --for MODULE.zip")
+    if options.drop_limits:
+        if not has_modules:
+            raise UsageError("--drop-limit is for new weights: give --for MODULE.zip")
+        stated_limits["drop_limits"] = options.drop_limits
     return stated_limits
 
 

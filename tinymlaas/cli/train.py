@@ -22,6 +22,7 @@ from tinymlaas.cli.compile import (
 )
 from tinymlaas.cli.errors import silence_logs
 from tinymlaas.cli.export import export_compiled, resolve_build_systems
+from tinymlaas.cli.fleet_options import AcceptWorseOption
 from tinymlaas.cli.inspect import show_data_set
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
@@ -93,6 +94,14 @@ def train(
             help="Keep this module's architecture; if it is updatable, make an image of weights.",
         ),
     ] = None,
+    accept_worse: AcceptWorseOption = False,
+    accept_magnitude: Annotated[
+        bool,
+        typer.Option(
+            "--accept-magnitude",
+            help="With --for: take readings that are far larger or smaller than the first ones.",
+        ),
+    ] = False,
     plot: Annotated[
         Path | None,
         typer.Option(metavar="FILE.png", readable=False, help="Plot accuracy against time."),
@@ -139,6 +148,8 @@ def train(
         earlier,
         directory,
         data_notes.extend,
+        accept_worse=accept_worse,
+        accept_magnitude=accept_magnitude,
     )
     device = catalog.get(job.board, Overrides.of(job.options))
     systems = resolve_build_systems(export or (), device.core)

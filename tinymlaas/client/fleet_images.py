@@ -184,9 +184,7 @@ class ImageMaker:
 
                 module, notes = check_ready_weights(new_image, code, options)
                 self._remarks += notes
-                # An image with state would not be compared here if its module were recorded.
-                if new_image.stateless:
-                    self._archives[_identify(new_image)] = module
+                self._archives[_identify(new_image)] = module
             elif (
                 new_image.short_hop
                 and (remark := Code.SHORT_HOP(name=new_image.name)) not in self._remarks
@@ -235,7 +233,8 @@ class ImageMaker:
         # A device's version is 0 until it has installed an image.
         if samples is None or (data is None and not any(device.version for device in devices)):
             return plan
-        from tinymlaas.devices.management.fleet_preflight import CandidateImage, check_before_start
+        from tinymlaas.devices.management.fleet_preflight import check_before_start
+        from tinymlaas.running.former_module import CandidateImage
         from tinymlaas.verify.replay.archive_run import get_io_tensors
 
         tensors = (get_io_tensors(archive) if archive else None for archive in archives)

@@ -58,9 +58,15 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.module.updatable import require_updatable
+from tinymlaas.module.updatable import linked_weights, require_updatable
 from tinymlaas.outputs.delivery import check_directory
 from tinymlaas.outputs.side_files import find_headings
+from tinymlaas.running.former_module import (
+    CandidateImage,
+    NotCompared,
+    compare_images,
+    match_outputs,
+)
 from tinymlaas.running.modules import CheckedModule, list_training_shortfalls
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate
@@ -73,6 +79,7 @@ from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, require_job_runner
 from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.signing.signer_process import UserSigner
+from tinymlaas.verify.replay.archive_run import get_io_tensors
 from tinymlaas.verify.replay.other_weights import with_image
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.updates.new_weights import NewWeights, make_new_weights
@@ -110,10 +117,12 @@ def write_weights_image(
     sign_with: str | None = None,
     progress: Progress | None = None,
     is_tested: bool = False,
+    accept_worse: bool = False,
 ) -> ImageReport:
     """Write the signed image of the weights of `model`, for the code of `module`, to `target`.
 
     See `make_weights` for `options`, `is_tested` and errors, and `images.write_image` for the rest.
+    Weights that the options' `data` show to be worse than the module's own need `accept_worse`.
     """
     check_directory(target.parent)
     stated_meaning = images.parse_stated_meaning(meaning)
@@ -123,10 +132,30 @@ def write_weights_image(
     # These remarks are about the module's own weights, which the image replaces.
     old_weights_notes = (*list_training_shortfalls(module.archive), Code.MODULE_HOLDS_DATA())
     notes = (*(x for x in module.remarks if x not in old_weights_notes), *new_weights.notes)
+    if options.data is not None:
+        comparison = _compare_with_own(new_weights, module.archive, options, accept_worse)
+        raise_stops([comparison])
+        notes += (comparison,)
     report = images.sign_and_write(
         new_weights.image, new_weights.ran, target, version, stated_meaning, sign_with, notes
     )
     return report.model_copy(update={"accuracy": new_weights.accuracy})
+
+
+def _compare_with_own(new: NewWeights, code: Archive, options: Options, accept_worse: bool) -> str:
+    """Return a note on how `new` weights do on the options' `data`, beside those of `code`."""
+    former = linked_weights(code)
+    classes = read_record(new.module).classes
+    candidate = CandidateImage(new.image, get_io_tensors(new.module), code)
+    try:
+        new_indices = match_outputs(new.image, former, classes, read_record(code).classes)
+        verdict, basis = compare_images(
+            candidate, former, options.checked(), classes, new_indices, accepts_worse=accept_worse
+        )
+    except (NotCompared, UsageError) as problem:
+        return Code.NOT_COMPARED(why=str(problem))
+    basis += f", against the weights that are linked into {former.name}"
+    return verdict.to_comparison(basis, accepts_worse=accept_worse).to_message()
 
 
 def make_weights(
@@ -142,13 +171,13 @@ def make_weights(
 
     `model` is of any kind that `compile` takes. Only some `options` are used: the samples and how
     to read them, `classes`, `detector`, the normalisation in `features`, and the `WEIGHTS_LIMITS`.
-    A limit that is given replaces the module's. `is_tested` skips the limit on accuracy, because
-    the training has checked it already.
+    A limit that is given replaces the module's, and `drop_limits` lifts some. `is_tested` skips the
+    limit on accuracy, because the training has checked it already.
 
     Raises:
         Rejection: the module is not updatable, samples are missing, or the model does not suit
             the module's code; the reason names the first layer that differs. Or the weights break
-            a limit.
+            a limit, or no samples measure one.
         Failure: the code computes wrong numbers with these weights, or a tool failed.
     """
     require_job_runner()
@@ -238,7 +267,9 @@ def check_ready_weights(
         samples = open_job_samples(stated_options.data, DATA, True, stated_options)
         evaluation = evaluate_weights(module, samples, limits, is_test_data=True)
     label_limits = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
-    notes = judge_weights(module, WeightsFigures(evaluation), label_limits, stated_options)
+    notes = judge_weights(
+        module, WeightsFigures(evaluation), label_limits, stated_options, is_ready_image=True
+    )
     return module, (*notes, *images.warn_of_short_hop(code))
 
 

@@ -19,11 +19,11 @@ from tinymlaas.client import compilation
 from tinymlaas.client.compilation import CompileOutcome
 from tinymlaas.client.compiled_model import CompiledModel, JobRecord, load_compiled_model
 from tinymlaas.client.keywords import Keywords
-from tinymlaas.contract.codes import Code
+from tinymlaas.contract.codes import Code, Level
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import Training, TrainingGoal
-from tinymlaas.contract.levels import raise_stops
+from tinymlaas.contract.levels import level_of, raise_stops
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.prepared import Prepared
@@ -121,6 +121,8 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
     token: str | Path | Callable[[], str] | None = None,
     progress: Progress | bool | None = None,
     sandbox: bool | None = None,
+    accept_worse: bool = False,
+    accept_magnitude: bool = False,
     **keywords: Unpack[Keywords],
 ) -> CompiledModel:
     """Train a model on recordings, compile it for `board`, and write both into `directory`.
@@ -148,6 +150,8 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
         token: See `farm`.
         progress: See `farm`.
         sandbox: See `farm`.
+        accept_worse: Take the new model even if it is worse than that of `for_module`.
+        accept_magnitude: Take readings that are far larger or smaller than those of `for_module`.
         keywords: `groups`, the person, machine or session of each row of `x`; `rate`, the readings
             a second; `stream`, True or a hop, for a detector of events in a live signal;
             and those options of `compile` that are not about a given model.
@@ -185,6 +189,8 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
         earlier,
         Path(directory),
         tell,
+        accept_worse=accept_worse,
+        accept_magnitude=accept_magnitude,
     )
     with open_progress(progress) as display:
         outcome = train_anywhere(client, job, display)
@@ -210,13 +216,16 @@ def prepare_training(
     earlier: Path | str | None,
     directory: Path,
     tell: Callable[[Iterable[str]], None],
+    *,
+    accept_worse: bool = False,
+    accept_magnitude: bool = False,
 ) -> TrainingJob:
     """Read, check and pack the recordings in `source`, and return a job that is ready to submit.
 
     `training_fields` are those of `Training`.
     `axes` is the number of values in a reading, if each row is a window.
     The architecture of the module `earlier` is kept. `tell` is called with notes on the
-    recordings' problems and on how they were read.
+    recordings' problems and on how they were read. See `train` for the last two arguments.
 
     Raises:
         UsageError: the recordings or an argument are not acceptable.
@@ -227,12 +236,9 @@ def prepare_training(
         read_for_training,
     )
     from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
-    from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.units import check_units, restore_counts
 
-    for name, option in OPTIONS.items():
-        if name not in TRAINING and options[name] is not option.default:
-            raise refuse_for_training(name)
+    _refuse_other_options(options)
     # Check the options, and take over those of the earlier module.
     earlier_module = None
     if earlier is not None:
@@ -272,15 +278,15 @@ def prepare_training(
     if earlier_report is not None:
         check_same_order(data.axes, earlier_report.columns, "the data set", "the module")
         data = restore_counts(data, earlier_report)
-    tell((*data.notes, *problems, *(check_units(data, earlier_report) if earlier_report else ())))
+        problems += check_units(data, earlier_report, accepts_magnitude=accept_magnitude)
+    tell((*data.notes, *problems))
     # Pack them into one file. The options on how to read them have then done their work.
     path = Path(source).absolute() if isinstance(source, str | PathLike) else Path("recordings")
     digest = digest_user_files(path) if isinstance(source, str | PathLike) else None
     facts = Prepared(min_accuracy=min_accuracy, user_files={"recordings": digest} if digest else {})
     prepared = None if facts == Prepared() else facts
-    file = replace(
-        UserFile.of(pack_data_set(data), path.name), training=training, prepared=prepared
-    )
+    packed = _pack(data, earlier_module, accept_worse=accept_worse)
+    file = replace(UserFile.of(packed, path.name), training=training, prepared=prepared)
     options = replace(
         options,
         name=options.name or module_name(path.stem if isinstance(source, str | PathLike) else ""),
@@ -307,6 +313,23 @@ def prepare_training(
         has_predecessor,
         summarise_recordings(data),
     )
+
+
+def _refuse_other_options(options: Options) -> None:
+    for name, option in OPTIONS.items():
+        if name not in TRAINING and options[name] is not option.default:
+            raise refuse_for_training(name)
+
+
+def _pack(data: DataSet, earlier: CheckedModule | None, *, accept_worse: bool) -> bytes:
+    """Return a job's file: the recordings, and the model of `earlier` to compare with."""
+    from tinymlaas.training.former_model import FormerModel, append_former_model
+    from tinymlaas.training.packing import pack_data_set
+
+    packed = pack_data_set(data)
+    if earlier is None:
+        return packed
+    return append_former_model(packed, FormerModel.of(earlier.archive, accept_worse))
 
 
 def _check_split(data: DataSet, goal: TrainingGoal, min_accuracy: float | None) -> tuple[str, ...]:
@@ -511,6 +534,8 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     model = write_trained_files(archive, path)
     has_features = bool(report.design.get("features"))
     changes: dict[str, object] = {"training": report, "model": str(model)}
+    if job.earlier is not None:
+        done = replace(done, remarks=(*done.remarks, *_warn_of_comparison(report)))
     if reasons := list_shortfalls(report, job.min_accuracy):
         changes |= {"status": ResultStatus.REJECTED, "reasons": reasons}
     elif job.earlier is not None and read_record(job.earlier.archive).code_id is not None:
@@ -528,3 +553,13 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
         image = write_weights_image(model, job.earlier, target, weights_options, is_tested=True)
         changes["image"], done = image.file, replace(done, remarks=(*done.remarks, *image.remarks))
     return replace(done, result=done.result.model_copy(update=changes))
+
+
+def _warn_of_comparison(report: TrainingReport) -> list[str]:
+    """Return a warning if a retrained model was not compared, or is delivered though worse."""
+    if report.comparison is not None:
+        message = report.comparison.to_message()
+        return [message] if level_of(message) is Level.WARNS else []
+    if report.trained_on:
+        return [Code.NOT_COMPARED(why="no held-out recording is new to it")]
+    return [Code.NOT_COMPARED(why="the farm is of an earlier version")]

@@ -11,7 +11,7 @@ from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.models.evaluation import Evaluation, MetricLimit, MetricName
 from tinymlaas.contract.module.module_record import ModuleLimits, ModuleRecord
-from tinymlaas.contract.requests.options import OPTIONS, Options, to_arguments
+from tinymlaas.contract.requests.options import OPTIONS, Options, flag, to_arguments
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import (
@@ -20,7 +20,7 @@ from tinymlaas.contract.results.report import (
     error_against_original,
 )
 from tinymlaas.evaluate.limits import Findings, is_measured
-from tinymlaas.evaluate.text import describe_alarms, describe_main_figures
+from tinymlaas.evaluate.text import describe_alarms, describe_main_figures, name_list
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -31,7 +31,9 @@ from tinymlaas.verify.replay.accuracy import measure_archive_accuracy
 from tinymlaas.verify.replay.evaluating import get_accuracy_metric
 
 _NO_SAMPLES = "no labelled samples measure it; give some as --data"
+_NO_COMPARISON = "it compares them with their float model; give that, with --calibration"
 _NO_FIGURE = "nothing here measures it"
+_NUMBER_OPTIONS = ("min_accuracy", "max_error", "max_ram", "max_instructions")
 
 
 @dataclass(frozen=True)
@@ -66,8 +68,12 @@ class WeightsFigures:
 
 
 def merge_limits(record: ModuleRecord, options: Options) -> ModuleLimits:
-    """Return a module's recorded limits, overridden by any limits in `options`."""
-    recorded = record.limits or ModuleLimits()
+    """Return a module's recorded limits, less those that `options` drop, and with their own.
+
+    Raises:
+        UsageError: a limit to drop is none of the module's.
+    """
+    recorded = _drop_limits(record.limits or ModuleLimits(), _list_dropped(options))
     user_limits = limits_of(options)
     metrics = {
         limit.subject: limit for limit in (*(recorded.metrics or ()), *(user_limits.metrics or ()))
@@ -77,6 +83,32 @@ def merge_limits(record: ModuleRecord, options: Options) -> ModuleLimits:
     return recorded.model_copy(
         update=changes | {"metrics": (*metrics.values(),) or None, "loss": None}
     )
+
+
+def _list_dropped(options: Options) -> list[str]:
+    names = options.drop_limits or ()
+    return [names] if isinstance(names, str) else [*map(str, names)]
+
+
+def _name_limit(option: str) -> str:
+    """Return the name by which ``--drop-limit`` knows the limit that `option` sets."""
+    return flag(option).removeprefix("--")
+
+
+def _drop_limits(limits: ModuleLimits, names: Sequence[str]) -> ModuleLimits:
+    """Return `limits` without the ones with these `names`, such as ``recall:fault``."""
+    fields = {_name_limit(option): str(OPTIONS[option].limit) for option in _NUMBER_OPTIONS}
+    fields = {name: field for name, field in fields.items() if getattr(limits, field) is not None}
+    metrics = limits.metrics or ()
+    known_names = [*fields, *(limit.subject for limit in metrics)]
+    if unknown_names := [name for name in names if name not in known_names]:
+        raise UsageError(
+            f"--drop-limit: the module has no limit {name_list(unknown_names)} to drop; "
+            f"it has {name_list(known_names) or 'none'}"
+        )
+    remaining_metrics = tuple(limit for limit in metrics if limit.subject not in names)
+    dropped_fields = {field: None for name, field in fields.items() if name in names}
+    return limits.model_copy(update={"metrics": remaining_metrics, **dropped_fields})
 
 
 def evaluate_weights(
@@ -104,36 +136,42 @@ def evaluate_weights(
 
 
 def judge_weights(
-    module: Archive, figures: WeightsFigures, limits: Limits, options: Options
+    module: Archive,
+    figures: WeightsFigures,
+    limits: Limits,
+    options: Options,
+    *,
+    is_ready_image: bool = False,
 ) -> tuple[str, ...]:
-    """Check a module's new weights against `limits`, and return notes for the user.
+    """Check a module's new weights against `limits`, and return notes with the measured figures.
 
-    The notes give the measured figures, and name the limits that could not be checked. Time limits
-    are checked separately, in `weights_cost`.
+    Weights that are a ready image met the module's limits when that was made, so only the limits
+    in `options` must be measured again. Time limits are checked separately, in `weights_cost`.
 
     Raises:
-        Rejection: they break one of the `limits`, or nothing measures one that `options` state.
+        Rejection: they break one of the `limits`, or nothing measures one.
     """
     record = read_record(module)
-    user_limits = limits_of(options)
+    required = limits_of(options) if is_ready_image else limits
     findings = [
-        *_check_numbers(module, figures, limits, user_limits),
-        *(_check_metric(limit, figures, record, user_limits) for limit in limits.metrics or ()),
+        *_check_numbers(module, figures, limits, required),
+        *(_check_metric(limit, figures, record, required) for limit in limits.metrics or ()),
     ]
     notes = _describe_figures(figures)
     if broken := [reason for finding in findings for reason in finding.broken]:
         raise Rejection(*broken, *(notes if limits.accuracy is None else ()))
     if record.limits is None:
         notes.append(Code.LIMITS_NOT_RECORDED())
+    notes += (Code.LIMIT_DROPPED(name=name) for name in _list_dropped(options))
     return (*notes, *(doubt for finding in findings for doubt in finding.doubts))
 
 
 def _check_numbers(
-    module: Archive, figures: WeightsFigures, limits: Limits, user_limits: Limits
+    module: Archive, figures: WeightsFigures, limits: Limits, required: Limits
 ) -> list[Findings]:
     """Check new weights against the limits on accuracy, error, RAM and instructions.
 
-    A limit without a measurement gives a warning, or an error if it is among the `user_limits`.
+    A limit without a measurement is an error if it is among the `required` ones.
     """
     # The rules of a compile job take a candidate's report, so the figures are put into one.
     report = CandidateReport(
@@ -160,8 +198,9 @@ def _check_numbers(
         written = " ".join(to_arguments({option: bound}))
         if figure is None:
             reason = _NO_SAMPLES if option == "min_accuracy" else _NO_FIGURE
+            is_required = getattr(required, field) is not None
             findings.append(
-                _unchecked(written, reason, is_stated=bool(getattr(user_limits, field)))
+                _unchecked(written, _name_limit(option), reason, is_required=is_required)
             )
         else:
             findings.append(_broken(written, broken_limits(report, Limits(**{field: bound}))))
@@ -169,11 +208,11 @@ def _check_numbers(
 
 
 def _check_metric(
-    limit: MetricLimit, figures: WeightsFigures, record: ModuleRecord, user_limits: Limits
+    limit: MetricLimit, figures: WeightsFigures, record: ModuleRecord, required: Limits
 ) -> Findings:
     """Check new weights against one ``--limit`` on a metric, such as a class's recall.
 
-    A limit without a measurement gives a warning, or an error if it is among the `user_limits`.
+    A limit without a measurement is an error if it is among the `required` ones.
     """
     written = f"--limit {limit.subject}={limit.bound:g}"
     quantised = figures.quantisation
@@ -185,12 +224,12 @@ def _check_metric(
     findings = checks.check_evaluation(figures.evaluation, record.anomaly_threshold)
     if findings.unmeasured and _is_never_answered(limit, figures.labelled):
         return _broken(written, ["no sample gets that class"])
-    if findings.unmeasured:
-        return _unchecked(written, _NO_SAMPLES, is_stated=limit in (user_limits.metrics or ()))
+    # Without labels the float model's answers have stood in, and they may be wrong themselves.
     needs_labels = limit.name not in (*AGAINST_ORIGINAL, MetricName.FALSE_ALARMS)
-    if needs_labels and figures.labelled is None and not findings.broken:
-        # The float model's answers have stood in for labels, and they may be wrong themselves.
-        return _unchecked(written, _NO_SAMPLES, is_stated=False)
+    if findings.unmeasured or (needs_labels and figures.labelled is None and not findings.broken):
+        is_required = limit in (required.metrics or ())
+        reason = _NO_COMPARISON if limit.name in AGAINST_ORIGINAL else _NO_SAMPLES
+        return _unchecked(written, limit.subject, reason, is_required=is_required)
     return replace(_broken(written, findings.broken), doubts=findings.doubts)
 
 
@@ -205,10 +244,10 @@ def _broken(limit: str, reasons: Sequence[str]) -> Findings:
     return Findings(tuple(Code.WEIGHTS_BREAK_LIMIT(limit=limit, why=reason) for reason in reasons))
 
 
-def _unchecked(limit: str, reason: str, *, is_stated: bool) -> Findings:
-    """Report a limit that cannot be checked: an error if it was just given, else a warning."""
-    note = Code.LIMIT_UNCHECKED(limit=limit, why=reason)
-    return Findings(broken=(note,)) if is_stated else Findings(doubts=(note,))
+def _unchecked(limit: str, name: str, reason: str, *, is_required: bool) -> Findings:
+    if is_required:
+        return Findings(broken=(Code.LIMIT_UNCHECKED(limit=limit, why=reason, name=name),))
+    return Findings(doubts=(Code.LIMIT_NOT_CHECKED_AGAIN(limit=limit, why=reason),))
 
 
 def _describe_figures(figures: WeightsFigures) -> list[str]:

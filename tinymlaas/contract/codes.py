@@ -340,7 +340,22 @@ class Code(Enum):
         "with these weights the module breaks {limit}: {why}; train again, or give another limit"
     )
     WEIGHTS_MEASURED = "with the new weights: {figures}"
-    LIMIT_UNCHECKED = _Warns("{limit} was not checked with these weights: {why}")
+    LIMIT_UNCHECKED = _Stops(
+        "{limit} cannot be checked with these weights: {why}; to go without that limit, give "
+        "--drop-limit {name}"
+    )
+    LIMIT_DROPPED = _Warns("these weights were not held to the module's limit on {name}")
+    LIMIT_NOT_CHECKED_AGAIN = "{limit} was not checked again for this ready image: {why}"
+    COMPARED_WITH_FORMER = "on {basis}: {figures}"
+    WORSE_THAN_FORMER = _Stops(
+        "the new module is worse on {basis}: {figures}; to take it anyway, give --accept-worse"
+    )
+    WORSE_ACCEPTED = _Warns("the new module is worse on {basis}, as you have accepted: {figures}")
+    MAYBE_WORSE_THAN_FORMER = _Warns(
+        "the new module seems worse on {basis}: {figures}; but the former module may have been "
+        "trained on them, so put new recordings into a test split to settle it"
+    )
+    NOT_COMPARED = _Warns("the new module was not compared with the former one here: {why}")
     LIMITS_NOT_RECORDED = _Warns(
         "this module is of an earlier version, which did not record --min-accuracy, --limit, "
         "--max-error, --max-ram or --max-instructions: they are checked only if you give them again"
@@ -468,6 +483,15 @@ class Code(Enum):
     OTHER_MAGNITUDE = _Warns(
         "the readings of {axis} are {factor:.3g} times as large as in the module's training: if "
         "their unit differs from what devices give it, its answers there will be wrong"
+    )
+    OTHER_UNITS = _Stops(
+        "the readings of {axes} are {factor:.3g} times as large as in the module's training, and "
+        "its devices keep their units: convert the recordings, or train a new module without "
+        "--for; if the units are the same, give --accept-magnitude"
+    )
+    UNLIKE_TRAINING = _Warns(
+        "the readings of {axes} are {factor:.3g} times as large as in the module's training, so "
+        "its answers may be wrong: give them in the units of that training"
     )
     CLASS_NOT_TRAINED = _Warns("left out {classes}, of which there is nothing to train on")
     CLASS_NOT_TESTED = _Warns("there is nothing to test {classes} with: record more")

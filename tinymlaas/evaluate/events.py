@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 import numpy as np
+import numpy.typing as npt
 
 from tinymlaas.contract.models.evaluation import (
     Evaluation,
@@ -94,6 +95,52 @@ class HitMatches:
     def false_accepts(self) -> int:
         """The number of detections that match no labelled event."""
         return len(self.hits) - (len(self.found_by) - self.misses)
+
+
+@dataclass(frozen=True)
+class EventResults:
+    """What a detector has made of each labelled event, for comparing it with another.
+
+    Attributes:
+        classes: The name of each event's class.
+        delays: The seconds from each event's start to its hit; NaN if it was missed.
+        alarm_classes: The name of each false alarm's class. A further hit for an event is none.
+    """
+
+    classes: Sequence[str]
+    delays: Floats
+    alarm_classes: Sequence[str]
+
+    @property
+    def is_found(self) -> npt.NDArray[np.bool_]:
+        """Whether each event had a hit."""
+        return ~np.isnan(self.delays)
+
+    @property
+    def found(self) -> int:
+        """The number of events with a hit."""
+        return int(self.is_found.sum())
+
+    @property
+    def misses(self) -> int:
+        """The number of events without a hit."""
+        return len(self.classes) - self.found
+
+    @property
+    def false_alarms(self) -> int:
+        """The number of hits outside all events of their class."""
+        return len(self.alarm_classes)
+
+    @property
+    def f1(self) -> float:
+        """The harmonic mean of the events' recall and the hits' precision."""
+        return 2 * self.found / max(self.found + len(self.classes) + self.false_alarms, 1)
+
+    def select(self, name: str) -> EventResults:
+        """Return the results for the class `name` alone."""
+        rows = [row for row, event_class in enumerate(self.classes) if event_class == name]
+        alarms = [alarm_class for alarm_class in self.alarm_classes if alarm_class == name]
+        return EventResults([name] * len(rows), self.delays[rows], alarms)
 
 
 class HitMatcher:
@@ -178,6 +225,24 @@ class HitMatcher:
         is_found = tally.found_by >= 0
         times = self._to_seconds(tally.hits[tally.found_by[is_found]])
         return times - self._starts[is_found], times - self._ends[is_found]
+
+    def list_results(self, smoothed: SmoothedScores, tally: HitMatches) -> EventResults:
+        """Return the delay of each event, and the hits that lie in no event of their class."""
+        delays = np.full(len(self), np.nan)
+        delays[tally.found_by >= 0] = self._detection_delays(tally)[0]
+        hit_classes = smoothed.best[tally.hits]
+        is_alarm = np.ones(len(tally.hits), bool)
+        for number, events in self._of_class.items():
+            # How far the events that have begun before each hit reach; -1 if none has begun. They
+            # include the hop in which their tolerance ends, since a clip is padded to that.
+            reaches = np.append(-1, np.maximum.accumulate(self._last[events] + 1))
+            reach = reaches[np.searchsorted(self._first[events], tally.hits, "right")]
+            is_alarm &= (hit_classes != number) | (reach < tally.hits)
+        event_names, alarm_names = (
+            [self._class_name(number) or str(number) for number in numbers.tolist()]
+            for numbers in (self._classes, hit_classes[is_alarm])
+        )
+        return EventResults(event_names, delays, alarm_names)
 
     def point_at(self, threshold: float, tally: HitMatches) -> OperatingPoint:
         """Return the detector's misses, false accepts and delay at one `threshold`."""

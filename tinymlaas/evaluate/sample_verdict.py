@@ -1,9 +1,9 @@
-"""Judges a new module against the running one by their outputs on the user's samples.
+"""Judges a new module against the former one by their outputs on the user's samples.
 
 Labels say which is better, and which of their differences devices should therefore expect.
 Without labels, the two can only be found to differ.
 
-The running module takes the role of the evaluation's *original*. A metric with an `original` value
+The former module takes the role of the evaluation's *original*. A metric with an `original` value
 scores both modules against labels, and one without compares them with each other. A `loss` is how
 much worse the new module is, with a confidence interval from `low` to `high`.
 """
@@ -11,7 +11,7 @@ much worse the new module is, with a confidence interval from `low` to `high`.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -24,6 +24,7 @@ from tinymlaas.contract.models.evaluation import (
     OutputMeaning,
     TaskName,
 )
+from tinymlaas.contract.module.comparison import FormerComparison
 from tinymlaas.evaluate.anomalies import anomaly_scores
 from tinymlaas.evaluate.classes import predicted_classes
 from tinymlaas.evaluate.evaluation import evaluate
@@ -54,6 +55,15 @@ class SampleVerdict:
     differs: str = ""
     expected: ExpectedChange | None = None
 
+    def to_comparison(self, basis: str, *, accepts_worse: bool) -> FormerComparison:
+        """Return what the user is told of this verdict; `basis` says what it was reached on."""
+        return FormerComparison(
+            basis=basis,
+            figures="; ".join(filter(None, dict.fromkeys((self.figures, self.worse)))),
+            is_worse=bool(self.worse),
+            is_accepted=accepts_worse and bool(self.worse),
+        )
+
 
 def judge_samples(
     before: Sequence[Array],
@@ -73,23 +83,10 @@ def judge_samples(
     new = list(after)
     if new_indices is not None:
         width = max(after[0][0].size, max(new_indices) + 1)
-        former[0] = _move_classes(before[0], new_indices, width)
-        new[0] = _move_classes(after[0], range(after[0][0].size), width)
+        former[0] = move_classes(before[0], new_indices, width)
+        new[0] = move_classes(after[0], range(after[0][0].size), width)
     evaluation = evaluate(former, new, context, meanings=infer_meanings(former, context))
-    metrics = evaluation.all_metrics
-    main = [metric for metric in main_metrics(evaluation) if metric.original]
-    main = main or [
-        metric for metric in metrics if metric.name is MetricName.AUC and metric.original
-    ]
-    is_better = any(metric.loss and metric.loss.high < 0 for metric in main)
-    worse = [metric for metric in metrics if metric.original and _is_worse(metric, metrics)]
-    differs = [
-        metric
-        for metric in metrics
-        if not (metric.original or (is_better and metric.output == main[0].output))
-        and _differs(metric, evaluation)
-    ]
-    headline_metrics = main or differs or main_metrics(evaluation) or metrics
+    main = _list_main_metrics(evaluation)
     expected = None
     # Devices compare only the first output, so only its labels predict what they will see.
     if main and context.labelled_output == 0:
@@ -108,17 +105,46 @@ def judge_samples(
         is_alike = (
             output.task is TaskName.REGRESSION and loss and loss.value < damage_threshold(main[0])
         )
-        if (is_better or is_alike or accepts_worse) and before[0].shape == after[0].shape:
+        is_intended = _is_better(main) or is_alike or accepts_worse
+        if is_intended and before[0].shape == after[0].shape:
             values = _measure_values(before[0], after[0], output, context.signal)
             expected = expected.model_copy(update={"values": values})
+    return replace(judge_evaluation(evaluation), expected=expected)
+
+
+def judge_evaluation(evaluation: Evaluation) -> SampleVerdict:
+    """Decide whether an evaluation's module is worse than its original, or differs from it."""
+    metrics = evaluation.all_metrics
+    main = _list_main_metrics(evaluation)
+    worse = [metric for metric in metrics if metric.original and _is_worse(metric, metrics)]
+    differs = [
+        metric
+        for metric in metrics
+        if not (metric.original or (_is_better(main) and metric.output == main[0].output))
+        and _differs(metric, evaluation)
+    ]
+    headline_metrics = main or differs or main_metrics(evaluation) or metrics
     return SampleVerdict(
         _describe(headline_metrics[0], evaluation)
         if headline_metrics
         else "there is nothing to measure",
         _describe(worse[0], evaluation) if worse else "",
         _describe(differs[0], evaluation) if differs else "",
-        expected,
     )
+
+
+def _list_main_metrics(evaluation: Evaluation) -> list[Metric]:
+    """Return the tasks' own metrics that score both modules against labels."""
+    main = [metric for metric in main_metrics(evaluation) if metric.original]
+    return main or [
+        metric
+        for metric in evaluation.all_metrics
+        if metric.name is MetricName.AUC and metric.original
+    ]
+
+
+def _is_better(main: Sequence[Metric]) -> bool:
+    return any(metric.loss and metric.loss.high < 0 for metric in main)
 
 
 def match_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
@@ -131,7 +157,21 @@ def match_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
     return [numbers[n] if (n := name.casefold()) in numbers else next(lost) for name in former]
 
 
-def _move_classes(scores: Array, new_indices: Sequence[int], width: int) -> Array:
+def place_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
+    """Return each former class's index among the `new` ones, like `match_classes`.
+
+    A class whose name has changed keeps its index, unless another has taken that.
+    """
+    by_name = match_classes(former, new)
+    if all(index >= len(new) for index in by_name):
+        return list(range(len(former)))
+    return [
+        index if new_index >= len(new) > index and index not in by_name else new_index
+        for index, new_index in enumerate(by_name)
+    ]
+
+
+def move_classes(scores: Array, new_indices: Sequence[int], width: int) -> Array:
     """Rearrange class `scores` into `width` columns, moving column i to column `new_indices[i]`.
 
     The other columns are filled with a value that is no higher than any score.

@@ -81,11 +81,13 @@ TASKS: Mapping[TaskName, Task] = {
     TaskName.ANOMALY: Task("{}", MetricName.AUC, Damage(0.05), on_device=DeviceCheck.ANOMALY_SCORE),
 }
 _BY_METRIC = {task.metric: task for task in TASKS.values()}
+CLASS_DAMAGE = 0.20
+"""The loss in the recall or the precision of one class that counts as damage."""
 # Metrics that several tasks have beside their own.
 _OTHER_DAMAGE = {
     MetricName.DISAGREEMENT: 0.10,
-    MetricName.RECALL: 0.20,
-    MetricName.PRECISION: 0.20,
+    MetricName.RECALL: CLASS_DAMAGE,
+    MetricName.PRECISION: CLASS_DAMAGE,
     MetricName.FALSE_ALARMS: 0.10,
 }
 

@@ -74,6 +74,12 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     is_classifier = has_windows and report.false_alarms is None
     lacks_background = is_classifier and not any(map(is_background_name, report.classes))
     yield "tested on", _describe_test(report)
+    if (comparison := report.comparison) is not None:
+        doubt = "; the former module may have been trained on these" * comparison.may_favour_former
+        yield (
+            "compared",
+            f"with the former module, on {comparison.basis}: {comparison.figures}{doubt}",
+        )
     for doubt in describe_doubts(report):
         yield "unproven", doubt
     if report.record_next:
@@ -184,6 +190,15 @@ def _list_stream_figures(stream: StreamReport) -> Iterator[tuple[str, str]]:
     if stream.repeats:
         hits = _format_count(stream.repeats, "further hit")
         yield "repeats", f"{hits} during lasting events; 'detect' counts these as false accepts"
+    if stream.delay is not None and stream.delay_after_end is not None:
+        order = "before" if stream.delay_after_end < 0 else "after"
+        end = f"{time_text(abs(stream.delay_after_end))} {order} its end"
+        yield (
+            "delay",
+            f"a hit typically comes {time_text(stream.delay)} after an event's start, {end}",
+        )
+    pause = time_text(stream.detector.pause * stream.hop_seconds)
+    yield "pause", f"{pause} after each hit, in which no other event is reported"
     hop = format_3_digits(1e3 * stream.hop_seconds)
     yield "detector", f"{stream.detector.text}, as in the header; a hop is {hop} ms"
 

@@ -42,6 +42,7 @@ from tinymlaas.module.record import read_record
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.outputs.delivery import check_directory, choose_output, write_file
 from tinymlaas.running.batches import BatchRunner, RunOutcome
+from tinymlaas.running.magnitudes import MagnitudeMeter
 from tinymlaas.running.profiles import board_of
 from tinymlaas.samples.readers import ModelTensors
 from tinymlaas.samples.readers.formats.python_objects import list_lost_headings, pack_samples
@@ -509,10 +510,11 @@ def run_samples(
 
         model = open_original(Path(original), manifest, checked.asked)
         run_original = partial(original_outputs, model, tensors, sequence=sequence)
+    meter = MagnitudeMeter(record)
     runner = BatchRunner(
         manifest,
         tensors,
-        _choose_runner(archive, on_board, sequence=sequence),
+        meter.watch(_choose_runner(archive, on_board, sequence=sequence)),
         run_original,
         sequence,
         progress or Silent(),
@@ -526,16 +528,15 @@ def run_samples(
     loaded = outcome.loaded
     module_run = outcome.ran
     expected = outcome.expected
-    hits = None
     # Compare the outputs with the labels and with the original's outputs.
     judged_outputs, reading_remarks = pick_peaks(manifest, tensors, loaded, module_run.outputs)
-    remarks = list[str | None](reading_remarks)
+    remarks = list[str | None]((*reading_remarks, *meter.list_warnings(loaded.labels)))
     labels = loaded.labels
     if labels is not None:
         judged_outputs = [*compress(judged_outputs, labels != UNJUDGED)]
         labels = labels[labels != UNJUDGED]
     remarks += describe_use_by_position(list_lost_headings(data), tensors.column_order)
-    evaluation = accuracy_metric = None
+    evaluation = accuracy_metric = hits = None
     if (
         loaded.labels is not None
         or loaded.truth is not None

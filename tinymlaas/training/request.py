@@ -15,6 +15,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, is_for_testing
+from tinymlaas.training.former_model import FormerModel
 
 Progress = Callable[[str, float], None]
 """Is told what is being done, and the share of the work that is over. It may raise to cancel."""
@@ -91,6 +92,7 @@ class TrainingRequest:
         background: The classes of a stream that are not events.
         max_cycles_per_second: What a stream may take, if it is to keep up with its sensor.
         capacity: The bytes that an updatable module has for a forest's trees.
+        former: The model that the new one is to replace, and is compared with.
     """
 
     data: DataSet
@@ -108,6 +110,7 @@ class TrainingRequest:
     background: tuple[str, ...] = ()
     max_cycles_per_second: int | None = None
     capacity: int | None = None
+    former: FormerModel | None = None
 
     @property
     def has_test(self) -> bool:

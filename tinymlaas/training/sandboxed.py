@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from pydantic import ValidationError
@@ -22,6 +22,8 @@ from tinymlaas.models.readings import encode_readings
 from tinymlaas.samples.readers.formats.python_objects import encode_npz
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
 from tinymlaas.system.seals import seal_model
+from tinymlaas.training.fingerprints import encode_fingerprints
+from tinymlaas.training.former_model import mark_new_recordings, split_off_former_model
 from tinymlaas.training.packing import unpack_data_set
 from tinymlaas.training.request import Design, TrainingRequest, TrainingResult
 from tinymlaas.training.units import measure_means, measure_rms
@@ -121,7 +123,10 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     from tinymlaas.training.search import train_model
     from tinymlaas.training.streams.search import train_detector
 
+    packed, former = split_off_former_model(packed)
     data = unpack_data_set(packed)
+    if former is not None:
+        data = mark_new_recordings(data, former)
     last_step = [-1]  # the last step that was printed, in a list so that `show` can change it
 
     def show(activity: str, share: float) -> None:
@@ -131,7 +136,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
 
     search = train_detector if goal.asked.stream else train_model
     try:
-        result = search(make_request(data, goal), show)
+        result = search(replace(make_request(data, goal), former=former), show)
     except DoesNotFit as error:  # which would count as a crash outside the sandbox
         raise UsageError(*error.reasons) from None
     model = seal_model(_with_names(result, data))
@@ -144,6 +149,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     report_fields |= {"columns": data.axes, "rms": measure_rms(data)}
     report_fields |= {"held_out": _find_held_out(data, result), "regression": goal.asked.regression}
     report_fields |= {"normal": goal.asked.normal, "design": result.design.model_dump(mode="json")}
+    report_fields["trained_on"] = encode_fingerprints(data)
     report_fields["preview"] = make_preview(data, result.design.window, result.wrong_answers)
     facts = {
         "model": sha256(model),
@@ -155,6 +161,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
             result.report.model_copy(update=report_fields), result.notes, data.test_overlap
         ),
         "notes": result.notes,
+        "recordings": former and sha256(packed),
     }
     return TrainedFiles(TrainedModel.model_validate(facts), model, samples)
 

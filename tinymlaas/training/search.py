@@ -46,6 +46,8 @@ from tinymlaas.training.data_checks import (
 from tinymlaas.training.designs import list_designs
 from tinymlaas.training.figures import join_tests, measure_model
 from tinymlaas.training.folds import Fold
+from tinymlaas.training.former_model import select_new_recordings
+from tinymlaas.training.former_test import compare_windows, run_former
 from tinymlaas.training.front_ends import ASSUMED_RATE, compute_inputs, to_module_input
 from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.model_files import (
@@ -512,16 +514,24 @@ def train_model(
             )
         design = winner.design
         # Test the whole search again in each fold, or else the trained model on the held-out part.
-        tests = []
+        tested_models = []
         for fold_index, fold in enumerate(folds):
             done = share + (1 - share) * fold_index / len(folds)
             report_progress = partial(
                 progress, f"testing on fold {fold_index + 1} of {len(folds)}", done
             )
-            tests.append(_test_fold(request, fold, search, design, report_progress))
+            tested_models.append(
+                (fold, *_train_fold(request, fold, search, design, report_progress))
+            )
         if not folds:
             progress("testing", 0.95)
-            tests.append(_run_test(request, parts, design, file))
+            tested_models.append((parts, design, file))
+        tests = [_run_test(request, *tested_model) for tested_model in tested_models]
+        compared_tests = [
+            compared_test
+            for tested_model in tested_models
+            if (compared_test := _test_with_former(request, *tested_model))
+        ]
         outputs, test = join_tests(tests)
         figures = measure_model(outputs, test)
         if not (parts.hides_lengths or parts.event_length or request.design):
@@ -553,6 +563,9 @@ def train_model(
         )
         for trial in sorted(search.trials, key=lambda candidate: candidate.cycles)
     )
+    meaning = Meaning.SCORE if parts.is_detector else Meaning.PROBABILITIES
+    meaning = Meaning.VALUES if request.data.has_values else meaning
+    classes = () if request.data.has_values else parts.training.classes
     report = TrainingReport(
         candidates=tuple(candidates),
         training_windows=len(pool.x),
@@ -563,15 +576,15 @@ def train_model(
         retrained=is_retrained,
         known_groups=known_group_accuracy,
         padding="zeros" if request.data.is_audio else "last",
+        comparison=compare_windows(request, compared_tests, classes, meaning),
         **figures,
     )
-    meaning = Meaning.SCORE if parts.is_detector else Meaning.PROBABILITIES
     return TrainingResult(
         model=file.data,
         format=file.format,
         features=design.features,
-        classes=() if request.data.has_values else parts.training.classes,
-        meaning=Meaning.VALUES if request.data.has_values else meaning,
+        classes=classes,
+        meaning=meaning,
         threshold=detectors.THRESHOLD if parts.is_detector else None,
         design=design,
         report=report,
@@ -587,21 +600,21 @@ def train_model(
     )
 
 
-def _test_fold(
+def _train_fold(
     request: TrainingRequest,
     fold: TrainTestSplit,
     final: _Search,
     fallback: Design,
     tell: Callable[[], None],
-) -> tuple[Array, Windows]:
-    """Run the whole search on one `fold`; return its model's outputs and its test windows.
+) -> tuple[Design, TrainedModelFile]:
+    """Run the whole search on one `fold`; return the design that wins, and its trained model.
 
     If no design meets the limits in this fold, the design `fallback` is used.
     """
     search = _Search(request, fold, lambda *_: tell(), final)
     if not (ranked := search.rank_designs()):  # its windows are longer, and miss a limit
-        return _test_fold(replace(request, design=fallback), fold, final, fallback, tell)
-    return _run_test(request, fold, ranked[0].design, search.train_fully(ranked[0])[0])
+        return _train_fold(replace(request, design=fallback), fold, final, fallback, tell)
+    return ranked[0].design, search.train_fully(ranked[0])[0]
 
 
 def _test_design(
@@ -609,7 +622,12 @@ def _test_design(
 ) -> dict[str, Any]:
     """Train `design` on each of the `splits`, and return the figures of all their tests."""
     fixed_request = replace(request, design=design)
-    tests = [_test_fold(fixed_request, split, final, design, lambda: None) for split in splits]
+    tests = [
+        _run_test(
+            fixed_request, split, *_train_fold(fixed_request, split, final, design, lambda: None)
+        )
+        for split in splits
+    ]
     return measure_model(*join_tests(tests))
 
 
@@ -633,11 +651,37 @@ def _run_test(
     request: TrainingRequest, parts: TrainTestSplit, design: Design, file: TrainedModelFile
 ) -> tuple[Array, Windows]:
     """Return the outputs of `file` for the test's windows, and those windows."""
+    inputs, test = _cut_test_inputs(request, parts, design)
+    return file.run(inputs), test
+
+
+def _test_with_former(
+    request: TrainingRequest, parts: TrainTestSplit, design: Design, file: TrainedModelFile
+) -> tuple[Array, Windows] | None:
+    """Run the former model and `file` on the test's new recordings; None if these have no window.
+
+    The outputs are [windows, former or new, values].
+    """
+    new_test = select_new_recordings(parts.test)
+    if request.former is None or not new_test.recordings:
+        return None
+    try:
+        inputs, test = _cut_test_inputs(request, replace(parts, test=new_test), design)
+    except UsageError:
+        return None
+    former_outputs = run_former(request.former, file, parts.test.classes, inputs)
+    return np.stack([former_outputs, file.run(inputs)], axis=1), test
+
+
+def _cut_test_inputs(
+    request: TrainingRequest, parts: TrainTestSplit, design: Design
+) -> tuple[Array, Windows]:
+    """Return what a model of `design` gets of the test's windows, and those windows."""
     test = cut_test_windows(parts, design.window)
     features = design.features
     if features is not None and not has_fpu(request.target):
         features = features | {"arithmetic": "fixed"}
-    return file.run(compute_inputs(features, test.x)), test
+    return compute_inputs(features, test.x), test
 
 
 def _list_notes(

@@ -115,13 +115,19 @@ def test_the_same_request_gives_the_same_module_and_its_model_compiles(cli: Cli)
 @pytest.mark.slow
 def test_training_again_gives_weights_for_the_code_that_devices_have(cli: Cli) -> None:
     write_tones(cli.home)
-    write_tones(cli.home, "more.npz", x=make_tones(seed=2)["x"] * 3 + 500)
+    write_tones(cli.home, "more.npz", x=make_tones(seed=2)["x"] * 2 + 500)
     first = cli("train", "tones.npz", *QUICK, "--updatable", "--json")
     before = (cli.home / MODULE).read_bytes()
     again = cli.run_unforked("train", "more.npz", "--for", MODULE, "--effort", "0.1", "--json")
     assert again.status == 0, again.err
     assert again.json["training"]["design"] == first.json["training"]["design"]
     assert (cli.home / MODULE).read_bytes() == before
+    assert again.json["training"]["comparison"]["basis"].startswith("120 held-out windows")
+    write_tones(cli.home, "in-g.npz", resolution=0.001 / 9.81)
+    refused = cli("train", "in-g.npz", "--for", MODULE)
+    assert (refused.status, "0.102 times as large" in refused.err) == (2, True), refused.err
+    assert "0.102 times as large" in cli("run", MODULE, "in-g.npz").err
+    assert "times as large" not in cli("run", MODULE, "tones.npz").err
     code = read_record(read_archive(before)).code_id
     weights = decode_weights(image.decode((cli.home / again.json["image"]).read_bytes()))
     assert weights.code_id == code
@@ -145,7 +151,7 @@ def test_training_again_is_held_to_the_modules_accuracy(cli: Cli) -> None:
     assert not list(cli.home.rglob("*.tmi"))
     again = cli(*command, "--min-accuracy", "50%", "--json")
     assert (cli.home / again.json["image"]).is_file()
-    assert "was not checked" not in again.out + again.err
+    assert "cannot be checked" not in again.out + again.err
     kept = read_record(read_archive((cli.home / again.json["module"]).read_bytes())).limits
     assert (kept.accuracy, kept.ram_bytes, kept.seconds) == (0.5, 32 * 1024, 0.002)
 

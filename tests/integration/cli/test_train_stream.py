@@ -66,5 +66,8 @@ def test_firmware_and_detect_find_the_events_and_new_weights_fit(cli: Cli, rate:
 
     again = cli("train", "later", "--for", MODULE, *QUICK)
     assert again.status == 0, again.err
+    assert (
+        again.json["training"]["comparison"]["basis"] == "48 held-out events that are new to both"
+    )
     weights = decode_weights(image.decode((cli.home / again.json["image"]).read_bytes()))
     assert weights.code_id == read_record(read_archive((cli.home / MODULE).read_bytes())).code_id

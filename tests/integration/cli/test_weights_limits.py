@@ -49,23 +49,41 @@ def test_weights_below_the_accuracy_are_signed_only_with_another_limit(cli: Cli)
     assert refused.status == 2
     assert "--min-accuracy 0.9: its accuracy is 50%" in refused.err
     assert not (cli.home / "swapped.tmi").exists()
-    assert cli(*command, "--min-accuracy", "50%", "--json").json["accuracy"] == 0.5
+    assert (
+        cli(*command, "--min-accuracy", "50%", "--accept-worse", "--json").json["accuracy"] == 0.5
+    )
+
+
+def test_without_samples_there_is_no_image_unless_the_limit_is_dropped(cli: Cli) -> None:
+    command = ("image", "swapped.onnx", "--for", compile_with_limits(cli, "--min-accuracy", "90%"))
+    refused = cli(*command)
+    assert (refused.status, "give --drop-limit min-accuracy" in refused.err) == (2, True)
+    assert "it has 'min-accuracy'" in cli(*command, "--drop-limit", "accuracy").err
+    assert not (cli.home / "swapped.tmi").exists()
+    dropped = cli(*command, "--drop-limit", "min-accuracy")
+    assert (dropped.status, "not held to the module's limit on" in dropped.err) == (0, True)
 
 
 @pytest.mark.slow
-def test_a_limit_that_cannot_be_judged_is_named_and_refuses_nothing(here: Cli) -> None:
+def test_a_limit_that_cannot_be_judged_refuses_the_weights(here: Cli) -> None:
     limits = ("--min-accuracy", "50%", "--limit", "recall:c=90%", "--limit", "precision:a=90%")
     module = read_archive(compile_with_limits(here, "--labels", "a,b,c,d", *limits).read_bytes())
     for data in (None, X):
-        notes = notes_on(SWAPPED, module, data=data)
-        assert "--min-accuracy 0.5 was not checked" in notes
-        assert "--limit recall:c=0.9 was not checked" in notes
-    assert "recall:c=0.9 was not checked" in notes_on(SWAPPED, module, data=(X[Y < 2], Y[Y < 2]))
+        with pytest.raises(
+            Rejection, match=r"(?s)min-accuracy 0\.5 cannot be.*recall:c=0\.9 cannot"
+        ):
+            notes_on(SWAPPED, module, data=data)
+    two_classes = (X[Y < 2], Y[Y < 2])
+    with pytest.raises(Rejection, match="give --drop-limit recall:c"):
+        notes_on(SWAPPED, module, data=two_classes)
+    assert "limit on recall:c" in notes_on(
+        SWAPPED, module, data=two_classes, drop_limits="recall:c"
+    )
 
     with pytest.raises(Rejection, match=r"breaks --limit recall:c=0\.9"):
         notes_on(SWAPPED, module, data=(X, Y), limits="recall:a=50%")
     assert "accuracy 50.00% on 120" in notes_on(SWAPPED, module, data=(X, Y), limits="recall:c=0")
-    with pytest.raises(Rejection, match=r"recall:e=0\.5 was not checked"):
+    with pytest.raises(Rejection, match=r"recall:e=0\.5 cannot be checked"):
         notes_on(CENTRES, module, data=(X, Y), limits="recall:e=50%")
     with pytest.raises(Rejection, match=r"breaks --limit precision:a"):
         notes_on(CENTRES * [[9], [1], [1], [1]], module, data=(X, Y))
@@ -85,7 +103,8 @@ def test_quantised_weights_are_judged_on_labelled_calibration_samples(here: Cli)
     module = read_archive(compile_with_limits(here, *flags).read_bytes())
     with pytest.raises(Rejection, match="breaks --limit recall"):
         notes_on(SWAPPED, module, calibration=(X, Y))
-    assert "recall=0.9 was not checked" in notes_on(SWAPPED, module, calibration=X)
+    with pytest.raises(Rejection, match=r"recall=0\.9 cannot be checked"):
+        notes_on(SWAPPED, module, calibration=X)
     with pytest.raises(Rejection, match="breaks --max-error"):
         notes_on(SWAPPED, module, calibration=X, max_error=1e-5)
 

@@ -28,9 +28,9 @@ from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts, DeviceProgress, RolloutStatus
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.devices.management.fleet import Fleet
-from tinymlaas.devices.management.fleet_preflight import match_outputs
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
+from tinymlaas.running.former_module import match_outputs
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.targets.reported import facts_from_profile

@@ -12,6 +12,7 @@ import pytest
 from tests.integration.devices.fleets import Site
 from tests.support import retrained_models as models
 from tests.support.cli.limited_modules import X, Y, compile_with_limits
+from tests.support.cli.ramp_detectors import STREAM, write_detector, write_ramps
 from tests.support.cli.retraining import compile_module, predict
 from tests.support.cli.runner import Cli, Ran
 from tests.support.web.api.served_api import ACME, served
@@ -111,7 +112,7 @@ def test_no_rollout_takes_weights_that_break_the_modules_limit(
     key = load_public_key(next(cli.home.rglob("development.pub")).read_bytes())
     np.savez(cli.home / "wide.npz", x=2 * X + 2)  # gives the image other scales
     model = ("swapped.onnx", "--calibration", "wide.npz")
-    assert "--min-accuracy 0.9 was not checked" in cli("image", *model, "--for", module).err
+    assert cli("image", *model, "--for", module, "--drop-limit", "min-accuracy").status == 0
     for name, value in cli.environment.items():
         monkeypatch.setenv(name, value)
 
@@ -120,6 +121,8 @@ def test_no_rollout_takes_weights_that_break_the_modules_limit(
         for weights in (model, ("swapped.tmi",)):
             refused = cli(*start, *weights)
             assert (refused.status, "its accuracy is 50%" in refused.err) == (2, True), refused.err
+        unchecked = cli("rollout", "start", *model, "--for", module)
+        assert (unchecked.status, "cannot be checked" in unchecked.err) == (2, True)
         fleet = HttpClient(served(SimpleNamespace(fleet=site.fleet)), ACME).fleet
         with pytest.raises(Rejection, match="its accuracy is 50%"):
             fleet.start_images(
@@ -134,3 +137,26 @@ def test_no_rollout_takes_weights_that_break_the_modules_limit(
         given = {"calibration": X, "data": batches, "modules": module, "min_accuracy": 0.4}
         fleet.start(cli.home / "swapped.onnx", plan, **given)
         assert "accuracy 50.00% on 120 labelled samples" in "".join(fleet.remarks)
+
+
+@pytest.mark.slow
+def test_a_streams_weights_are_compared_by_events_as_a_model_and_as_an_image(
+    site: Site, cli: Cli, tmp_path: Path
+) -> None:
+    cli.environment["TINYMLAAS_STORE"] = str(site.folder / "store")
+    write_ramps(cli.home / "takes")
+    write_detector(cli.home / "old.onnx", 0.2)
+    write_detector(cli.home / "late.onnx", 0.8)
+    write_detector(cli.home / "mirrored.onnx", 0.2, sign=-1)
+    module = compile_module(cli, "old.onnx", *STREAM, "--rate", "50", board="host")
+    program = compile_simulator(tmp_path, code=updatable_sources(read_archive(module.read_bytes())))
+    key = load_public_key(next(cli.home.rglob("development.pub")).read_bytes())
+    assert cli("image", "mirrored.onnx", "--for", module).status == 0
+
+    with site.devices(program, 1, key=key):
+        start = ("rollout", "start", "--for", module, "--data", "takes")
+        for weights in ("mirrored.onnx", "mirrored.tmi"):
+            refused = cli(*start, weights)
+            assert (refused.status, "40 missed, and 0 before" in refused.err) == (2, True)
+        late = cli(*start, "late.onnx")
+        assert (late.status, "0 missed, and 0 before" in late.err) == (0, True), late.err

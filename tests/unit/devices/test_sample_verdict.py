@@ -9,10 +9,10 @@ from tests.unit.devices.compared_answers import of_values
 from tinymlaas.contract.fleets.field import LIMITS
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices.answers import judge_answers
-from tinymlaas.devices.management.fleet_preflight import choose_rows
 from tinymlaas.evaluate.meanings import Context
 from tinymlaas.evaluate.sample_verdict import SampleVerdict, judge_samples, match_classes
 from tinymlaas.evaluate.truth import Truth, TruthKind
+from tinymlaas.running.former_module import choose_rows
 
 LABELS = np.arange(400) % 4
 DRIFTED = np.maximum(LABELS, 1)  # class 0 is taken for class 1

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 from tests.unit.training.example_reports import make_data, make_report
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import Readings
+from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.reports.training import list_training_facts
+from tinymlaas.running.magnitudes import MagnitudeMeter
 from tinymlaas.training.units import check_units, measure_rms, restore_counts
 
 MOTION = {"resolution": 1 / 4096}
@@ -19,12 +24,50 @@ MOTION = {"resolution": 1 / 4096}
     [
         (MOTION, 1.5, []),
         (MOTION, 6.5, ["beyond-kept-range"]),
-        (MOTION, 1 / 9.81, ["other-magnitude"]),
-        (None, 9.81, ["other-magnitude"]),
+        (MOTION, 1 / 4, ["other-magnitude"]),
+        (None, 4, ["other-magnitude"]),
     ],
 )
-def test_other_units_get_a_note(features, factor, codes):
-    assert [x.code for x in check_units(make_data(factor), make_report(features))] == codes
+def test_another_magnitude_gets_a_note(features, factor, codes):
+    notes = check_units(make_data(factor), make_report(features), accepts_magnitude=factor > 5)
+    assert [x.code for x in notes] == codes
+
+
+@pytest.mark.parametrize(("features", "factor"), [(MOTION, 1 / 9.81), (None, 9.81), (None, 1000)])
+def test_other_units_are_refused_unless_that_is_accepted(features, factor):
+    with pytest.raises(UsageError, match=f"are {re.escape(f'{factor:.3g}')} times as large"):
+        check_units(make_data(factor), make_report(features))
+    (note,) = check_units(make_data(factor), make_report(features), accepts_magnitude=True)
+    assert note.code == "other-magnitude"
+
+
+def test_a_turned_sensor_and_a_quiet_sound_are_not_other_units():
+    upright = make_report(None).model_copy(update={"rms": (0.03, 0.03, 1.0)})
+    (note,) = check_units(make_data(np.array([1.4, 0.04, 0.04])), upright)
+    assert note.code == "other-magnitude"
+    assert check_units(replace(make_data(0.1), is_audio=True), make_report(None))
+
+
+@pytest.mark.parametrize(
+    ("features", "factor", "labels", "means", "warns"),
+    [
+        (None, 2, None, (), False),
+        (None, 9.81, None, (), True),
+        (MOTION, 9.81, None, (), True),
+        (MOTION, 1, [0, 1], (), False),
+        (None, 0.1, [0, 0], (), False),
+        (None, 0.1, [0, 1], (), True),
+        (None, 0.1, None, (0, 0, 1), True),
+    ],
+)
+def test_a_run_notices_readings_unlike_the_trainings(features, factor, labels, means, warns):
+    readings = Readings(axes=3, count=32, means=means)
+    meter = MagnitudeMeter(ModuleRecord(training=make_report(features), readings=readings))
+    windows = [recording.readings for recording in make_data(factor).recordings]
+    if features:
+        windows = [(window * 4096).clip(-32768, 32767).astype("i2") for window in windows]
+    assert meter.watch(len)([[window] for window in windows]) == 48
+    assert [note.code for note in meter.list_warnings(labels)] == ["unlike-training"] * warns
 
 
 def test_readings_that_the_module_would_clip_are_refused():

@@ -104,6 +104,7 @@ class TrainedModel(CodedModel):
     """A trained `model` in the store, with what the job needs to compile it.
 
     The blob `samples` has a few of the test windows, to verify the module on.
+    `recordings` is the digest of the packed recordings, if the job's file held more than these.
     """
 
     model: Sha256
@@ -113,6 +114,7 @@ class TrainedModel(CodedModel):
     meaning: Meaning
     report: TrainingReport
     notes: Sentences = ()
+    recordings: Sha256 | None = omittable(None)
 
 
 class TrainingOutcome(Model):

@@ -15,6 +15,7 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.front_ends.sensor import TrainedWindows
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Interval
+from tinymlaas.contract.module.comparison import FormerComparison
 
 # A small drawing of a recording, as hexadecimal bytes; see `DataPreview`.
 _Sketch = Annotated[str, Field(pattern=r"^([0-9a-f]{2} ?)*$")]
@@ -75,6 +76,8 @@ class StreamReport(Model):
         found: The share of the events that were found.
         false_alarms_per_hour: For each hour of that background; None if there is none.
         repeats: Further hits during events that outlast the window. They are no false alarms.
+        delay: The median of the seconds from an event's start to its hit.
+        delay_after_end: The same from its end; negative if the hit comes before that.
     """
 
     hop: int
@@ -89,6 +92,8 @@ class StreamReport(Model):
     found: Interval
     false_alarms_per_hour: Interval | None
     repeats: int
+    delay: float | None = omittable(None)
+    delay_after_end: float | None = omittable(None)
 
 
 class ClassPreview(Model):
@@ -152,6 +157,9 @@ class TrainingReport(Model):
     - `record_next`: the recordings that would help most.
     - `padding`: what fills a window after a short recording: zeros, or the last reading.
     - `whole_takes`: short takes were trained and tested with simulated rest around them.
+    - `comparison`: how it did beside the module that it is to replace (``--for``).
+    - `trained_on`: the fingerprints of its recordings, by which a later training tells the new
+      ones. Tables have none, and neither have reports before 0.8.0.
     - `preview`: a little of the user's data. Only a job's result has it, and modules before 0.6.0.
     """
 
@@ -190,6 +198,8 @@ class TrainingReport(Model):
     doubt: str = omittable("")
     doubts: tuple[str, ...] = omittable(())
     record_next: str = omittable("")
+    comparison: FormerComparison | None = omittable(None)
+    trained_on: str = omittable("")
     preview: DataPreview | None = omittable(None)
 
     def without_user_data(self) -> TrainingReport:

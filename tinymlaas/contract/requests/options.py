@@ -430,6 +430,8 @@ class Options:
         None, "Read the recordings as this table says; 'inspect --index' writes one.",
         INDEX, SAMPLE_FILES, affects="choice",
     )
+    drop_limits: Sequence[str] | str | None = None
+    """For new weights, the names of the module's limits that they are not held to."""
     # fmt: on
 
     def criteria(self) -> Criteria:

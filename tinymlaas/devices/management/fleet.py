@@ -113,7 +113,7 @@ class Fleet(Devices):
         With `modules`, the updatable ones in the devices' firmware, nothing is compiled: each gets
         an image of the model's weights. These must meet the module's limits, which the keywords
         `min_accuracy`, `limits`, `max_error`, `max_ram`, `max_time`, `max_instructions` and
-        `accept_loss` replace.
+        `accept_loss` replace. `drop_limits` names those of them that are not to hold.
 
         Raises:
             UsageError: a condition is malformed, or no device that meets them can take it.

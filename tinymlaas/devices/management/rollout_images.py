@@ -98,7 +98,9 @@ def with_limits(
         UsageError: there are no modules, or a limit is not among the `allowed` ones.
     """
     limits = unalias(limits)
-    for name in limits:
+    if "drop_limits" in limits and not modules:
+        raise UsageError("--drop-limit is for new weights: give --for MODULE.zip")
+    for name in (keyword for keyword in limits if keyword != "drop_limits"):
         if name not in WEIGHTS_LIMITS:
             raise TypeError(f"a rollout got an unexpected keyword argument {name!r}")
         if not modules:

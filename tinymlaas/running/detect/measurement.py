@@ -24,7 +24,7 @@ from tinymlaas.contract.front_ends.stream import (
     window_of,
 )
 from tinymlaas.contract.models.evaluation import MetricName
-from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.results.detection import (
     DetectionReport,
     EventLimit,
@@ -32,7 +32,7 @@ from tinymlaas.contract.results.detection import (
 )
 from tinymlaas.evaluate import tuning
 from tinymlaas.evaluate.event_classes import DetectorClasses, background_classes
-from tinymlaas.evaluate.events import HitMatcher
+from tinymlaas.evaluate.events import EventResults, HitMatcher
 from tinymlaas.evaluate.hits import SmoothedScores
 from tinymlaas.evaluate.limits import check_user_limits
 from tinymlaas.evaluate.text import name_list, time_text
@@ -113,12 +113,22 @@ def measure_detector(
     See `evaluate_detector` for the request and the errors.
     """
     with ExitStack() as cleanup:
-        return _measure(archive, request, progress, cleanup)
+        return _measure(archive, request, progress, cleanup)[0]
+
+
+def measure_events(archive: Archive, code: Archive, request: DetectorRequest) -> EventResults:
+    """Return what the updatable module `code` makes of each event, with `archive`'s weights."""
+    with ExitStack() as cleanup:
+        return _measure(archive, request, Silent(), cleanup, code)[1]
 
 
 def _measure(
-    archive: Archive, request: DetectorRequest, progress: Progress, cleanup: ExitStack
-) -> DetectionReport:
+    archive: Archive,
+    request: DetectorRequest,
+    progress: Progress,
+    cleanup: ExitStack,
+    code: Archive | None = None,
+) -> tuple[DetectionReport, EventResults]:
     """Do the work of `measure_detector`; unpacked recordings last until `cleanup` is closed."""
     configure_sandbox()
     manifest = archive.manifest
@@ -176,6 +186,7 @@ def _measure(
         from_environment().toolchain_cache,
         modules.installed_compiler,
         simulate=request.simulate,
+        code=code,
     )
     calls = player.calls(label_classes, row_classes, lead_hops, tail_hops, resumes=runner.resumes)
     values, machine = _collect_scores(runner.run_in_pieces(calls, advanced), score_output)
@@ -223,7 +234,8 @@ def _measure(
     )
     progress.end(_PROGRESS_NAME, "done")
     remarks += [*player.remarks, *assumptions, *_warnings(report)]
-    return _fail_if_all_events_missed(report.model_copy(update={"remarks": tuple(remarks)}))
+    report = _fail_if_all_events_missed(report.model_copy(update={"remarks": tuple(remarks)}))
+    return report, matcher.list_results(smoothed, tally)
 
 
 def _find_scores(archive: Archive, request: DetectorRequest) -> tuple[ModelTensors, int]:

@@ -19,7 +19,13 @@ from tinymlaas.contract.front_ends.stream import MAX_SMOOTHED, HeaderDetector
 from tinymlaas.contract.module.training_report import EventCounts, StreamReport
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.dependence import Dependence
-from tinymlaas.evaluate.events import HitMatcher, LabelledClip, LabelledEvent
+from tinymlaas.evaluate.events import (
+    EventResults,
+    HitMatcher,
+    HitMatches,
+    LabelledClip,
+    LabelledEvent,
+)
 from tinymlaas.evaluate.hits import SmoothedScores, StreamScores
 from tinymlaas.models.arrays import Array
 from tinymlaas.training.request import Design
@@ -85,8 +91,14 @@ def score_stream(
 class DetectorPlayback:
     """Counts what a detector with given settings would report on some streams."""
 
-    def __init__(self, streams: Sequence[LabelledSignal], design: Design, rate: float) -> None:
-        """Index the events of `streams`, which come from `score_stream`."""
+    def __init__(
+        self,
+        streams: Sequence[LabelledSignal],
+        design: Design,
+        rate: float,
+        classes: Sequence[str] = (),
+    ) -> None:
+        """Index the events of `streams`, which come from `score_stream`, and name their classes."""
         self._streams = streams
         self._rate = rate
         self._hop = design.hop or 1
@@ -109,7 +121,9 @@ class DetectorPlayback:
         self._scores = StreamScores(np.concatenate(scores), starts)
         self._is_lasting = np.concatenate(lasting)
         tolerance = max(_MIN_TOLERANCE_SECONDS, design.window / rate)
-        self._matcher = HitMatcher(clips, self._scores, hop_readings / rate, tolerance)
+        self._matcher = HitMatcher(
+            clips, self._scores, hop_readings / rate, tolerance, classes=classes
+        )
 
     def count(self, detector: HeaderDetector) -> Tally:
         """Return the events found and the false alarms, for a detector with these settings."""
@@ -125,6 +139,15 @@ class DetectorPlayback:
         is_repeat = self._is_lasting[unmatched_hits, smoothed.best[unmatched_hits]]
         false_hops = unmatched_hits[~is_repeat]
         return Tally(is_found, smoothed.best[false_hops], false_hops, int(is_repeat.sum()))
+
+    def list_results(self, detector: HeaderDetector) -> EventResults:
+        """Return what `detector` makes of each event, for comparing it with another."""
+        return self._matcher.list_results(*self._match(detector))
+
+    def _match(self, detector: HeaderDetector) -> tuple[SmoothedScores, HitMatches]:
+        smoothed = SmoothedScores(self._scores, detector.smooth, [BACKGROUND])
+        hits = smoothed.find_hits(detector.threshold, detector.pause)
+        return smoothed, self._matcher.match_hits(smoothed, hits)
 
     def count_with_best_settings(self) -> Tally:
         """Return the tally with the settings that suit these streams best, to compare networks."""
@@ -193,6 +216,7 @@ class DetectorPlayback:
         hours = background / 3600 if background >= _MIN_BACKGROUND_SECONDS else None
         groups = np.array([group for stream in streams for group in stream.groups])
         independent = Dependence(groups).count_independent(tally.is_found)
+        point = self._matcher.point_at(detector.threshold, self._match(detector)[1])
         return StreamReport(
             hop=self._hop,
             hop_seconds=self._matcher.hop_seconds,
@@ -205,6 +229,8 @@ class DetectorPlayback:
             found=intervals.wilson(float(tally.is_found.mean()) * independent, independent),
             false_alarms_per_hour=intervals.rate(len(tally.false_alarms), hours) if hours else None,
             repeats=tally.repeats,
+            delay=point.delay,
+            delay_after_end=point.delay_after_end,
         )
 
 

@@ -25,10 +25,13 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.module.comparison import FormerComparison
 from tinymlaas.contract.module.training_report import TrainingCandidate, TrainingReport
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
+from tinymlaas.training.former_model import select_new_recordings
+from tinymlaas.training.former_test import compare_events, run_former
 from tinymlaas.training.front_ends import compute_inputs, to_module_input
 from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.model_files import (
@@ -296,7 +299,7 @@ def _with_board_arithmetic(design: Design, request: TrainingRequest) -> Design:
     return design.model_copy(update={"features": design.features | {"arithmetic": "fixed"}})
 
 
-def _cut_hops(streams: Iterable[LabelledSignal], design: Design) -> Array:
+def _cut_hops(streams: Iterable[LabelledSignal], design: Design) -> LabelledWindows:
     """Return inputs to verify a streaming module on, as [calls, readings per call, axes].
 
     They are the signal around a few events, taken from the classes in turn.
@@ -310,7 +313,8 @@ def _cut_hops(streams: Iterable[LabelledSignal], design: Design) -> Array:
     readings = np.concatenate(in_turns[: min(2 * len(by_class), _MAX_VERIFIED_EVENTS)])
     hop = designs.readings_per_hop(design)
     hops = readings[: len(readings) // hop * hop].reshape(-1, hop, design.axes)
-    return to_module_input(design.features, hops)
+    unlabelled = np.zeros(len(hops), int)
+    return LabelledWindows(to_module_input(design.features, hops), unlabelled, unlabelled)
 
 
 def _count_hops(streams: Sequence[LabelledSignal], design: Design) -> int:
@@ -328,6 +332,39 @@ def _hold_out_known_groups(
     if not any(map(find_events, latest.recordings)):
         return split.folds, None
     return [(earlier, test), *later_folds], latest
+
+
+def _score_with_both(
+    request: TrainingRequest, data: DataSet, design: Design, file: TrainedModelFile, *, rests: bool
+) -> list[tuple[LabelledSignal, LabelledSignal]]:
+    """Splice `data` into streams; return each with the former model's scores and with `file`'s."""
+    if request.former is None:
+        return []
+    random = np.random.default_rng(request.seed)
+    spliced = make_streams(data, design.window, random, rests=rests, for_training=False)
+    run_former_model = partial(run_former, request.former, file, data.classes)
+    return [
+        (score_stream(run_former_model, stream, design), score_stream(file.run, stream, design))
+        for stream in _compute_features(spliced, _with_board_arithmetic(design, request))
+    ]
+
+
+def _compare_with_former(
+    request: TrainingRequest,
+    pairs: Sequence[tuple[LabelledSignal, LabelledSignal]],
+    design: Design,
+    detector: HeaderDetector,
+    classes: Sequence[str],
+) -> FormerComparison | None:
+    """Compare the streams of `_score_with_both`; each model has its own detector's settings."""
+    if request.former is None or not pairs:
+        return None
+    detectors = request.former.detector or detector, detector
+    former, new = (
+        DetectorPlayback(streams, design, request.data.rate or 1.0, classes).list_results(settings)
+        for streams, settings in zip(zip(*pairs, strict=True), detectors, strict=True)
+    )
+    return compare_events(request, former, new)
 
 
 def train_detector(
@@ -353,6 +390,7 @@ def train_detector(
     scored = list[LabelledSignal]()
     test_groups = set[str | None]()
     known_group_recall = None
+    compared_streams = list[tuple[LabelledSignal, LabelledSignal]]()
 
     def play(
         file: TrainedModelFile, data: DataSet
@@ -392,6 +430,9 @@ def train_detector(
             spliced, scores = play(tested_file, test)
             streams += spliced
             scored += scores
+            compared_streams += _score_with_both(
+                request, select_new_recordings(test), design, tested_file, rests=search.are_brief
+            )
             # Also measure the recall on the latest takes of the groups that were trained on.
             if number == 1 and latest is not None:
                 scores = play(
@@ -419,10 +460,9 @@ def train_detector(
         retrained=is_retrained,
         known_groups=known_group_recall,
         learnt=has_learnt(figures, design.window / rate),
+        comparison=_compare_with_former(request, compared_streams, design, detector, classes),
         stream=figures.model_copy(update={"background": request.background}),
     )
-    hops = _cut_hops(streams, design)
-    unlabelled = np.zeros(len(hops), int)
     return TrainingResult(
         model=file.data,
         format=file.format,
@@ -432,7 +472,7 @@ def train_detector(
         threshold=detector.threshold,
         design=design,
         report=report,
-        test=LabelledWindows(hops, labels=unlabelled, groups=unlabelled),
+        test=_cut_hops(streams, design),
         notes=_list_notes(split, search),
         wrong_answers=find_mistakes(streams, scored, playback.count(detector), design, classes),
     )

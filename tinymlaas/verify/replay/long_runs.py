@@ -84,12 +84,18 @@ class PieceRunner:
 
 
 def choose_fast_runner(
-    archive: Archive, cache: Path, runners: Runners, *, simulate: bool = False
+    archive: Archive,
+    cache: Path,
+    runners: Runners,
+    *,
+    simulate: bool = False,
+    code: Archive | None = None,
 ) -> tuple[PieceRunner, str | None]:
     """Choose how to run a stream for hours: its C compiled for this machine, or its library.
 
     The sources are much faster than a simulator, and are used if they reproduce the module's golden
     outputs; the second result then says so. With `simulate` they are never used.
+    If `archive` has other weights than it was built with, `code` is the module as it was built.
     """
     manifest = archive.manifest
     verification = archive.manifest.verification
@@ -103,17 +109,18 @@ def choose_fast_runner(
         )
 
     native = manifest.target.core is Core.HOST
-    if not (simulate or native) and (built := _build_sources(archive, cache)) is not None:
-        return PieceRunner(
-            built[0], at_once(_MAX_NATIVE_INSTRUCTIONS), sequence=True, resumes=True
-        ), built[1]
+    if not (simulate or native) and (built := _build_sources(code or archive, cache)) is not None:
+        library, description = built
+        run_on_host = partial(replace(library, archive=archive).run, cache=cache)
+        hops = at_once(_MAX_NATIVE_INSTRUCTIONS)
+        return PieceRunner(run_on_host, hops, sequence=True, resumes=True), description
     run = partial(run_archive, archive, cache=cache, runners=runners)
     hops = at_once(_MAX_NATIVE_INSTRUCTIONS if native else _MAX_SIMULATED_INSTRUCTIONS)
     return PieceRunner(run, hops, sequence=True, resumes=can_resume(manifest)), None
 
 
-def _build_sources(archive: Archive, cache: Path) -> tuple[Callable[..., RunResult], str] | None:
-    """Compile the module's C sources for this machine; return their runner and its description.
+def _build_sources(archive: Archive, cache: Path) -> tuple[HostLibrary, str] | None:
+    """Compile the module's C sources for this machine; return their library and its description.
 
     Returns None if they cannot be built here, do not reproduce the golden outputs, or give other
     outputs when a run is split in two.
@@ -138,4 +145,4 @@ def _build_sources(archive: Archive, cache: Path) -> tuple[Callable[..., RunResu
     if not all(all(map(np.array_equal, *pair)) for pair in pairs):  # it has state elsewhere
         return None
     precision = "bit for bit" if exact else "up to rounding"
-    return run, f"this machine, with the module's C, which gives its golden outputs {precision}"
+    return built, f"this machine, with the module's C, which gives its golden outputs {precision}"

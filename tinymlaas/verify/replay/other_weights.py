@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from tinymlaas.contract.front_ends.stream import MAX_IGNORED, HeaderDetector
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path
 from tinymlaas.module.image import Image, decode_tensors
 from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.module.updatable import CONSTANTS_PATH
-from tinymlaas.module.weights_image import Threshold, decode_weights
+from tinymlaas.module.weights_image import Threshold, Weights, decode_weights
 
 _LINE_BYTES = 1024  # of the constants, in each line of the C string
 _ESCAPES = [f"\\{byte:o}" for byte in range(256)]
@@ -73,7 +74,7 @@ def with_constants(archive: Archive, constants: bytes) -> Archive:
 def with_image(archive: Archive, image: Image) -> Archive:
     """Return a copy of the module `archive` as it is after installing a weights `image`.
 
-    Its weights, scales, class names and anomaly threshold are then the image's.
+    Its weights, scales, class names, anomaly threshold and detector are then the image's.
 
     Raises:
         VerificationError: the image's tables are damaged.
@@ -94,6 +95,22 @@ def with_image(archive: Archive, image: Image) -> Archive:
         value = weights.thresholds[Threshold.ANOMALY]
         threshold = record.anomaly_threshold.model_copy(update={"value": value})
         record = record.model_copy(update={"anomaly_threshold": threshold})
+    if record.detector and len(weights.thresholds) > Threshold.DETECTOR_IGNORED_HIGH:
+        record = record.model_copy(update={"detector": _decode_detector(weights)})
     members = {**archive.members, **encode_record(record)}
     updated_archive = replace(archive, manifest=manifest.model_copy(update=sides), members=members)
     return with_constants(updated_archive, weights.constants)
+
+
+def _decode_detector(weights: Weights) -> HeaderDetector:
+    settings = weights.thresholds
+    mask = int(settings[Threshold.DETECTOR_IGNORED_LOW])
+    mask |= int(settings[Threshold.DETECTOR_IGNORED_HIGH]) << 16
+    names = dict(enumerate(weights.class_names))
+    ignored = (number for number in range(MAX_IGNORED) if mask >> number & 1)
+    return HeaderDetector(
+        threshold=settings[Threshold.DETECTOR],
+        smooth=int(settings[Threshold.DETECTOR_SMOOTH]),
+        pause=int(settings[Threshold.DETECTOR_PAUSE]),
+        ignore=tuple(names.get(number, str(number)) for number in ignored),
+    )

@@ -1,0 +1,86 @@
+"""Compares a retrained model with the former one, on held-out recordings that are new to both.
+
+With cross-validation, each fold's model stands for the new one on that fold's recordings. The
+verdict is reached as for an image or a rollout.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
+from tinymlaas.contract.module.comparison import FormerComparison
+from tinymlaas.evaluate.event_verdict import judge_events
+from tinymlaas.evaluate.events import EventResults
+from tinymlaas.evaluate.meanings import Context
+from tinymlaas.evaluate.sample_verdict import (
+    SampleVerdict,
+    judge_samples,
+    move_classes,
+    place_classes,
+)
+from tinymlaas.evaluate.truth import Truth, TruthKind
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.training_sets.whole_data_set import Windows
+from tinymlaas.training.figures import join_tests
+from tinymlaas.training.former_model import FormerModel
+from tinymlaas.training.model_files import TrainedModelFile
+from tinymlaas.training.request import TrainingRequest
+
+
+def run_former(
+    former: FormerModel, like: TrainedModelFile, classes: Sequence[str], inputs: Array
+) -> Array:
+    """Return the `former` model's outputs, in the order of the new `classes`.
+
+    `like` is the new model, which has the same design.
+    """
+    outputs = replace(like, data=former.file).run(inputs)
+    if outputs.shape[1] == 1:
+        return outputs
+    # A class that is gone gets a column after the new ones, which is then cut off.
+    new_indices = place_classes(former.classes, classes)
+    return move_classes(outputs, new_indices, 2 * len(classes))[:, : len(classes)]
+
+
+def compare_windows(
+    request: TrainingRequest,
+    tests: Sequence[tuple[Array, Windows]],
+    classes: Sequence[str],
+    meaning: Meaning,
+) -> FormerComparison | None:
+    """Compare two models' `tests`, whose outputs are [windows, former or new, values]."""
+    if not tests:
+        return None
+    outputs, windows = join_tests(tests)
+    values = windows.values
+    context = Context(
+        outputs=["output"],
+        stated={EVERY_OUTPUT: meaning},
+        labels=windows.labels if values is None else None,
+        truth=None if values is None else Truth(TruthKind.VALUES, values[:, None]),
+        classes=classes,
+        groups=windows.groups,
+        overlap=windows.overlap,
+    )
+    verdict = judge_samples([outputs[:, 0]], [outputs[:, 1]], context)
+    unit = "rows" if request.data.is_table else "windows"
+    return _describe(request, verdict, f"{len(outputs):,} held-out {unit}")
+
+
+def compare_events(
+    request: TrainingRequest, former: EventResults, new: EventResults
+) -> FormerComparison:
+    """Compare what the `former` and the `new` detector have made of the same streams."""
+    return _describe(request, judge_events(former, new), f"{len(new.classes):,} held-out events")
+
+
+def _describe(request: TrainingRequest, verdict: SampleVerdict, basis: str) -> FormerComparison:
+    former = request.former
+    assert former is not None  # noqa: S101 - there is nothing to compare without one
+    if former.trained_on:
+        basis += " that are new to both"
+    comparison = verdict.to_comparison(basis, accepts_worse=former.accepts_worse)
+    may_favour_former = not (former.trained_on or request.has_test)
+    return comparison.model_copy(update={"may_favour_former": may_favour_former})
