@@ -100,8 +100,7 @@ class RunningFarm:
     def scheduler(self, **variables: str) -> FarmProcess:
         """Start one more scheduler; not awaited."""
         name = f"scheduler-{len(self.schedulers)}"
-        # The first release knows these commands only; `farm up` uses tinymlaas.scheduler.
-        started = self._started(name, ["scheduler"], variables)
+        started = self._started(name, ["tinymlaas.scheduler"], variables)
         self.schedulers.append(started)
         return started
 
@@ -109,7 +108,7 @@ class RunningFarm:
         """Start one more worker of `pool`; not awaited."""
         peers = self.workers.setdefault(pool, [])
         name = f"{pool}-{len(peers)}"
-        started = self._started(name, ["workers", "--pool", pool, *options], variables)
+        started = self._started(name, ["tinymlaas.workers", "--pool", pool, *options], variables)
         peers.append(started)
         return started
 

@@ -21,8 +21,8 @@ from tinymlaas import sandbox
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
 _ROOT = Path(__file__).parents[3]
-_PROGRAMS = ("tinymlaas", "scheduler", "workers", "tinymlaas.devices")
-_USE_SANDBOX = ("tinymlaas", "workers")
+_PROGRAMS = ("tinymlaas", "tinymlaas.scheduler", "tinymlaas.workers", "tinymlaas.devices")
+_USE_SANDBOX = ("tinymlaas", "tinymlaas.workers")
 # A program reads these only when it runs. Others could change what it does when it is imported.
 _READ_LATE = ("TINYMLAAS_", "AWS_", "XDG_", "HOME", "COLUMNS")
 _SERVER_ENVIRONMENT = {

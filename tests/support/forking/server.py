@@ -45,8 +45,8 @@ _IMPORTS = {
         "boto3",
         "pika",
     ),
-    "scheduler": ("tinymlaas.farm.scheduler", "boto3"),
-    "workers": ("tinymlaas.farm.worker", "tinymlaas.workers.compilers.native.plugin"),
+    "tinymlaas.scheduler": ("tinymlaas.farm.scheduler", "boto3"),
+    "tinymlaas.workers": ("tinymlaas.farm.worker", "tinymlaas.workers.compilers.native.plugin"),
     "tinymlaas.devices": ("tinymlaas.farm.device_server",),
     _SIGNER: ("tinymlaas.signing.signer",),
 }
@@ -159,11 +159,11 @@ def _preload(module: str) -> None:
     from tinymlaas.contract.base import prebuild_validators
     from tinymlaas.module.source_digest import service_sources_digest
 
-    if module in ("tinymlaas", "workers"):
+    if module in ("tinymlaas", "tinymlaas.workers"):
         _fork_signers()
     if module == "tinymlaas":
         _import_commands()
-    if module in ("scheduler", "workers"):
+    if module in ("tinymlaas.scheduler", "tinymlaas.workers"):
         from tinymlaas.storage.s3_client import preload_service_model
 
         preload_service_model()
