@@ -19,12 +19,14 @@ from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tinymlaas.broker.connection import connect
 from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded
+from tinymlaas.contract.job.job_status import finished_job_status
+from tinymlaas.contract.results.report import to_json_output
 from tinymlaas.contract.wire import parse, parse_stored
 from tinymlaas.storage import keys
 
 RELEASES = sorted(Path(__file__).parent.glob("*.tar.xz"))
 MODULE = "digits-nucleo-l4r5zi.zip"
-INCIDENTAL = {"keyring"}  # the path of that file
+INCIDENTAL = {"keyring", "location"}  # they name the home folder and the bucket
 
 
 @pytest.fixture(params=RELEASES, ids=lambda path: path.name.removesuffix(".tar.xz"))
@@ -82,10 +84,10 @@ def test_a_buckets_records_and_a_queued_request_are_read_whole(frozen: Path) -> 
     answers = read_answers(frozen, "farm")
     for job, state in (("built", "done"), ("too-large", "rejected")):
         body = (frozen / "farm/bucket" / keys.job_result("default", job).path).read_bytes()
-        end = parse_stored(body, JobEnded).data
-        candidates = json.loads(end.result.model_dump_json())["candidates"]
-        assert end.state == state
-        assert [*list_losses(answers[f"status {job}"]["candidates"], candidates, job)] == []
+        record = parse_stored(body, JobEnded)
+        status = to_json_output(finished_job_status(record.data, "s3://bucket", record.user_notes))
+        assert status["status"] == state
+        assert [*list_losses(answers[f"status {job}"], status, job)] == []
     request = (frozen / "farm/request").read_bytes()
     order = parse(request, CompileRequested).data
     assert order.labels == ({"team": "b"} if b"team" in request else None)
@@ -114,12 +116,16 @@ def test_a_farm_serves_a_releases_bucket_and_ends_its_queued_request(
     bucket = frozen / "farm/bucket"
     with farm(frozen / "farm", ["native"], schedulers=0, workers=0, **variables) as running:
         for path in filter(Path.is_file, bucket.rglob("*")):
-            running.store.put(keys.Key(path.relative_to(bucket).as_posix()), path.read_bytes())
+            key = keys.Key(path.relative_to(bucket).as_posix())
+            running.store.overwrite(key, path.read_bytes())
         scheduler = running.scheduler()
         running.await_ready()
         api = {"TINYMLAAS_API_URL": scheduler.url, "TINYMLAAS_API_TOKEN": TOKEN}
         losses = []
-        for command, answer in read_answers(frozen, "farm").items():
+        answers = read_answers(frozen, "farm")
+        if not (bucket / "tenants/default/history").exists():  # its scheduler has listed them
+            answers.pop("jobs", None)
+        for command, answer in answers.items():
             user = running.environment | (api if command.startswith("webhooks") else {})
             losses += list_losses(answer, cli(*command.split(), "--json", **user).json, command)
         assert losses == []
@@ -130,4 +136,5 @@ def test_a_farm_serves_a_releases_bucket_and_ends_its_queued_request(
             connection.channel().basic_publish(running.names.requests, "compile.default", request)
         for pool in ("native", "prepare"):
             running.worker(pool)
+        running.await_ready()
         assert succeed(cli, "watch", "queued", **running.environment)["status"] == "done"

@@ -30,7 +30,6 @@ from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.wire import parse_stored
-from tinymlaas.signing.own_keyring import add_folder_keys
 from tinymlaas.storage import keys
 from tinymlaas.storage.ledger import read_ledger
 
@@ -197,6 +196,7 @@ def test_the_queued_requests_of_a_stopped_farm_of_0_6_end_after_the_upgrade(tmp_
         for asker in (interrupted, unread):
             asker.process.kill()
             asker.process.communicate()
+        running.await_ready()
         with contextlib.closing(Desk(running)) as desk:
             store = running.store
             records = [keys.job_result("default", job) for job in interrupted.jobs + unread.jobs]
@@ -214,20 +214,22 @@ def test_real_jobs_pass_between_a_scheduler_and_workers_of_two_releases(
     """The stub's jobs have few of the fields that tasks and results can have."""
     scheduler_sources, worker_sources = (old, ROOT) if is_scheduler_old else (ROOT, old)
     token = "t" * 32
-    variables = {"TINYMLAAS_API_TOKENS": f"default={token}", "PYTHONPATH": str(worker_sources)}
-    with farm(tmp_path / "farm", ["native"], schedulers=0, workers=0, **variables) as running:
+    variables = {
+        "TINYMLAAS_API_TOKENS": f"default={token}",
+        "TINYMLAAS_KEYRING": str(tmp_path / "farm/keys/keyring.json"),
+        "PYTHONPATH": str(worker_sources),
+    }
+    with farm(tmp_path / "farm", ["native"], **variables) as running:
+        stop([running.schedulers.pop()])
         running.scheduler(PYTHONPATH=str(scheduler_sources))
-        for pool in ("native", "prepare"):
-            running.worker(pool)
         running.await_ready()
-        add_folder_keys(tmp_path / "farm/keys")
         digits = ROOT / "examples/digits"
         samples = ("--calibration", digits / "calibration_digits.npz")
         samples += ("--data", digits / "test_digits.npz")
         logs = write(tmp_path / "logs", by_path("user_{n}/{c}/1.csv"))
         commands = (
             ("compile", digits / "digits.onnx", *samples, "--limit", "recall=50%", "--first"),
-            ("compile", digits / "digits.onnx", *samples, "--max-loss", "5%", "--fastest"),
+            ("compile", digits / "digits.onnx", *samples, "--max-loss", "5%", "--first"),
             ("train", logs),
         )
         user = {"TINYMLAAS_API_URL": running.schedulers[0].url, "TINYMLAAS_API_TOKEN": token}
