@@ -66,7 +66,8 @@ def with_current_compiler(order: CompileOrder, result: CompileResult | None) -> 
     reports = result.candidates if result else ()
     if result and result.chosen is not None:
         reports = (reports[result.chosen],)
-    builds = {(report.compiler, report.kernels) for report in reports} or {(name, kernels)}
+    builds = {(report.compiler, report.kernels) for report in reports}
+    builds = builds or {(name, kernels or "")}
     if any(build[0] == NATIVE or build in FORMER_POOLS.items() for build in builds):
         return order.model_copy(update={"compiler": NATIVE})
     is_former_kernels = (name, kernels) in FORMER_POOLS.items()
