@@ -5,6 +5,7 @@ kustomize cannot copy a file into an object's field. The component rabbitmq-oper
 roles of ``deploy/roles.json``, and that of KEDA, as objects of RabbitMQ's operator. Two
 more contain the seccomp profile of ``deploy/node/``, and the list of Secrets. The component keda
 has an autoscaler for each pool. The wheel gets a copy of that seccomp profile, for containers.
+The component seaweedfs gets a copy of the script that runs that server.
 Two pools and a device server are filled in from templates. The chart gets all of this as data.
 The Compose file is made from the overlay dev.
 """
@@ -32,6 +33,7 @@ from tinymlaas.sandbox.namespace_rights import CONTAINER_PROFILE
 _HERE = Path(__file__).parent
 _COMPONENTS = _HERE / "k8s" / "components"
 _SECCOMP_PROFILE = "deploy/node/seccomp/tinymlaas-worker.json"
+_SEAWEEDFS_KEEPER = _HERE.parent / "tinymlaas" / "farm" / "services" / "seaweedfs_keeper.sh"
 _TEMPLATE_POOLS = ("tflm", "cmsis-nn")  # the others have sizes of their own
 _HEAD = "# Written by `python -m deploy.generate` from {source}.\n"
 
@@ -61,6 +63,7 @@ def files() -> dict[Path, Callable[[], str]]:
         _COMPONENTS / "external-secrets" / "secrets.yaml": external_secrets,
         _COMPONENTS / "keda" / "scaled.yaml": scaled,
         _HERE.parent / "tinymlaas" / "sandbox" / CONTAINER_PROFILE.name: _read_seccomp_profile,
+        _COMPONENTS / "seaweedfs" / "keeper.sh": partial(_fill, _SEAWEEDFS_KEEPER, {}),
         **_pool_files(),
         DEVICES_TEMPLATE.with_name("devices.yaml"): partial(
             _fill, DEVICES_TEMPLATE, {TENANT: "acme"}

@@ -2,16 +2,21 @@
 
 It appends objects to volumes, and a deletion only marks them. By itself it compacts a volume once
 30% of it are deleted, which may be never. For its routes, see weed/server/master_server.go.
+
+The URL of a private farm's master ends with ``?certificate=FILE``. That file has the one
+certificate that the master shows and demands, and its key.
 """
 
 from __future__ import annotations
 
 import http.client
 import json
+import ssl
 import time
 import urllib.request
 from dataclasses import dataclass
 from typing import Any
+from urllib.parse import parse_qsl
 
 from tinymlaas.contract.errors import StoreError
 
@@ -85,12 +90,25 @@ def _read_volumes(master: str, bucket: str) -> dict[tuple[str, int], _Volume]:
         raise StoreError(f"{MASTER_VARIABLE} does not name the master of a SeaweedFS") from None
 
 
+def _tls_context(certificate: str | None) -> ssl.SSLContext | None:
+    if certificate is None:
+        return None
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(certificate)
+    context.load_cert_chain(certificate)
+    return context
+
+
 def _ask(master: str, path: str, seconds: float) -> Any:
     try:
         if not master.startswith(("http://", "https://")):
             raise ValueError("write it like http://127.0.0.1:9333")
-        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        with opener.open(master.rstrip("/") + path, timeout=seconds) as answer:
+        address, _, query = master.partition("?")
+        context = _tls_context(dict(parse_qsl(query)).get("certificate"))
+        opener = urllib.request.build_opener(
+            urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
+        )
+        with opener.open(address.rstrip("/") + path, timeout=seconds) as answer:
             return json.load(answer)
     except (OSError, ValueError, http.client.HTTPException) as error:
         raise StoreError(f"cannot ask the master in {MASTER_VARIABLE}: {error}") from None

@@ -15,6 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from tests.support import processes, running
 from tests.support.farm import FarmProcess, RunningFarm
+from tests.support.seaweedfs import find_weed
 from tinymlaas.broker.consumer import Consumer
 from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.subscriptions import event_subscription
@@ -133,7 +134,7 @@ def farm_cpu(farm: RunningFarm) -> dict[str, float]:
     pids = {
         "scheduler": farm.schedulers[0].pid,
         "rabbitmq": None if running.AMQP_URL else running.rabbitmq().pid,
-        "s3": None if running.S3_ENDPOINT else running.seaweedfs().pid,
+        "s3": None if running.S3_ENDPOINT else find_weed(running.seaweedfs()),
     }
     return {name: cpu_seconds(pid) for name, pid in pids.items() if pid is not None}
 

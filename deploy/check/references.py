@@ -28,6 +28,7 @@ OF_THE_CLUSTER = {
 _REQUIRED_POOLS = {"native", PREPARE_POOL}
 _AMQPS = 5671
 _BROKER_MONITOR = "PodMonitor/tinymlaas-rabbitmq"
+_STORE_MONITOR = "PodMonitor/tinymlaas-seaweedfs"
 _OPERATORS_METRICS_PORT = "prometheus"
 _TENANT = "tinymlaas.dev/tenant"
 _KEY = "signing-key-"
@@ -223,7 +224,7 @@ def _selectors(overlay: Overlay) -> Iterator[Finding]:
             yield overlay.finding(thing, "spec.selector", "matches pods of another owner as well")
     fields = {"PodDisruptionBudget": "selector", "PodMonitor": "selector"}
     for thing in overlay.of(*fields, "NetworkPolicy", "Service"):
-        if title(thing) == _BROKER_MONITOR and not _has_broker(overlay):
+        if _monitors_absent_server(overlay, thing):
             continue
         field = fields.get(thing["kind"], "podSelector")
         selector = (thing.get("spec") or {}).get(field)
@@ -232,6 +233,13 @@ def _selectors(overlay: Overlay) -> Iterator[Finding]:
             selector = {"matchLabels": (thing.get("spec") or {}).get("selector") or {"?": "?"}}
         if not any(selects(selector, each) for each in labels):
             yield overlay.finding(thing, f"spec.{field}", "matches no pod of this overlay")
+
+
+def _monitors_absent_server(overlay: Overlay, thing: Object) -> bool:
+    """Return whether `thing` is the PodMonitor of a server that runs outside the cluster."""
+    if title(thing) == _STORE_MONITOR:
+        return overlay.get("StatefulSet", "seaweedfs") is None
+    return title(thing) == _BROKER_MONITOR and not _has_broker(overlay)
 
 
 def _ports(overlay: Overlay, selector: Mapping[str, Any]) -> set[str | int]:
@@ -296,13 +304,15 @@ def _has_broker(overlay: Overlay) -> bool:
 
 def _scrapes(overlay: Overlay) -> Iterator[Finding]:
     for thing in overlay.of("PodMonitor"):
+        if _monitors_absent_server(overlay, thing):
+            continue
         spec = thing.get("spec") or {}
         there = _ports(overlay, spec.get("selector") or {})
         endpoints = spec.get("podMetricsEndpoints") or ()
         if title(thing) == _BROKER_MONITOR:  # it has endpoints for both kinds of broker
             if overlay.foreign_pods:
                 there.add(_OPERATORS_METRICS_PORT)
-            if not _has_broker(overlay) or any(each.get("port") in there for each in endpoints):
+            if any(each.get("port") in there for each in endpoints):
                 continue
         for each in endpoints:
             if each.get("port") not in there:

@@ -9,11 +9,9 @@ services:
     ports: ["127.0.0.1:${SCHEDULER_PORT:-9100}:9100"]
     networks: [published]
 
-  # SeaweedFS's other ports ask for no credentials, and Compose has no NetworkPolicy to close them.
-  # So it has no network, and the service s3 passes connections on to its socket for S3.
+  # Only its metrics are on the network. The service s3 passes connections on to its socket for S3.
   seaweedfs:
-    network_mode: none
-    command: [-s3.localSocket=/run/s3/socket]
+    command: [-s3.ip.bind=127.0.0.1, -s3.localSocket=/run/s3/socket]
     volumes: ["s3-socket:/run/s3:z"]
 
   s3:

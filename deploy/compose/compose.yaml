@@ -609,6 +609,10 @@ services:
     pull_policy: never
   rabbitmq:
     image: ${RABBITMQ_IMAGE:-docker.io/library/rabbitmq:4.2-management}
+    environment:
+      no_proxy: '*'
+      NO_PROXY: '*'
+      RABBITMQ_SERVER_START_ARGS: -eval spawn(fun()->true=is_pid(whereis(ra_log_wal)),monitor(process,ra_log_wal),(receive(_)->(rabbit:is_running())andalso(halt(1))end)end)
     user: 999:999
     read_only: true
     mem_limit: 1216m
@@ -625,9 +629,6 @@ services:
     - farm
     stop_grace_period: 120s
     hostname: rabbitmq
-    environment:
-      no_proxy: '*'
-      NO_PROXY: '*'
     cap_drop:
     - ALL
     security_opt:
@@ -641,47 +642,45 @@ services:
   seaweedfs:
     image: ${SEAWEEDFS_IMAGE:-docker.io/chrislusf/seaweedfs:4.48}
     entrypoint:
+    - sh
+    - /etc/keeper/keeper.sh
     - weed
-    - -logtostderr=true
-    - mini
     command:
     - -dir=/data
-    - -ip=127.0.0.1
-    - -ip.bind=0.0.0.0
-    - -bucket=tinymlaas
-    - -master.telemetry=false
-    - -master.volumeSizeLimitMB=64
-    - -volume.max=1000
     - -filer.localSocket=/tmp/filer.sock
-    - -webdav=false
-    - -admin.ui=false
+    - -metricsIp=0.0.0.0
     - -metricsPort=9325
+    - -s3.ip.bind=0.0.0.0
     - -s3.port=8333
     - -s3.localSocket=/tmp/s3.sock
     - -s3.config=/etc/seaweedfs/s3.json
-    - -s3.port.iceberg=0
     - -s3.port.lance=0
-    - -s3.allowDeleteBucketNotEmpty=false
     - -s3.autoCreateBucket=false
+    - -s3.ip.bind=127.0.0.1
     - -s3.localSocket=/run/s3/socket
     environment:
       no_proxy: '*'
       NO_PROXY: '*'
       HOME: /tmp
-      WEED_MASTER_VOLUME_GROWTH_COPY_1: '1'
+      S3_BUCKET: tinymlaas
       GOMEMLIMIT: 700MiB
+      WEED_GRPC_CA: /dev/null
+      WEED_GRPC_S3_CERT: /dev/null
+      WEED_GRPC_S3_KEY: /dev/null
     user: 10002:10002
     read_only: true
     mem_limit: 1152m
     volumes:
     - seaweedfs-data:/data
     - ./state/mounts/seaweedfs-identities:/etc/seaweedfs:ro,z
+    - ./state/mounts/seaweedfs-keeper:/etc/keeper:ro,z
     - s3-socket:/run/s3:z
     tmpfs:
     - /tmp:exec,mode=1777,size=134217728
+    networks:
+    - farm
     stop_grace_period: 60s
     hostname: seaweedfs
-    network_mode: none
     cap_drop:
     - ALL
     security_opt:

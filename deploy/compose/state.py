@@ -59,6 +59,7 @@ _COPIES = {
     "grafana-datasources": "grafana/provisioning/datasource.yaml",
 }
 _IDENTITIES = "seaweedfs-identities"
+_KEEPER = "seaweedfs-keeper"
 # Running processes read these mounts again, so a change to them replaces no container.
 _RELOADED_MOUNTS = {"keyring", "rabbitmq-definitions", _IDENTITIES}
 _READABLE_FILE = 0o644
@@ -158,6 +159,12 @@ def has_store_logins(folder: Path) -> bool:
         folder / "mounts" / _IDENTITIES / "s3.json",
     )
     return all(path.is_file() for path in paths)
+
+
+def write_store_keeper(folder: Path) -> None:
+    """Write the script that SeaweedFS starts with. A state from an earlier release lacks it."""
+    inputs = yaml.safe_load(INPUTS_FILE.read_text(encoding="utf-8"))
+    _write_mounts(folder / "mounts", {_KEEPER: inputs["configMaps"][_KEEPER]})
 
 
 def store_variables(folder: Path, role: str, port: int) -> dict[str, str]:

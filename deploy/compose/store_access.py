@@ -11,7 +11,13 @@ from pathlib import Path
 from typing import Any
 
 from deploy.compose.project import Compose
-from deploy.compose.state import GATEWAY_SERVICE, S3_PORT, STORE_SERVICE, store_variables
+from deploy.compose.state import (
+    GATEWAY_SERVICE,
+    S3_PORT,
+    STORE_SERVICE,
+    store_variables,
+    write_store_keeper,
+)
 from deploy.compose.switches import GATEWAY_VARIABLE
 from deploy.secrets import OPERATOR
 from tinymlaas import settings
@@ -48,6 +54,7 @@ def open_store(compose: Compose, state_folder: Path) -> Iterator[StoreAccess]:
         # Two servers must never share the volume, so one that the engine restarts counts too.
         statuses = {item.status for item in compose.containers() if item.service == STORE_SERVICE}
         if not statuses & {"running", "restarting"}:
+            write_store_keeper(state_folder)
             stack.enter_context(compose.temporary_container(STORE_SERVICE))
         options = [f"--publish=127.0.0.1::{S3_PORT}"]
         gateway = stack.enter_context(

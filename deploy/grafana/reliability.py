@@ -160,6 +160,16 @@ _SERVICES = Row(
             width=12,
         ),
         Panel(
+            "slo.store_room",
+            "Room in SeaweedFS",
+            "The share of its disk that new objects may still take. Empty with another store.",
+            (Query("instance:seaweedfs_room:ratio", "{{instance}}"),),
+            unit="percentunit",
+            bad=0.1,
+            low=True,
+            width=24,
+        ),
+        Panel(
             "slo.outages",
             "Processes that wait for a service",
             "Blocked by an alarm of RabbitMQ, or waiting for the store or its credentials.",

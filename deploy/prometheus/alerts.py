@@ -405,6 +405,15 @@ SERVICES = (
         "slo.store_errors",
     ),
     Alert(
+        "TinymlaasStoreAlmostFull",
+        "instance:seaweedfs_room:ratio < 0.1",
+        "2m",
+        WARNING,
+        "The disk of the farm's SeaweedFS is almost full",
+        "Less than a tenth of it is left for new objects. When nothing is left, jobs wait.",
+        "slo.store_room",
+    ),
+    Alert(
         "TinymlaasStoreSlow",
         "operation:tinymlaas_store_seconds:p95_5m > 2.5",
         "15m",

@@ -65,6 +65,11 @@ def _store(errors: str, count: str) -> dict[str, str]:
     }
 
 
+def _disk(room: str) -> dict[str, str]:
+    name = 'SeaweedFS_volumeServer_resource{job="tinymlaas-seaweedfs", instance="a", type="%s"}'
+    return {name % "avail": room, name % "all": "1000x9"}
+
+
 MINUTES = {"minutes": 1, "hours": 30}  # per step; rules that look back for days use long steps
 _PAUSED = 'tinymlaas_worker_paused{pool="tvm",instance="a",cause="worker-disk"}'
 _BOARD_JOBS = 'tinymlaas_board_jobs_total{pool="lab", outcome="%s"}'
@@ -289,6 +294,8 @@ CASES: tuple[Case, ...] = (
         [{"operation": "put"}],
     ),
     Case("TinymlaasStoreSlow", {_SLOW % "2.5": "0+10x30", _SLOW % "+Inf": "0+10x30"}, 22),
+    Case("TinymlaasStoreAlmostFull", _disk("100 99x9"), 5, [{"instance": "a"}]),
+    Case("TinymlaasStoreAlmostFull", _disk("100x9"), 5),
     Case("TinymlaasRolloutFailed", {_WENT_BACK: "0x5 1x30"}, 10, [_FLEET]),
     Case("TinymlaasRolloutFailed", {_WENT_BACK: "0x5 1x30"}, 30),
     Case("TinymlaasRolloutHalted", {_HELD % "halted": "0 1x9"}, 5, [_FLEET | {"reason": "halted"}]),

@@ -24,6 +24,10 @@ scrape_configs:
   - job_name: tinymlaas-devices
     static_configs:
       - targets: ["devices-1:9100"]
+  # The SeaweedFS that comes with the farm. Remove this job if you have another store.
+  - job_name: tinymlaas-seaweedfs
+    static_configs:
+      - targets: ["seaweedfs-1:9325"]
   # Each node of RabbitMQ, with its plugin rabbitmq_prometheus. The rules use these two job names.
   - job_name: tinymlaas-rabbitmq
     static_configs:

@@ -116,6 +116,12 @@ WORK = (
         "operation:tinymlaas_store_seconds:p95_5m",
         _quantile("tinymlaas_store_seconds", "operation"),
     ),
+    # What is available is the free room less the reserve.
+    Recording(
+        "instance:seaweedfs_room:ratio",
+        'min by (instance) (SeaweedFS_volumeServer_resource{type="avail"})\n/\n'
+        'min by (instance) (SeaweedFS_volumeServer_resource{type="all"})',
+    ),
 )
 
 

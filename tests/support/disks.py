@@ -13,8 +13,6 @@ import pytest
 
 from tests.support.optional import optional
 
-_SIZE_BYTES = 1 << 30
-
 
 @dataclass(frozen=True)
 class Disk:
@@ -40,14 +38,16 @@ class Disk:
 
 
 @contextlib.contextmanager
-def mount_new_disk(folder: Path, file_system: str, options: str = "loop") -> Iterator[Disk]:
+def mount_new_disk(
+    folder: Path, file_system: str, options: str = "loop", size_bytes: int = 1 << 30
+) -> Iterator[Disk]:
     """Mount an empty `file_system` below `folder`, or skip the test if this machine cannot."""
     if os.geteuid() != 0 or not Path("/dev/loop-control").exists():
         pytest.skip(optional("needs root and loop devices"))
     disk = Disk(folder / "disk.image", folder / "disk", options)
     disk.path.mkdir()
     with disk.image.open("wb") as file:
-        file.truncate(_SIZE_BYTES)
+        file.truncate(size_bytes)
     _run(f"mkfs.{file_system}", "-q", disk.image)
     try:
         disk.mount()
@@ -58,6 +58,14 @@ def mount_new_disk(folder: Path, file_system: str, options: str = "loop") -> Ite
     finally:
         _run("umount", "--lazy", disk.path)
         disk.image.unlink()
+
+
+def fill_disk(path: Path) -> None:
+    """Let the file at `path` grow until its disk has no block left."""
+    for size in (1 << 20, 1024):
+        with contextlib.suppress(OSError), path.open("ab", buffering=0) as filler:
+            while True:
+                filler.write(bytes(size))
 
 
 def _run(*command: str | Path) -> None:

@@ -72,6 +72,7 @@ ENV_FILE = "env"
 METRICS_PREFIX = "TINYMLAAS_METRICS_"
 _POLL_SECONDS = 0.1
 _PATIENCE_SECONDS = 10.0  # between two reports of the processes that are not ready yet
+_DISK_WARNING_SECONDS = 3600.0
 _MAX_WORKERS = 64
 _DEFAULT_WORKERS = {PREPARE_POOL: 2}  # so that one is left for new models while one trains
 TOKEN_FILE = "status-token"  # noqa: S105 - a file's name
@@ -333,6 +334,7 @@ class _Farm:
     def __post_init__(self) -> None:
         """Prepare the members without starting them. A second stop signal sets `_hurry`."""
         self._hurry = threading.Event()
+        self._next_disk_warning_at = time.monotonic()
         self.scheduler = self._make_member("scheduler", ["tinymlaas.scheduler"], SCHEDULER)
         self.workers = [
             self._make_member(
@@ -366,6 +368,8 @@ class _Farm:
         """
         for server in self.private.servers if self.private else ():
             self.say(f"{server.name:<18} {_format_service_address(server.name, self.environment)}")
+        if self.private is not None:
+            self.say(f"{'metrics of S3':<18} {self.private.store.metrics_url}")
         try:
             for member in self.members:
                 member.start()
@@ -401,7 +405,7 @@ class _Farm:
         self.say(f"ready: . {self.wanted.state.absolute() / ENV_FILE}   (Ctrl-C drains)")
         try:
             while not stop.wait(1.0):
-                pass
+                self._warn_of_full_disk()
             self.say("draining: workers finish their tasks; a second Ctrl-C stops them at once")
             for keeper in keepers:
                 keeper.stop_supervising()
@@ -412,6 +416,18 @@ class _Farm:
             if self._hurry.is_set() and self.private is not None:
                 self.private.kill()
         self.say("stopped; unfinished jobs continue when the farm is started again")
+
+    def _warn_of_full_disk(self) -> None:
+        """Say now and then that a private store's disk is almost full; few have a Prometheus."""
+        if self.private is None or time.monotonic() < self._next_disk_warning_at:
+            return
+        if self.private.store.is_almost_full:
+            self._next_disk_warning_at = time.monotonic() + _DISK_WARNING_SECONDS
+            self.say(
+                f"warning: the disk of {self.wanted.state.absolute()} is almost full, and jobs "
+                "wait when it is: free or enlarge it, or load operator.env and run "
+                "tinymlaas store gc --older-than 30d"
+            )
 
     def _describe_limitations(self) -> Iterator[str]:
         """Yield a line for each thing that a pool cannot do although its workers are ready."""

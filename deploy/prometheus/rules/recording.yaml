@@ -142,6 +142,11 @@ groups:
       sum by (operation) (increase(tinymlaas_store_seconds_count[10m]))
   - record: operation:tinymlaas_store_seconds:p95_5m
     expr: histogram_quantile(0.95, sum by (operation, le) (rate(tinymlaas_store_seconds_bucket[5m])))
+  - record: instance:seaweedfs_room:ratio
+    expr: |-
+      min by (instance) (SeaweedFS_volumeServer_resource{type="avail"})
+      /
+      min by (instance) (SeaweedFS_volumeServer_resource{type="all"})
 - name: tinymlaas-slo
   interval: 30s
   rules:

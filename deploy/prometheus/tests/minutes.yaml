@@ -385,7 +385,7 @@ tests:
         summary: 'The farm has a fault that waiting does not cure: store-denied'
         description: It is in tvm. Jobs that meet it wait, and go on once it is mended.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasneedsoperator
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=19
 - name: TinymlaasNeedsOperator is silent
   interval: 1m
   input_series:
@@ -481,7 +481,7 @@ tests:
         summary: RabbitMQ is short of memory or disk, and takes no messages
         description: Requests are refused, and jobs wait until the alarm ends.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeralarm
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
 - name: TinymlaasBrokerAlarm is silent
   interval: 1m
   input_series:
@@ -521,7 +521,7 @@ tests:
         summary: The farm waits for the object store
         description: It, or the service that gives its credentials, does not answer; jobs wait for it.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreaway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
 - name: TinymlaasStoreAway is silent
   interval: 1m
   input_series:
@@ -558,7 +558,7 @@ tests:
         summary: a cannot reach the object store
         description: Its peers can, and do its work. Check the network of its machine.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaascutofffromstore
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
 - name: TinymlaasCutOffFromStore is silent
   interval: 1m
   input_series:
@@ -1215,6 +1215,36 @@ tests:
   alert_rule_test:
   - eval_time: 22m
     alertname: TinymlaasStoreSlow
+    exp_alerts: []
+- name: TinymlaasStoreAlmostFull fires
+  interval: 1m
+  input_series:
+  - series: SeaweedFS_volumeServer_resource{job="tinymlaas-seaweedfs", instance="a", type="avail"}
+    values: 100 99x9
+  - series: SeaweedFS_volumeServer_resource{job="tinymlaas-seaweedfs", instance="a", type="all"}
+    values: 1000x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasStoreAlmostFull
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+        instance: a
+      exp_annotations:
+        summary: The disk of the farm's SeaweedFS is almost full
+        description: Less than a tenth of it is left for new objects. When nothing is left, jobs wait.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstorealmostfull
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+- name: TinymlaasStoreAlmostFull is silent
+  interval: 1m
+  input_series:
+  - series: SeaweedFS_volumeServer_resource{job="tinymlaas-seaweedfs", instance="a", type="avail"}
+    values: 100x9
+  - series: SeaweedFS_volumeServer_resource{job="tinymlaas-seaweedfs", instance="a", type="all"}
+    values: 1000x9
+  alert_rule_test:
+  - eval_time: 5m
+    alertname: TinymlaasStoreAlmostFull
     exp_alerts: []
 - name: TinymlaasRolloutFailed fires
   interval: 1m

@@ -19,6 +19,7 @@ from deploy.compose.__main__ import main
 from deploy.secrets import POOLS
 from tests.support.deploy.planting import WORKER, container, find
 from tinymlaas.contract.errors import Failure, UsageError
+from tinymlaas.farm.services.rabbitmq import HALT_ON_WRITE_ERROR
 
 COMPOSE = yaml.safe_load(state.COMPOSE_FILE.read_text())
 SERVICES = COMPOSE["services"]
@@ -57,8 +58,11 @@ def test_no_service_is_open_to_other_machines_or_pulls_an_image_of_ours():
         networks = SERVICES[f"worker-{pool}"]["networks"]
         assert all(COMPOSE["networks"][network]["internal"] for network in networks)
         assert SERVICES[f"signer-{pool}"]["network_mode"] == "none"
-    assert SERVICES["seaweedfs"]["network_mode"] == "none"
-    assert SERVICES["rabbitmq"]["networks"] == ["farm"]
+    assert SERVICES["rabbitmq"]["networks"] == SERVICES["seaweedfs"]["networks"] == ["farm"]
+
+
+def test_the_broker_ends_after_a_write_error_as_a_private_one_does():
+    assert SERVICES["rabbitmq"]["environment"]["RABBITMQ_SERVER_START_ARGS"] == HALT_ON_WRITE_ERROR
 
 
 def test_every_service_starts_at_boot_and_has_a_limit_on_its_log():

@@ -85,14 +85,21 @@ class PrivateServer(ABC):
                     self.stop()
                 self._start_once()
         except BaseException:
-            self.stop()
+            if restarting:  # the next try must have the same ports, and the folder stays ours
+                self.kill()
+            else:
+                self.stop()
             raise
 
     def _start_once(self) -> None:
         if self._state is None:
             self._hold.enter_context(lock_state_folder(self._folder))
             self._state = load_or_create(self._folder, self._PORTS, companions=self._COMPANIONS)
-        self._launch(self._state)
+        self.kill()  # what is left of a server whose first process has ended
+        try:
+            self._launch(self._state)
+        except OSError as error:
+            raise Failure(f"cannot start {self._TITLE}: {error}") from error
 
     def stop(self) -> None:
         """Stop the server gracefully and unlock its state folder."""

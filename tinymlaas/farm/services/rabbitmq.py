@@ -6,6 +6,7 @@ import json
 import os
 import re
 import secrets
+import shutil
 import socket
 import subprocess
 from collections.abc import Collection, Mapping
@@ -15,7 +16,7 @@ from tinymlaas.broker.rights import BrokerRights, make_definitions, operator_rig
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.services.private import PrivateServer
 from tinymlaas.farm.services.process import NotReady, ServerProcess
-from tinymlaas.farm.services.state import State
+from tinymlaas.farm.services.state import State, write_if_changed
 from tinymlaas.system import files
 
 AMQP_VARIABLE = "TINYMLAAS_AMQP_URL"
@@ -24,6 +25,10 @@ PROGRAM_VARIABLE = "TINYMLAAS_RABBITMQ_SERVER"
 _DEBIAN_PROGRAM = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 _READY_SECONDS = 300.0  # on a busy machine, its start takes minutes
 _DATA = "mnesia"
+# The size of its write-ahead log, and the free room below which it takes no messages. On a small
+# disk both must fit into the store's reserve, which is a tenth of that disk.
+_MAX_DISK_BYTES = 64 << 20
+_DISK_SHARE = 40
 
 # Erlang's idle threads would spin before they sleep, which on a machine of few cores slows the
 # busy ones: a start under load took 12 s with it and 9 s without.
@@ -31,6 +36,14 @@ _DATA = "mnesia"
 _ERLANG_FLAGS = (
     "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none "
     "+stbt u +P 262144"
+)
+
+# If the write-ahead log of its quorum queues meets a full disk, RabbitMQ runs on but refuses every
+# message for ever. This ends the server then, so that it is started again and reads its queues
+# from the disk. RabbitMQ's script splits arguments at spaces, so this Erlang code has none.
+HALT_ON_WRITE_ERROR = (
+    "-eval spawn(fun()->true=is_pid(whereis(ra_log_wal)),monitor(process,ra_log_wal),"
+    "(receive(_)->(rabbit:is_running())andalso(halt(1))end)end)"
 )
 
 # Listens on loopback alone. Limits are absolute: relative ones refer to the whole machine, not to
@@ -43,8 +56,8 @@ log.console = true
 log.console.level = warning
 log.file = false
 vm_memory_high_watermark.absolute = 512MB
-disk_free_limit.absolute = 64MB
-raft.wal_max_size_bytes = 67108864
+disk_free_limit.absolute = {disk_bytes}
+raft.wal_max_size_bytes = {disk_bytes}
 consumer_timeout = 14400000
 # Four times the farm's largest message: JSON within JSON, each character escaped.
 max_message_size = 33554432
@@ -162,11 +175,12 @@ class RabbitMQ(PrivateServer):
         amqp, distribution, mapper = state.ports
         # The three ports are those of AMQP, of Erlang's distribution, and of its port mapper.
         program = _find_server_program()
-        (self._folder / "enabled_plugins").write_text("[].\n")
+        write_if_changed(self._folder / "enabled_plugins", "[].\n")
         _update_queue_paths(self._folder / _DATA)
-        configuration = self._folder / "rabbitmq.conf"
-        configuration.touch(0o600)
-        configuration.write_text(_CONFIGURATION.format(port=amqp, users=self._write_users(state)))
+        disk_bytes = min(_MAX_DISK_BYTES, shutil.disk_usage(self._folder).total // _DISK_SHARE)
+        users = self._write_users(state)
+        configuration = _CONFIGURATION.format(port=amqp, users=users, disk_bytes=disk_bytes)
+        write_if_changed(self._folder / "rabbitmq.conf", configuration)
         environment = _environment(self._folder, amqp, distribution, mapper)
         if self._mapper is None or not self._mapper.running:
             # Our own, in the foreground: a port mapper that RabbitMQ starts would outlive it.
@@ -216,6 +230,7 @@ def _environment(folder: Path, amqp: int, distribution: int, mapper: int) -> dic
         "RABBITMQ_CONF_ENV_FILE": str(folder / "no-such-file"),
         "RABBITMQ_ADVANCED_CONFIG_FILE": str(folder / "no-such-file"),
         "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS": _ERLANG_FLAGS,
+        "RABBITMQ_SERVER_START_ARGS": HALT_ON_WRITE_ERROR,
         "ERL_CRASH_DUMP_BYTES": "0",
     }
 

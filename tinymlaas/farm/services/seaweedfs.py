@@ -1,18 +1,21 @@
-"""Runs a private S3 server (SeaweedFS): one process, all its files in one folder."""
+"""Runs a private S3 server (SeaweedFS): all its files are in one folder."""
 
 from __future__ import annotations
 
 import contextlib
 import json
 import os
+import re
+import shutil
 from collections.abc import Mapping
 from pathlib import Path
+from urllib.parse import urlencode
 
-from tinymlaas.farm.services import weed_program
+from tinymlaas.farm.services import weed_certificate, weed_program
 from tinymlaas.farm.services.ports import COMPANION
 from tinymlaas.farm.services.private import PrivateServer
 from tinymlaas.farm.services.process import NotReady, ServerProcess
-from tinymlaas.farm.services.state import State
+from tinymlaas.farm.services.state import State, write_if_changed
 from tinymlaas.storage.rights import Rights, operator_rights, seaweedfs_actions
 from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
 from tinymlaas.system import files
@@ -23,21 +26,19 @@ BUCKET_VARIABLE = "TINYMLAAS_S3_BUCKET"
 REGION = "us-east-1"
 _READY = ".ready"  # an object outside our layout, which the readiness probe reads
 _READY_SECONDS = 60.0
-# SeaweedFS's parts, in the order of their ports in `State.ports`.
-_SOCKETS = ("master", "volume", "filer", "admin", "s3")
+_LOW_DISK_BYTES = 4 << 30
+KEEPER = Path(__file__).with_name("seaweedfs_keeper.sh")
+# What listens on each of `State.ports`.
+_PARTS = ("master", "volume", "filer", "metrics", "s3")
 # SeaweedFS 4.18 lacks these.
-_NEWER_FLAGS = (
-    "-volume.max=1000",  # when they run out, writes fail with a 500
-    "-s3.port.lance=0",
-    "-s3.autoCreateBucket=false",
-)
+_NEWER_FLAGS = ("-s3.port.lance=0", "-s3.autoCreateBucket=false")
 
 
 class SeaweedFS(PrivateServer):
     """A private S3 server with one bucket; all objects are in its folder."""
 
     _TITLE = "the private S3 server"
-    _PORTS = 5  # master, volume, filer, admin, S3
+    _PORTS = len(_PARTS)
     _STOP_SECONDS = 20.0
     _COMPANIONS = True
 
@@ -83,12 +84,33 @@ class SeaweedFS(PrivateServer):
 
     @property
     def master_environment(self) -> dict[str, str]:
-        """The variable with which the operator reaches the master, which asks for no login.
+        """The variable with which the operator reaches the master.
 
         Raises:
             Failure: it was never started.
         """
-        return {MASTER_VARIABLE: f"http://127.0.0.1:{self._started_state.ports[0]}"}
+        query = urlencode({"certificate": self.certificate}, safe="/")
+        return {MASTER_VARIABLE: f"https://127.0.0.1:{self._started_state.ports[0]}?{query}"}
+
+    @property
+    def certificate(self) -> Path:
+        """The file with the certificate and key that the server's internal ports demand."""
+        return self._folder / "internal.pem"
+
+    @property
+    def metrics_url(self) -> str:
+        """The URL of the server's metrics, which tell how full its disk is.
+
+        Raises:
+            Failure: it was never started.
+        """
+        return f"http://127.0.0.1:{self._started_state.ports[3]}/metrics"
+
+    @property
+    def is_almost_full(self) -> bool:
+        """Whether the disk nears the keeper's reserve; this is true from at least twice that on."""
+        disk = shutil.disk_usage(self._folder)
+        return disk.free < min(disk.total / 5, max(disk.total / 50, _LOW_DISK_BYTES))
 
     def environment_of(self, role: str) -> dict[str, str]:
         """Return the variables with which one of the roles uses this server and bucket.
@@ -105,14 +127,15 @@ class SeaweedFS(PrivateServer):
         program = weed_program.find_program()
         weed_program.claim_folder(program, self._folder, has_data=any(data.iterdir()))
         self.durability_warning = make_durable(data)
-        identities = self._folder / "s3.json"
-        identities.touch(0o600)
         users = {name: (self._secret_of(name), rights) for name, rights in self._roles.items()}
         users = {state.user: (state.secret, operator_rights()), **users}
-        identities.write_text(_format_s3_identities(self._bucket, users))
+        write_if_changed(self._folder / "s3.json", _format_s3_identities(self._bucket, users))
+        weed_certificate.create_if_missing(self.certificate)
+        _note_hidden_objects(self._folder)
         self._clean_up_after_stop()
+        environment = _environment(self._folder) | weed_certificate.tls_variables(self.certificate)
         self._server = ServerProcess(
-            "seaweedfs", _server_command(state.ports), _environment(self._folder), self._folder
+            "seaweedfs", _server_command(state.ports), environment, self._folder
         )
         self._server.start()
         self._server.await_ready(self._probe_bucket, _READY_SECONDS)
@@ -158,51 +181,49 @@ class SeaweedFS(PrivateServer):
 
     def _clean_up_after_stop(self) -> None:
         """Remove the Unix sockets that a killed SeaweedFS leaves in /tmp."""
-        for name, port in zip(_SOCKETS, self._started_state.ports, strict=True):
+        for name, port in zip(_PARTS, self._started_state.ports, strict=True):
             socket = Path("/tmp", f"seaweedfs-{name}-grpc-{port + COMPANION}.sock")  # noqa: S108
             socket.unlink(missing_ok=True)
 
 
 def _server_command(ports: tuple[int, ...]) -> list[str]:
-    """Return the command that runs all parts of SeaweedFS in one process, on loopback."""
-    master, volume, filer, admin, s3 = ports
+    """Return the command that runs all parts of SeaweedFS on loopback, under its keeper."""
+    master, volume, filer, metrics, s3 = ports
     program = weed_program.find_program()
     supported_flags = weed_program.list_flags(program)
     return [
+        "/bin/sh",
+        str(KEEPER),
         program,
-        "-logtostderr=true",
-        "mini",
         "-dir=data",
-        "-ip=127.0.0.1",
-        "-ip.bind=127.0.0.1",
         f"-master.port={master}",
-        "-master.telemetry=false",  # it is on unless switched off
-        # A single master learns all from its volumes. One that resumes keeps the election timer of
-        # 1 ms that it starts with (seaweedfs pull request 8925): 4% of a processor, for ever.
-        "-master.resumeState=false",
-        "-master.volumeSizeLimitMB=64",
         f"-volume.port={volume}",
         f"-filer.port={filer}",
         "-filer.localSocket=filer.sock",  # relative, as a socket's path must be short
-        "-webdav=false",
-        "-admin.ui=false",
-        f"-admin.port={admin}",
+        f"-metricsPort={metrics}",
         f"-s3.port={s3}",
         "-s3.localSocket=s3.sock",
         "-s3.config=s3.json",
-        "-s3.port.iceberg=0",
-        "-s3.allowDeleteBucketNotEmpty=false",
         *(flag for flag in _NEWER_FLAGS if flag.partition("=")[0] in supported_flags),
     ]
 
 
 def _environment(folder: Path) -> dict[str, str]:
     return {
-        "PATH": os.defpath,
+        "PATH": os.environ.get("PATH", os.defpath),
         "HOME": str(folder),
-        "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1",  # else seven volumes are made at the first write
         "GOMEMLIMIT": "300MiB",
     }
+
+
+def _note_hidden_objects(folder: Path) -> None:
+    """Tell the keeper of the objects that a full disk hid while the server ran without it."""
+    notes = folder / "data" / "repairs"
+    if notes.exists():
+        return
+    logs = b"".join(path.read_bytes() for path in folder.glob("seaweedfs.log*"))
+    if paths := set(re.findall(rb"create parent directories of (/buckets/\S+): ", logs)):
+        files.replace(notes, b"".join(path + b"\n" for path in paths), notes.parent)
 
 
 def _format_s3_identities(bucket: str, users: Mapping[str, tuple[str, Rights]]) -> str:

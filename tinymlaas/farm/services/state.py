@@ -75,6 +75,16 @@ def lock_state_folder(folder: Path) -> Iterator[None]:
         os.close(lock)
 
 
+def write_if_changed(path: Path, text: str) -> None:
+    """Replace a server's private file, unless it has this `text`: a full disk must stop no start.
+
+    Raises:
+        OSError: it cannot be written.
+    """
+    if not path.exists() or path.read_bytes() != text.encode():
+        files.replace(path, text.encode(), path.parent)
+
+
 def _read_state(path: Path) -> State | None:
     try:
         fields = json.loads(path.read_text())

@@ -74,8 +74,8 @@ def find_program() -> str:
 
 @functools.cache
 def list_flags(program: str) -> set[str]:
-    """Return the flags that ``weed mini`` takes, each with its dash. Raises Failure."""
-    return set(re.findall(r"^ +(-\S+)", _read_output(program, "mini", "-h"), re.MULTILINE))
+    """Return the flags that ``weed server`` takes, each with its dash. Raises Failure."""
+    return set(re.findall(r"^ +(-\S+)", _read_output(program, "server", "-h"), re.MULTILINE))
 
 
 def claim_folder(program: str, folder: Path, *, has_data: bool) -> None:

@@ -124,6 +124,25 @@ objects:
         - queue
         regex: .*(compile\.requests|pool\.[a-z0-9_-]+)
 - apiVersion: monitoring.coreos.com/v1
+  kind: PodMonitor
+  metadata:
+    name: tinymlaas-seaweedfs
+  spec:
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: seaweedfs
+    podMetricsEndpoints:
+    - port: metrics
+      path: /metrics
+      interval: 15s
+      relabelings:
+      - action: replace
+        targetLabel: job
+        replacement: tinymlaas-seaweedfs
+      - sourceLabels:
+        - __meta_kubernetes_pod_name
+        targetLabel: instance
+- apiVersion: monitoring.coreos.com/v1
   kind: PrometheusRule
   metadata:
     name: tinymlaas-alerts
@@ -161,7 +180,7 @@ objects:
           summary: 'The farm has a fault that waiting does not cure: {{ $labels.cause }}'
           description: It is in {{ $labels.part }}. Jobs that meet it wait, and go on once it is mended.
           runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasneedsoperator
-          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
+          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=19
       - alert: TinymlaasLoopStuck
         expr: tinymlaas_loop_age_seconds > 30
         for: 0m
@@ -415,7 +434,7 @@ objects:
           summary: RabbitMQ is short of memory or disk, and takes no messages
           description: Requests are refused, and jobs wait until the alarm ends.
           runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeralarm
-          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
       - alert: TinymlaasStoreAway
         expr: max(tinymlaas_store_away unless tinymlaas_store_cut_off == 1) == 1
         for: 5m
@@ -425,7 +444,7 @@ objects:
           summary: The farm waits for the object store
           description: It, or the service that gives its credentials, does not answer; jobs wait for it.
           runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreaway
-          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
       - alert: TinymlaasCutOffFromStore
         expr: max by (instance) (tinymlaas_store_cut_off) == 1
         for: 2m
@@ -435,7 +454,7 @@ objects:
           summary: '{{ $labels.instance }} cannot reach the object store'
           description: Its peers can, and do its work. Check the network of its machine.
           runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaascutofffromstore
-          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
       - alert: TinymlaasBrokerFlaps
         expr: increase(tinymlaas_broker_connections_total{link!="control"}[15m]) > 5
         for: 0m
@@ -459,6 +478,16 @@ objects:
           description: More than 5 % of these requests failed within ten minutes.
           runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstorefails
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=13
+      - alert: TinymlaasStoreAlmostFull
+        expr: instance:seaweedfs_room:ratio < 0.1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of the farm's SeaweedFS is almost full
+          description: Less than a tenth of it is left for new objects. When nothing is left, jobs wait.
+          runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstorealmostfull
+          dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
       - alert: TinymlaasStoreSlow
         expr: operation:tinymlaas_store_seconds:p95_5m > 2.5
         for: 15m
@@ -708,6 +737,11 @@ objects:
           sum by (operation) (increase(tinymlaas_store_seconds_count[10m]))
       - record: operation:tinymlaas_store_seconds:p95_5m
         expr: histogram_quantile(0.95, sum by (operation, le) (rate(tinymlaas_store_seconds_bucket[5m])))
+      - record: instance:seaweedfs_room:ratio
+        expr: |-
+          min by (instance) (SeaweedFS_volumeServer_resource{type="avail"})
+          /
+          min by (instance) (SeaweedFS_volumeServer_resource{type="all"})
     - name: tinymlaas-slo
       interval: 30s
       rules:

@@ -60,6 +60,9 @@ objects:
         containers:
         - name: rabbitmq
           image: rabbitmq
+          env:
+          - name: RABBITMQ_SERVER_START_ARGS
+            value: -eval spawn(fun()->true=is_pid(whereis(ra_log_wal)),monitor(process,ra_log_wal),(receive(_)->(rabbit:is_running())andalso(halt(1))end)end)
           ports:
           - name: amqp
             containerPort: 5672

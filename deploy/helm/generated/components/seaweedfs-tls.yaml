@@ -43,9 +43,9 @@ patches:
           containers:
           - name: seaweedfs
             command:
+            - sh
+            - /etc/keeper/keeper.sh
             - weed
-            - -logtostderr=true
-            - mini
             - -s3.port.https=8443
             - -s3.cert.file=/etc/tls/tls.crt
             - -s3.key.file=/etc/tls/tls.key

@@ -5,4 +5,5 @@ kind: Component
 resources:
   - pods.yaml
   - broker.yaml
+  - store.yaml
   - rules.yaml

@@ -47,6 +47,11 @@ spec:
       containers:
         - name: rabbitmq
           image: rabbitmq
+          env:
+            # Ends the server if its queues' log cannot be written, as on a full disk. It would run
+            # on but refuse every message, also once there is room.
+            - name: RABBITMQ_SERVER_START_ARGS
+              value: "-eval spawn(fun()->true=is_pid(whereis(ra_log_wal)),monitor(process,ra_log_wal),(receive(_)->(rabbit:is_running())andalso(halt(1))end)end)"
           ports:
             - {name: amqp, containerPort: 5672}
             - {name: management, containerPort: 15672}

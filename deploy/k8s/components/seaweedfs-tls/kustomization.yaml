@@ -15,7 +15,7 @@ patches:
           spec:
             containers:
               - name: seaweedfs
-                command: [weed, -logtostderr=true, mini, -s3.port.https=8443, -s3.cert.file=/etc/tls/tls.crt, -s3.key.file=/etc/tls/tls.key]
+                command: [sh, /etc/keeper/keeper.sh, weed, -s3.port.https=8443, -s3.cert.file=/etc/tls/tls.crt, -s3.key.file=/etc/tls/tls.key]
                 ports:
                   - {name: https, containerPort: 8443}
                 volumeMounts:

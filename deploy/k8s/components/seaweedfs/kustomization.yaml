@@ -10,3 +10,11 @@ configMapGenerator:
     behavior: merge
     literals:
       - TINYMLAAS_S3_ENDPOINT=http://seaweedfs:8333
+  - name: seaweedfs-keeper
+    files: [keeper.sh]
+generatorOptions:
+  # Pods that still run need the ConfigMap of their own version: docs/gitops.md.
+  annotations:
+    argocd.argoproj.io/sync-options: Prune=false
+    argocd.argoproj.io/compare-options: IgnoreExtraneous
+    kustomize.toolkit.fluxcd.io/prune: disabled

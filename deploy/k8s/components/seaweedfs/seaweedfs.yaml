@@ -66,32 +66,29 @@ spec:
       containers:
         - name: seaweedfs
           image: seaweedfs
-          # The flags that tinymlaas/farm/services/seaweedfs.py starts it with, which our tests run. It is
-          # known to itself as 127.0.0.1, for the address of a pod changes.
-          command: [weed, -logtostderr=true, mini]
+          # The keeper sizes the store for its volume, and recovers it from a full one: docs/store.md.
+          # The parts that ask for no login listen only on loopback.
+          command: [sh, /etc/keeper/keeper.sh, weed]
           args:
             - -dir=/data
-            - -ip=127.0.0.1
-            - -ip.bind=0.0.0.0
-            - -bucket=tinymlaas
-            - -master.telemetry=false
-            - -master.volumeSizeLimitMB=64
-            - -volume.max=1000
             - -filer.localSocket=/tmp/filer.sock
-            - -webdav=false
-            - -admin.ui=false
+            - -metricsIp=0.0.0.0
             - -metricsPort=9325
+            - -s3.ip.bind=0.0.0.0
             - -s3.port=8333
             - -s3.localSocket=/tmp/s3.sock
             - -s3.config=/etc/seaweedfs/s3.json
-            - -s3.port.iceberg=0
             - -s3.port.lance=0
-            - -s3.allowDeleteBucketNotEmpty=false
             - -s3.autoCreateBucket=false
           env:
             - {name: HOME, value: /tmp}
-            - {name: WEED_MASTER_VOLUME_GROWTH_COPY_1, value: "1"}
+            - {name: S3_BUCKET, value: tinymlaas}
             - {name: GOMEMLIMIT, value: 700MiB}
+            # S3's gRPC port, through which users can be added, is on S3's address and cannot be
+            # switched off. With TLS but no certificate, it completes no handshake.
+            - {name: WEED_GRPC_CA, value: /dev/null}
+            - {name: WEED_GRPC_S3_CERT, value: /dev/null}
+            - {name: WEED_GRPC_S3_KEY, value: /dev/null}
           ports:
             - {name: s3, containerPort: 8333}
             - {name: metrics, containerPort: 9325}
@@ -114,7 +111,10 @@ spec:
             - {name: data, mountPath: /data}
             - {name: tmp, mountPath: /tmp}
             - {name: identities, mountPath: /etc/seaweedfs, readOnly: true}
+            - {name: keeper, mountPath: /etc/keeper, readOnly: true}
       volumes:
+        - name: keeper
+          configMap: {name: seaweedfs-keeper}
         - name: tmp
           emptyDir: {sizeLimit: 128Mi}
         - name: durable-writes

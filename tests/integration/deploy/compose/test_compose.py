@@ -204,6 +204,7 @@ def check_prometheus(farm: Clone) -> None:
     assert Counter(target["labels"]["job"] for target in targets if target["health"] == "up") == {
         "tinymlaas-scheduler": 1,
         "tinymlaas-worker": len(POOLS) + 1,  # prepare has two
+        "tinymlaas-seaweedfs": 1,
         "tinymlaas-rabbitmq": 1,
         "tinymlaas-queues": 1,
     }
@@ -221,8 +222,11 @@ def check_isolation(farm: Clone) -> None:
     assert farm.run_in("worker-tvm", search) == ""
     assert {*farm.run_in("signer-tvm", search).split()} == {"builder-tvm.key"}
     assert "AWS_" not in farm.run_in("signer-tvm", "env")
-    for service in ("signer-tvm", "seaweedfs"):
-        assert farm.run_in(service, "ls /sys/class/net").split() == ["lo"]
+    assert farm.run_in("signer-tvm", "ls /sys/class/net").split() == ["lo"]
+    # proc_net_tcp(5): the second column is the local address, and the state 0A is "listening".
+    tables = farm.run_in("seaweedfs", "sh -c 'cat /proc/net/tcp*'")
+    listeners = re.findall(r": (\w+):(\w+) \w+:0000 0A", tables)
+    assert {int(port, 16) for host, port in listeners if not host.endswith("7F")} == {9325}
     with pytest.raises(urllib.error.HTTPError, match="403"):
         urllib.request.urlopen(f"http://{farm.address_of('s3')}:8333/tinymlaas/")
     assert farm.published_ports() == DEFAULT_PORTS

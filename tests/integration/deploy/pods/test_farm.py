@@ -87,7 +87,7 @@ def test_every_kubernetes_probe_is_answered(farm: Farm) -> None:
 def test_metrics_are_where_the_pod_monitor_looks(farm: Farm) -> None:
     ours = {name for name, each in farm.pods.items() if each.pod.owner["kind"] == "Deployment"}
     endpoints = {name: list_endpoints(each) for name, each in farm.pods.items()}
-    assert {name for name in endpoints if endpoints[name]} == ours | {"rabbitmq"}
+    assert {name for name in endpoints if endpoints[name]} == ours | {"rabbitmq", "seaweedfs"}
     for name in ours:
         for endpoint in endpoints[name]:
             series = scrape(farm.pods[name], endpoint)
@@ -139,6 +139,26 @@ def test_network_flows_match_the_network_policies(farm: Farm) -> None:
     assert reaches(worker, farm.pods["seaweedfs"], 8333)
     assert not reaches(worker, scheduler, 9100)
     assert not reaches(worker, farm.pods["worker-prepare"], 9100)
+
+
+def test_without_network_policies_no_pod_could_use_the_stores_internal_ports(farm: Farm) -> None:
+    store = farm.pods["seaweedfs"]
+    container = store.containers["seaweedfs"]
+    # proc_net_tcp(5): the second column is the local address, and the state 0A is "listening".
+    tables = "".join(path.read_text() for path in Path(f"/proc/{container.pid}/net").glob("tcp*"))
+    listeners = re.findall(r": (\w+):(\w+) \w+:0000 0A", tables)
+    open_ports = {int(port, 16) for host, port in listeners if not host.endswith("7F")}
+    assert open_ports == {8333, 9325, 18333}
+    # A server of gRPC begins with a frame SETTINGS, as the filer's shows, or answers a TLS hello.
+    connect = "import socket, ssl; peer = socket.create_connection(('127.0.0.1', {}), 3); "
+    plain = connect + "assert peer.recv(9)[3] == 4"
+    with_tls = connect + "ssl._create_unverified_context().wrap_socket(peer)"
+    for program, works in (
+        (plain.format(18888), True),
+        (plain.format(18333), False),
+        (with_tls.format(18333), False),
+    ):
+        assert (container.execute([sys.executable, "-c", program], 10002) == 0) == works, program
 
 
 def reaches(source: RunningPod, target: RunningPod, port: int) -> bool:

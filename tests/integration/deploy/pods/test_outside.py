@@ -64,4 +64,4 @@ def test_job_completes_on_ipv6_only_pods_with_an_arbitrary_user(tmp_path):
             for endpoint in list_endpoints(running):
                 assert scrape(running, endpoint), (name, endpoint["path"])
                 scraped.add(name)
-        assert scraped == PODS - {"seaweedfs"}
+        assert scraped == PODS

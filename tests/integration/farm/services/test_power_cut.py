@@ -10,14 +10,12 @@ import sys
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
 
-import boto3
 import pytest
-from botocore.config import Config
 from botocore.exceptions import BotoCoreError, ClientError
 
 from tests.support.disks import Disk, mount_new_disk
+from tests.support.seaweedfs import connect
 from tests.support.waiting import eventually, until
 from tinymlaas.farm.services import seaweedfs
 from tinymlaas.farm.services.seaweedfs import SeaweedFS
@@ -30,18 +28,6 @@ COMMAND = (sys.executable, "-m", "tinymlaas.system.durable_folder")
 # Without this capability, root too can set attributes only on its own files.
 AS_ORDINARY_USER = ("setpriv", "--bounding-set=-fowner", "--inh-caps=-fowner")
 RISK = "a power cut can lose jobs that were reported as done"
-
-
-def connect(server: SeaweedFS) -> Any:
-    variables = server.environment
-    return boto3.client(
-        "s3",
-        endpoint_url=server.endpoint,
-        aws_access_key_id=variables["AWS_ACCESS_KEY_ID"],
-        aws_secret_access_key=variables["AWS_SECRET_ACCESS_KEY"],
-        region_name=variables["AWS_DEFAULT_REGION"],
-        config=Config(retries={"total_max_attempts": 1}, proxies={}),
-    )
 
 
 def content_of(key: str) -> bytes:

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import os
 import queue
+import re
+import shutil
 import socket
 import stat
 import time
+import urllib.request
 from pathlib import Path
 
 import pika
 import pytest
+from prometheus_client.parser import text_string_to_metric_families
 
-from tests.support import processes
+from tests.support import processes, running
+from tests.support.seaweedfs import find_weed
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.contract.errors import Failure
@@ -40,7 +45,7 @@ def sockets(ports: tuple[int, ...]) -> list[Path]:
     """Those of the server with these ports, by kind: one that was killed with its owner may have
     left the socket of another kind at one of them.
     """
-    kinds = zip(("master", "volume", "filer", "admin", "s3"), ports, strict=True)
+    kinds = zip(("master", "volume", "filer", "metrics", "s3"), ports, strict=True)
     paths = [Path(f"/tmp/seaweedfs-{kind}-grpc-{port + COMPANION}.sock") for kind, port in kinds]
     return [path for path in paths if path.exists()]
 
@@ -97,6 +102,38 @@ def test_private_seaweedfs_leaves_nothing_behind(tmp_path: Path) -> None:
     assert not sockets(ports)
     assert processes_in(tmp_path) == []
     assert stat.S_IMODE((folder / "s3.json").stat().st_mode) == 0o600
+
+
+def test_seaweedfs_may_fill_its_disk_and_reports_its_room() -> None:
+    server = running.seaweedfs()
+    flags = processes.command_line(find_weed(server))
+    (volume_mib,) = re.findall(r"volumeSizeLimitMB=(\d+)", flags)
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(
+        server.metrics_url
+    ) as page:
+        values = {
+            (sample.name.removeprefix("SeaweedFS_volumeServer_"), sample.labels.get("type")): (
+                sample.value
+            )
+            for family in text_string_to_metric_families(page.read().decode())
+            for sample in family.samples
+        }
+    disk_bytes = shutil.disk_usage(server._folder).total
+    assert values["max_volumes", None] * (int(volume_mib) << 20) > disk_bytes
+    assert values["resource", "all"] == disk_bytes
+    assert 0 < values["resource", "free"] - values["resource", "avail"] <= disk_bytes / 10
+
+
+def test_seaweedfs_repairs_the_hidden_objects_in_an_earlier_releases_log(tmp_path: Path) -> None:
+    (tmp_path / "data").mkdir()
+    (tmp_path / "seaweedfs.log.1").write_text(  # a line of 4.48
+        "E0105 14:33:34.665504 filer.go:316 request_id:f1ed592d create parent directories of "
+        "/buckets/tinymlaas/jobs/a/j/result.json: mkdir /buckets/tinymlaas/jobs/a/j: persisting "
+        "/buckets/tinymlaas/jobs/a/j : write data/filerldb2/00/1.log: no space left on device\n"
+    )
+    seaweedfs._note_hidden_objects(tmp_path)
+    repairs = (tmp_path / "data" / "repairs").read_text()
+    assert repairs == "/buckets/tinymlaas/jobs/a/j/result.json\n"
 
 
 def test_seaweedfs_opens_a_folder_in_which_its_master_resumed(

@@ -4,6 +4,7 @@ import time
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import urlsplit
 
 import pytest
 
@@ -12,6 +13,7 @@ from tests.integration.observability.metrics.faster import FACTOR, write
 from tests.integration.observability.metrics.server import Prometheus, Series
 from tests.integration.observability.metrics.story import POLICY, Story
 from tests.support.farm import FarmProcess, RunningFarm, farm
+from tests.support.running import seaweedfs
 from tests.support.shipped_broker import ShippedBroker
 from tests.support.stub_compiler import install
 
@@ -76,10 +78,11 @@ def watched(tmp_path_factory: pytest.TempPathFactory, broker: ShippedBroker) -> 
 def await_scrapes(prometheus: Prometheus, targets: dict[str, list[str]]) -> None:
     """Wait until all are scraped, and what fired because they had not been is silent."""
     prometheus.await_ready(prometheus.check_ready, 60)
+    alerts = 'ALERTS{alertname!="TinymlaasStoreAlmostFull"}'  # that one is about this machine
     deadline = time.monotonic() + 120
     while True:
         up = sum(sum(each.values) for each in prometheus.now("up", time.time()))
-        if up == sum(map(len, targets.values())) and not prometheus.now("ALERTS", time.time()):
+        if up == sum(map(len, targets.values())) and not prometheus.now(alerts, time.time()):
             return
         assert time.monotonic() < deadline, prometheus.get("targets")
         time.sleep(0.2)
@@ -106,6 +109,7 @@ def list_targets(running: RunningFarm, broker: ShippedBroker) -> dict[str, list[
         "tinymlaas-scheduler": of(running.schedulers),
         "tinymlaas-worker": of(workers),
         "tinymlaas-devices": of(running.device_servers),
+        "tinymlaas-seaweedfs": [urlsplit(seaweedfs().metrics_url).netloc],
         "tinymlaas-rabbitmq": [broker.metrics_address],
         "tinymlaas-queues": [broker.metrics_address],
     }

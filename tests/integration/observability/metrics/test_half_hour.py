@@ -25,6 +25,7 @@ MAY_FIRE = {
     "TinymlaasCompilerFails",
     "TinymlaasFarmStalled",  # dead workers count for ten seconds, which here are five minutes
     "TinymlaasJobsBudgetBurnsSlowly",
+    "TinymlaasStoreAlmostFull",  # the disk of the machine that runs the test
 }
 
 

@@ -17,6 +17,7 @@ OTHERS = {
     "process_resident_memory_bytes": set[str](),
     "process_cpu_seconds_total": set[str](),
     "up": set[str](),
+    "SeaweedFS_volumeServer_resource": {"type"},
     # RabbitMQ's; test_stall_alert.py gets them from a real one.
     "rabbitmq_alarms_free_disk_space_watermark": set[str](),
     "rabbitmq_alarms_memory_used_watermark": set[str](),

@@ -1,0 +1,263 @@
+# shellcheck shell=sh
+# Runs SeaweedFS so that a full disk loses nothing: sh seaweedfs_keeper.sh WEED -dir=FOLDER [FLAG...]
+#
+# The flags are those of `weed server`, and override the ones below. If S3_BUCKET is set, that bucket
+# is created. This is a shell script because it also runs in SeaweedFS's image, which has no Python.
+#
+# - The server takes no new objects once only the *reserve* is free. Deleting and compacting go on.
+# - It looks at the disk only once a minute, and other programs never do. So the file `ballast`
+#   holds enough room to start and to compact, and is deleted when the disk is full.
+# - A shard of its LevelDB that has met a full disk refuses writes until it is opened again
+#   (syndtr/goleveldb#196). So the server is restarted after such an error, once there is room.
+# - It stores an object's name before the name of its folder, and confirms the write even if only
+#   the first succeeds (CreateEntry in weed/filer/filer.go). Such a *hidden object* can be read, but
+#   is in no listing. Its path is taken from the log, and its folder is created after the restart.
+# - If a volume ends with an unfinished write, the server opens it read-only and cannot delete from
+#   it. Such a volume is also taken from the log, and is made writable.
+
+set -u
+export LC_ALL=C
+
+readonly MAX_PAUSE_SECONDS=300
+readonly STABLE_SECONDS=900 # after so long without a write error, the pauses begin anew
+readonly START_SECONDS=3 # after which the server usually answers
+readonly POLL_SECONDS=5
+readonly BALLAST_FROM_MIB=8192 # with more free room, the server cannot fill it between two polls
+readonly MAX_ROOT_MIB=2048
+readonly READ_ONLY_SECONDS=80 # for which volumes may stay read-only after room has been made
+
+weed=$1
+shift
+master_port=9333
+volume_port=8080
+for flag; do
+  case $flag in
+    -dir=*) folder=${flag#*=} ;;
+    -master.port=*) master_port=${flag#*=} ;;
+    -volume.port=*) volume_port=${flag#*=} ;;
+  esac
+done
+ballast=$folder/ballast
+# Each line is the path of a hidden object, or the number of a volume to make writable. Zeros fill
+# the rest of the file, so that adding a line needs no free room.
+repairs=$folder/repairs
+
+say() { echo "keeper: $*" >&2; }
+min() { echo $(($1 < $2 ? $1 : $2)); }
+max() { echo $(($1 > $2 ? $1 : $2)); }
+free_mib() { echo $(($(stat -f -c '%a * %S' "$folder") / 1048576)); }
+is_running() { kill -0 "$server" 2>/dev/null; }
+# Without -debug, each call would leave a log file in /tmp.
+weed_shell() { "$weed" -logtostderr=true shell -debug "-master=127.0.0.1:$master_port" 2>&1; }
+
+# A signal ends `wait` at once, but is handled only after a plain `sleep`.
+rest() {
+  sleep "$1" 3>&- &
+  wait $! || kill $! 2>/dev/null
+}
+
+choose_sizes() {
+  disk_mib=$(($(stat -f -c '%b * %S' "$folder") / 1048576))
+  reserve_mib=$(max $((disk_mib / 100)) "$(min $((disk_mib / 10)) 1024)")
+  # Compacting a volume copies it, so it must fit into the reserve. Each one takes two descriptors.
+  volume_mib=$(min "$(max 64 $((disk_mib / 4096)))" 1024)
+  volume_mib=$(max 1 "$(min "$volume_mib" $((reserve_mib / 4)))")
+  ballast_mib=$((3 * volume_mib))
+}
+
+# In the build for large disks an entry has 17 bytes, so a full disk can cut the last one in two.
+# The server could then never write to that volume again. The entry's write was not confirmed.
+trim_indexes() {
+  "$weed" version 2>/dev/null | grep -q 8000GB || return 0
+  find "$folder" -maxdepth 1 -name '*.idx' -exec stat -c '%s %n' {} + | while read -r size path; do
+    [ $((size % 17)) = 0 ] || truncate -s $((size - size % 17)) "$path"
+  done
+}
+
+read_repairs() { tr -d '\000' <"$repairs" | sort -u; }
+clear_repairs() {
+  blocks=$(max 8 $((($(wc -c <"$repairs") + 65535) / 65536)))
+  dd if=/dev/zero of="$repairs" bs=65536 count="$blocks" conv=notrunc 2>/dev/null
+}
+
+# Copies the server's log, notes what needs repair, and reports write errors to the main process.
+watch_log() {
+  trap '' HUP INT TERM
+  exec 3<>"$repairs"
+  printf '%s\n' "$(read_repairs)" >&3
+  while IFS= read -r line; do
+    case $line in
+      *'create parent directories of /buckets/'*)
+        path=${line#*create parent directories of }
+        printf '%s\n' "${path%%: *}" >&3
+        ;;
+      *'volumeDataIntegrityChecking failed '*'.dat actual '*' bytes expected '*)
+        path=${line%.dat actual *}
+        printf '%s\n' "${path##*[_/]}" >&3
+        ;;
+    esac
+    case $line in
+      *': no space left on device'* | *': disk quota exceeded'*) kill -USR1 $$ ;;
+    esac
+    printf '%s\n' "$line" 2>/dev/null
+  done
+}
+
+# Tenants choose the names of objects, so only plain ones may reach `weed shell`. Its fs.mkdir
+# creates all missing folders of a path, and leaves an object of that name alone.
+repair() {
+  entries=$(read_repairs)
+  [ -n "$entries" ] || return 0
+  errors=$({
+    echo lock
+    printf '%s\n' "$entries" | sed -n -E \
+      -e 's|^(/buckets(/[A-Za-z0-9._+=@:-]+){2,})/[^/]+$|fs.mkdir \1|p' \
+      -e "s|^[0-9]+\$|volume.mark -writable -node=127.0.0.1:$volume_port -volumeId=&|p"
+    echo unlock
+  } | weed_shell | grep '^error' | grep -v -E 'is a file|volume [0-9]+ not found')
+  if [ -n "$errors" ]; then
+    say "cannot repair the store yet: $errors"
+  elif [ "$entries" = "$(read_repairs)" ]; then
+    clear_repairs
+    say "has repaired all that was in $repairs"
+  fi
+}
+
+create_bucket() {
+  echo 'fs.ls /buckets' | weed_shell | grep -qx "$S3_BUCKET" ||
+    echo "s3.bucket.create -name=$S3_BUCKET" | weed_shell | grep -q '^created bucket'
+}
+
+# By itself the server compacts no volume that is read-only, as all are within the reserve.
+compact_volumes() {
+  listing=$(echo volume.list | weed_shell | grep '^ *volume Id:')
+  volumes=$(echo "$listing" | sed -n 's/^ *volume Id:\([0-9]*\).*DeletedByteCount:[1-9].*/\1/p')
+  [ -n "$volumes" ] || return 0
+  # A volume's copy may need the ballast's room, but new objects must not get it.
+  if [ "$(free_mib)" -lt "$ballast_mib" ] && ! echo "$listing" | grep -q ReadOnly:false; then
+    rm -f "$ballast"
+  fi
+  volumes=$(echo "$volumes" | paste -sd, -)
+  echo "lock; volume.vacuum -garbageThreshold=0.000000001 -volumeId=$volumes; unlock" |
+    weed_shell | grep '^error' >&2
+}
+
+# Runs beside the server.
+maintain() {
+  trap exit TERM
+  if [ -n "${S3_BUCKET:-}" ]; then
+    until create_bucket; do rest 1; done
+  fi
+  rest $START_SECONDS
+  compact_until=0
+  while :; do
+    repair
+    if [ "$(free_mib)" -le "$reserve_mib" ]; then
+      compact_until=$(($(date +%s) + READ_ONLY_SECONDS))
+    fi
+    [ "$(date +%s)" -ge "$compact_until" ] || compact_volumes
+    add_ballast
+    rest $POLL_SECONDS
+  done
+}
+
+# Whenever the server takes objects on a disk that it could soon fill, there must be a ballast.
+add_ballast() {
+  spare_mib=$(($(free_mib) - reserve_mib))
+  if [ ! -e "$ballast" ] && [ $spare_mib -ge 0 ] && [ $spare_mib -lt $BALLAST_FROM_MIB ]; then
+    # Root also fills the blocks that ext4 keeps for it, but a compaction counts only the others.
+    root_mib=0
+    [ "$(id -u)" != 0 ] || root_mib=$(($(stat -f -c '(%f - %a) * %S' "$folder") / 1048576))
+    size_mib=$((ballast_mib + $(min $root_mib $MAX_ROOT_MIB)))
+    fallocate -l $((size_mib * 1048576)) "$ballast" 2>/dev/null || : >"$ballast"
+  fi
+}
+
+start_server() {
+  choose_sizes
+  [ "$(free_mib)" -ge "$ballast_mib" ] || rm -f "$ballast"
+  add_ballast
+  trim_indexes
+  [ -s "$repairs" ] || { touch "$repairs" && clear_repairs; }
+  has_write_error=false
+  started_at=$(date +%s)
+  pipe=$(mktemp -u)
+  mkfifo -m 600 "$pipe" || exit 1
+  watch_log <"$pipe" &
+  log_watcher=$!
+  exec 3>"$pipe"
+  rm "$pipe"
+  # A single master learns all from its volumes. One that resumes keeps the election timer of 1 ms
+  # that it starts with (seaweedfs pull request 8925): 4% of a processor, for ever.
+  # Without the variable, seven volumes are made at the first write.
+  WEED_MASTER_VOLUME_GROWTH_COPY_1=1 "$weed" -logtostderr=true server \
+    -ip=127.0.0.1 -ip.bind=127.0.0.1 \
+    -master.peers=none -master.resumeState=false -master.telemetry=false \
+    "-master.volumeSizeLimitMB=$volume_mib" \
+    -volume.max=1000000 "-volume.minFreeSpace=${reserve_mib}MiB" -volume.preStopSeconds=0 \
+    -s3 -s3.port.iceberg=0 -s3.allowDeleteBucketNotEmpty=false \
+    "$@" >&3 2>&3 3>&- &
+  server=$!
+  exec 3>&-
+  maintain &
+  maintainer=$!
+}
+
+# Returns once the server can be started again. Until then it goes on serving what it has.
+await_room() {
+  while is_running && ! $is_stopping && [ "$(free_mib)" -lt "$volume_mib" ]; do
+    if [ -s "$ballast" ]; then
+      # The server must not fill this room itself. Another program may, and then we wait on.
+      kill -STOP "$server"
+      rm -f "$ballast"
+      rest 1
+      [ "$(free_mib)" -lt "$volume_mib" ] || return 0
+      kill -CONT "$server"
+    fi
+    rest 1
+  done
+}
+
+stop_server() {
+  kill "$maintainer"
+  # After a write error, an orderly end would fill the room with the uploads that are under way.
+  if is_running && ! $has_write_error; then
+    sleep 1.2 # the filer passes deletions on every 1.123 s (weed/filer/filer_deletion.go)
+    # This closes the volumes at once. The filer then waits 15 s for its own S3 part to hang up.
+    kill -TERM "$server"
+    sleep 0.3
+  fi
+  kill -KILL "$server" 2>/dev/null
+  wait "$server" 2>/dev/null
+  status=$?
+  wait "$log_watcher"
+}
+
+server=
+is_stopping=false
+pause_seconds=0
+trap 'has_write_error=true' USR1
+trap 'kill -HUP "$server"' HUP # it then reads its users again
+trap 'is_stopping=true' INT TERM
+
+while :; do
+  start_server "$@"
+  while is_running && ! $is_stopping && ! $has_write_error; do rest 1; done
+
+  must_restart=$has_write_error
+  if $must_restart; then
+    [ $(($(date +%s) - started_at)) -lt $STABLE_SECONDS ] || pause_seconds=0
+    say "the disk was full; SeaweedFS restarts once there is room, in $pause_seconds s at the earliest"
+    restart_at=$(($(date +%s) + pause_seconds))
+    pause_seconds=$(min $((2 * pause_seconds + 2)) $MAX_PAUSE_SECONDS)
+    trap '' USR1
+    while is_running && ! $is_stopping && [ "$(date +%s)" -lt $restart_at ]; do rest 1; done
+    await_room
+    is_running || must_restart=false
+  fi
+
+  stop_server
+  if $is_stopping; then exit 0; fi
+  $must_restart || exit "$status"
+  trap 'has_write_error=true' USR1
+done
