@@ -56,7 +56,7 @@ from tinymlaas.devices.update import DeviceSideFailure, Failed, UntrustedImage, 
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics import DeviceMetrics
 from tinymlaas.storage.fleet_store import FleetStore, parse_number
-from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StoreFull
 
 _TURN_SECONDS = 0.25
 _LONG_TURN_SECONDS = 2.0
@@ -193,7 +193,8 @@ class DeviceService:
         self._id = "{} ({} port {})".format(socket.gethostname(), *addresses.secure)
         await self._wait_as_standby()
         before = await asyncio.to_thread(self._store.read_devices)
-        await asyncio.to_thread(self._store.compact_enrolment, time.time() - KEPT_SECONDS)
+        with contextlib.suppress(StoreFull):
+            await asyncio.to_thread(self._store.compact_enrolment, time.time() - KEPT_SECONDS)
         inbox = await asyncio.to_thread(self._store.read_inbox)
         await self._read_enrolment(inbox.enrolment)
         self.registry.latest_rollout = inbox.latest_rollout
@@ -211,9 +212,22 @@ class DeviceService:
         self.registry.restore(before.devices, plain)
         self.server.downloads.begin_restart_grace_period()
         self._unlisted |= self.registry.changed
-        await self._read_inbox_if_due()
-        await self._write_device_list(self._unlisted)
+        await self._claim_fleet()
         _log.info("devices can register", urls=urls)
+
+    async def _claim_fleet(self) -> None:
+        """Store that this server has the fleet. In a full store, wait until there is room."""
+        while True:
+            try:
+                await self._read_inbox_if_due()
+                await self._write_device_list(self._unlisted)
+                return
+            except StoreFull as error:
+                if str(error) != self.problem:
+                    _log.warning("the store is full; no update starts", reasons=error.reasons)
+                self.problem = str(error)
+                self.last_turn = time.monotonic()
+                await asyncio.sleep(_RETRY_SECONDS)
 
     async def _wait_as_standby(self) -> None:
         """Return once no other server keeps the list of devices up to date.

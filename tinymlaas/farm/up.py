@@ -73,6 +73,7 @@ METRICS_PREFIX = "TINYMLAAS_METRICS_"
 _POLL_SECONDS = 0.1
 _PATIENCE_SECONDS = 10.0  # between two reports of the processes that are not ready yet
 _DISK_WARNING_SECONDS = 3600.0
+_FULL_STORE = re.compile(r"the store is (probably )?full")
 _MAX_WORKERS = 64
 _DEFAULT_WORKERS = {PREPARE_POOL: 2}  # so that one is left for new models while one trains
 TOKEN_FILE = "status-token"  # noqa: S105 - a file's name
@@ -516,6 +517,9 @@ class _Farm:
                     if is_report_due:
                         self.say(f"{member.name}: {error}")
                         reported_at = time.monotonic()
+                        # It may wait for room, which the operator makes with the env files.
+                        if member in self.device_servers and _FULL_STORE.search(str(error)):
+                            waiting.remove(member)
             time.sleep(_POLL_SECONDS)
 
     def _drain(self, members: Sequence[FarmMember]) -> None:

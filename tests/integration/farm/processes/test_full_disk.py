@@ -13,7 +13,7 @@ import boto3
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from tests.integration.farm.processes.running_up import Up, farm_up
+from tests.integration.farm.processes.running_up import Up, farm_up, page
 from tests.support.disks import fill_disk, mount_new_disk
 from tests.support.project.project import ROOT
 
@@ -89,3 +89,5 @@ def test_a_farm_whose_store_is_full_starts_serves_modules_and_erases(tmp_path: P
             report = run(farm, "operator.env", "store", "erase", "--tenant", "former", "--yes")
             assert "compacted" in report
             submit(farm, "waiting", "--wait")
+            metrics_url = farm.env["TINYMLAAS_METRICS_DEVICES_A"]
+            farm.until(lambda: page(metrics_url.replace("/metrics", "/readyz"))[0] == 200)
