@@ -66,9 +66,9 @@ from datetime import datetime, timedelta
 from typing import TypedDict
 
 from tinymlaas.contract.requests.activations import Activations
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import ClassNames, FeatureKeys, ModelSource, Samples
 from tinymlaas.contract.requests.race import Race
-from tinymlaas.contract.requests.objective import Objective
 
 
 class Keywords(TypedDict, total=False):

@@ -106,7 +106,9 @@ class TrainModel(JobPhase):
             plan.order.prepared.min_accuracy if plan.unpacks and plan.order.prepared else None
         )
         shortfalls = list_shortfalls(trained.report, min_accuracy)
-        if min_accuracy is not None and not (trained.report.accuracy or trained.report.stream):
+        if trained.report.untested and shortfalls:
+            self.end_job(JobState.REJECTED, shortfalls)
+        elif min_accuracy is not None and not (trained.report.accuracy or trained.report.stream):
             reason = "these recordings give no classifier, so there is no --min-accuracy to meet"
             self.end_job(JobState.REJECTED, (reason,))
         elif shortfalls and plan.unpacks:

@@ -81,6 +81,8 @@ def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, .
 
     `least` is the minimum accuracy, from 0 to 1. For a stream, it applies to the events found.
     """
+    if report.untested:
+        return () if least is None else (Code.NO_ACCURACY_TO_MEET(),)
     reasons = list[str]()
     if not report.learnt:
         # The score of a classifier, of an anomaly detector, or of a regression.

@@ -30,7 +30,16 @@ _PASSED_TO_COMPILE = (
 @job_options(
     *("calibration", "data", "max_loss", "max_flash", "max_ram", "max_instructions"),
     *("objective", "shapes", "signature", "classes", "classes_encoding"),
-    *("meanings", "limits", "accept_loss", *READING, "clock", "flash_size", "ram_size"),
+    *(
+        "meanings",
+        "limits",
+        "accept_loss",
+        *READING,
+        "leave_out_classes",
+        "clock",
+        "flash_size",
+        "ram_size",
+    ),
     *("fastest", "max_time", "features", "stream", "time_axis", "state"),
 )
 def compress(

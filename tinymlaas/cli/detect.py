@@ -148,6 +148,7 @@ def detect(
             label_column=options.label_column,
             group_column=options.group_column,
             file_pattern=options.file_pattern,
+            average_channels=options.average_channels,
             index=options.index,
             output=output,
             model=model,

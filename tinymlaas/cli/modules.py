@@ -56,7 +56,7 @@ _NUMBERS = "Running the module again"
 _BOARD = "On a board"
 
 
-@job_options("meanings", *READING, "index")
+@job_options("meanings", *READING, "index", "leave_out_classes")
 def run(
     module: ModulePath,
     data: Annotated[
@@ -227,6 +227,7 @@ def run(
             meanings=options.checked(flag).meanings,
             **{name: options.checked(flag)[name] for name in READING},
             index=options.index,
+            leave_out_classes=options.leave_out_classes,
             progress=progress,
             on_board=probe_runner.make_sample_runner(progress) if probe_runner else on_board,
         )

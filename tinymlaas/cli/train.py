@@ -81,6 +81,14 @@ def train(
     regression: Annotated[
         str | None, typer.Option(metavar="COLUMN", help="Predict this column's values.")
     ] = None,
+    ignore_split: Annotated[
+        bool,
+        typer.Option("--ignore-split", help="Split the data anew, whatever it marks as its test."),
+    ] = False,
+    untested: Annotated[
+        bool,
+        typer.Option("--untested", help="State no accuracy, for data that allows no fair test."),
+    ] = False,
     effort: Annotated[float, typer.Option(metavar="N", help="Search N times as long.")] = 1.0,
     seed: Annotated[
         int, typer.Option(metavar="N", help="The random seed of the data split and the training.")
@@ -123,7 +131,7 @@ def train(
     from tinymlaas.client.compilation import open_farm_client
     from tinymlaas.client.training import prepare_training, train_anywhere
     from tinymlaas.reports.summary import notes_to_show
-    from tinymlaas.reports.training import list_training_tables
+    from tinymlaas.reports.training import ONE_CLASS, list_training_tables
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
 
@@ -139,6 +147,7 @@ def train(
         "background": ",".join(background) if background else None,
     }
     training_fields |= {"table": is_table, "regression": regression}
+    training_fields |= {"ignore_split": ignore_split, "untested": untested}
     job = prepare_training(
         data,
         board,
@@ -155,6 +164,7 @@ def train(
     systems = resolve_build_systems(export or (), device.core)
     if job.data_set is not None and not as_json:
         with redirect_stdout(sys.stderr):  # it is progress: the result still begins with its figure
+            output.facts([("task", ONE_CLASS)] if job.has_one_class else [])
             show_data_set(output, job.data_set)
             output.line("")
     output.notices(dict.fromkeys(data_notes))
@@ -209,7 +219,7 @@ def _show_files(
 
 
 def _draw(path: Path | None, report: TrainingReport | None, board: DeviceProfile) -> None:
-    if path is not None and report is not None:
+    if path is not None and report is not None and not report.untested:
         save_figure(path, lambda: _make_figure(report, board))
 
 

@@ -339,7 +339,8 @@ class CompiledModel:
 
             As with an estimator, `predict_proba` exists only if there are probabilities.
             """
-            if name == "predict_proba" and self.result.training and self.result.training.accuracy:
+            training = self.result.training if name == "predict_proba" else None
+            if training and training.is_window_classifier:
                 return partial(self.predict, output=0)
             if name == "predict_proba" and self._has_probabilities():
                 return partial(self.predict, output=_PROBABILITIES)

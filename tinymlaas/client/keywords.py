@@ -72,4 +72,6 @@ class Keywords(TypedDict, total=False):
     int8_weights: bool
     box_layout: Sequence[str] | str | None
     index: Samples | None
+    leave_out_classes: bool
+    average_channels: bool
     groups: Samples | None

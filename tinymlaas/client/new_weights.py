@@ -324,6 +324,8 @@ def _as_first_job(module: Archive, record: ModuleRecord, user_options: Options) 
         label_column=user_options.label_column or sensor.label,
         group_column=user_options.group_column or sensor.group,
         file_pattern=user_options.file_pattern,
+        leave_out_classes=user_options.leave_out_classes,
+        average_channels=user_options.average_channels or sensor.averages_channels,
         **quantiser_options,
     ).checked()
 

@@ -88,6 +88,7 @@ class TrainingJob:
         earlier: The module whose architecture is kept (``--for``), if any.
         has_predecessor: Whether `directory` has a module that the new one would replace.
         data_set: How the recordings were read.
+        has_one_class: Whether they give an anomaly detector, although no class is named as normal.
     """
 
     recordings: UserFile
@@ -98,6 +99,7 @@ class TrainingJob:
     earlier: CheckedModule | None
     has_predecessor: bool = False
     data_set: DataSetSummary | None = None
+    has_one_class: bool = False
 
 
 @python_interface
@@ -114,6 +116,8 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
     table: bool = False,
     regression: str | int | bool | None = None,
     index: Path | str | None = None,
+    ignore_split: bool = False,
+    untested: bool = False,
     effort: float = 1.0,
     seed: int = 0,
     for_module: CompiledModel | Path | str | None = None,
@@ -142,6 +146,8 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
         table: Each row is a sample, and not a reading of a signal.
         regression: The column whose values the model predicts; True for those of `y`.
         index: A CSV file that describes the takes; `inspect_data` writes one.
+        ignore_split: The data's own split into training and test does not count.
+        untested: No accuracy is stated, for data that allows no fair test.
         effort: Multiplies the work of the search.
         seed: Another one gives another split and model.
         for_module: A trained module whose architecture is kept. If it is updatable,
@@ -173,6 +179,7 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
     }
     training_fields |= {"stream": options.stream, "background": background}
     training_fields |= {"table": table, "regression": regression}
+    training_fields |= {"ignore_split": ignore_split, "untested": untested}
     options = replace(options, stream=None)
     problems = list[str]()
 
@@ -274,7 +281,7 @@ def prepare_training(
     data = read_for_training(source, options.groups, reading, training)
     if options.classes is not None:
         data = name_classes(data, classes_of(options.classes, options.classes_encoding))
-    problems = _check_split(data, goal, min_accuracy)
+    problems, is_detector = _check_split(data, goal, min_accuracy)
     if earlier_report is not None:
         check_same_order(data.axes, earlier_report.columns, "the data set", "the module")
         data = restore_counts(data, earlier_report)
@@ -312,6 +319,7 @@ def prepare_training(
         earlier_module,
         has_predecessor,
         summarise_recordings(data),
+        has_one_class=is_detector and training.normal is None,
     )
 
 
@@ -332,18 +340,23 @@ def _pack(data: DataSet, earlier: CheckedModule | None, *, accept_worse: bool) -
     return append_former_model(packed, FormerModel.of(earlier.archive, accept_worse))
 
 
-def _check_split(data: DataSet, goal: TrainingGoal, min_accuracy: float | None) -> tuple[str, ...]:
-    """Check that `data` can be split for training, before the job is sent; return any notes.
+def _check_split(
+    data: DataSet, goal: TrainingGoal, min_accuracy: float | None
+) -> tuple[tuple[str, ...], bool]:
+    """Check that `data` can be split for training, before the job is sent.
 
-    A `min_accuracy` is refused for a regression or an anomaly detector.
+    Returns any notes, and whether it gives an anomaly detector. A `min_accuracy` is refused for
+    that, for a regression and for an untested model.
     """
     from tinymlaas.training.data_checks import split_recordings
     from tinymlaas.training.sandboxed import make_request
     from tinymlaas.training.streams.recordings import split_for_stream
 
+    if goal.asked.untested and min_accuracy is not None:
+        raise UsageError(Code.NO_ACCURACY_TO_MEET())
     request = make_request(data, goal)
     if request.stream:
-        return split_for_stream(request).notes
+        return split_for_stream(request).notes, False
     try:
         parts = split_recordings(request)
     except UsageError as error:
@@ -354,7 +367,7 @@ def _check_split(data: DataSet, goal: TrainingGoal, min_accuracy: float | None) 
         raise UsageError("a regression has no --min-accuracy to meet: leave it out")
     if parts.is_detector and min_accuracy is not None:
         raise UsageError("these recordings give an anomaly detector, which has no --min-accuracy")
-    return parts.notes
+    return parts.notes, parts.is_detector
 
 
 def _follow_module(
@@ -386,6 +399,7 @@ def _follow_module(
     training_fields = training_fields | _follow_stream(report, path, training_fields)
     for name in ("stream", "time_axis", "detector"):  # the training sets these
         module_options.pop(name, None)
+    module_options.pop("leave_out_classes", None)  # it was allowed for other recordings
     # Keep the room reserved for weights; by default it would follow the size of the new model.
     if record.updatable is not None:
         module_options["capacity"] = read_capacity(module.archive)
@@ -560,6 +574,8 @@ def _warn_of_comparison(report: TrainingReport) -> list[str]:
     if report.comparison is not None:
         message = report.comparison.to_message()
         return [message] if level_of(message) is Level.WARNS else []
+    if report.untested:
+        return [Code.NOT_COMPARED(why="it is untested")]
     if report.trained_on:
         return [Code.NOT_COMPARED(why="no held-out recording is new to it")]
     return [Code.NOT_COMPARED(why="the farm is of an earlier version")]

@@ -95,6 +95,8 @@ class SourceModel:
         name: str,
         features: GivenFeatures | None = None,
         sensor: Sensor | None = None,
+        *,
+        is_test: bool = False,
     ) -> LoadResult:
         """Return all samples of `file` in real numbers; a sensor's samples become `features`.
 
@@ -108,6 +110,7 @@ class SourceModel:
             self.model.boundary.classes,
             sensor=sensor,
             columns=self.model.boundary.columns,
+            is_test=is_test,
         )
         samples = load_as_features(ExcerptReader(_as_excerpt(file)), name, tensors, features, None)
         return replace(samples, inputs=list(map(real_values, samples.inputs, boundary.inputs)))
@@ -121,6 +124,7 @@ class SourceModel:
         run: Run | None = None,
         *,
         keep_raw: bool = False,
+        is_test: bool = False,
     ) -> CollectedInputs:
         """Return the inputs that the network sees when the recording `file` is fed to its `module`.
 
@@ -137,6 +141,7 @@ class SourceModel:
             run=run or self.run,
             sensor=sensor,
             keep_raw=keep_raw,
+            is_test=is_test,
         )
 
     def run(self, inputs: Sequence[Array]) -> Sequence[Array]:

@@ -131,7 +131,11 @@ class _ModelAndSamples:
         if request.module is None:
             read = partial(source_model.load_samples, sensor=request.sensor)
             calibration_samples = read(request.calibration, name)
-            data = None if request.data is None else read(request.data, request.data_name)
+            data = (
+                None
+                if request.data is None
+                else read(request.data, request.data_name, is_test=True)
+            )
             check_same_order(
                 data.columns if data else (), calibration_samples.columns, request.data_name, name
             )
@@ -323,7 +327,9 @@ def _replay_sample_files(
             advice = "the loss is measured with the module, so --data must hold the module's inputs"
             raise UsageError(*error.reasons, advice) from None
         return replay.loaded, None, replay, replay.raw
-    replay = source_model.replay(request.data, request.data_name, module, request.sensor)
+    replay = source_model.replay(
+        request.data, request.data_name, module, request.sensor, is_test=True
+    )
     try:
         calibration_replay = source_model.replay(
             request.calibration, request.calibration_name, module, request.sensor, keep_raw=True

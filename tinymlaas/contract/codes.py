@@ -452,6 +452,18 @@ class Code(Enum):
     )
     SAMPLES_CUT = "{source}: only {which} {samples:,} samples were read; an array is read whole"
     COLUMNS_NOT_READ = "these columns were not read: {columns}"
+    UNKNOWN_CLASSES = _Stops(
+        "the model has no class {labels}; its classes are {classes}. Correct the labels, or add "
+        "--leave-out-classes for a figure without them"
+    )
+    CLASS_WITHOUT_FILES = _Stops(
+        "there is no usable recording or sample of {classes}, but only of {others}: add some, or "
+        "add --leave-out-classes to go on without"
+    )
+    MANY_CHANNELS = _Stops(
+        "has {channels:,} channels: if they are microphones, add --average-channels; if they are "
+        "a sensor's axes, save them as the columns of a CSV or NumPy file"
+    )
     # Notes on training
     MODULE_HOLDS_DATA = _Warns(
         "the module's record holds some of its training data, such as rows, curves and the names "
@@ -512,16 +524,19 @@ class Code(Enum):
         "{count:,} takes, such as {file}, are near copies of takes in the test split, and were "
         "left out of training"
     )
-    NEAR_COPIES_ON_BOTH_SIDES = _Warns(
-        "most takes of {classes}, such as {file}, are near copies that cannot be kept out of the "
-        "test: the figures may be far too good; give only the original takes"
+    NEAR_COPIES_ON_BOTH_SIDES = _Stops(
+        "most takes of {classes}, such as {file}, are near copies of one take, so no test can be "
+        "kept free of them: record more takes, or add --untested for a module without an accuracy"
+    )
+    NO_ACCURACY_TO_MEET = _Stops(
+        "with --untested there is no accuracy, so --min-accuracy cannot be met: leave one out"
     )
     TEST_COPIES_LEFT_OUT = (
         "the test split shares readings with {files}: these readings were left out of training"
     )
-    TEST_OVERLAPS_TRAINING = _Warns(
-        "the test split shares readings with most of the training data, as in {files}: split by "
-        "whole recordings, before you cut or copy them"
+    TEST_OVERLAPS_TRAINING = _Stops(
+        "the test split repeats the training data{example}, so its figures would mislead: split by "
+        "whole recordings before you cut or copy them, or add --ignore-split to have that done"
     )
     CLOCK_IS_INPUT = _Warns(
         "a clock or counter is an input: {columns}. A device will have other values there: name "
@@ -588,8 +603,8 @@ class Code(Enum):
         "--rate they are chosen by their duration"
     )
     RATE_ASSUMED = (
-        "the recordings state no rate, so the features assume {rate:g} Hz; give the module "
-        "readings at the rate of the recordings"
+        "the recordings state no rate, so the features have a nominal {rate:g} Hz and no log is "
+        "resampled to that; give the module readings at the rate of the recordings"
     )
     # Reasons
     REQUEST_EXPIRED = _Stops(

@@ -19,6 +19,7 @@ from tinymlaas.contract.models.evaluation import (
     OutputMeaning,
     TaskName,
 )
+from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.evaluate.tasks import TASKS
 
 _LISTED = 5  # the most names in one list
@@ -248,6 +249,8 @@ def footnotes(evaluation: Evaluation) -> Iterator[str]:
     """Yield the footnotes for the table of a model's quality metrics."""
     if not evaluation.labelled and any(metric.loss for metric in evaluation.all_metrics):
         yield "Without labels, the original's answers count as right."
+    if evaluation.left_out:
+        yield f"Measured on {evaluation.samples:,} samples{format_left_out(evaluation.left_out)}."
     if evaluation.omitted:
         yield f"{evaluation.omitted:,} figures of better classes or values are left out."
 

@@ -47,6 +47,7 @@ def write_features(
     file_pattern: str | None = None,
     progress: Progress | None = None,
     index: str | PathLike[str] | None = None,
+    average_channels: bool = False,
 ) -> WrittenFeatures:
     """Write the features of all recordings in `folder` to `output`, whole or not at all.
 
@@ -64,7 +65,9 @@ def write_features(
     definition = feature_settings.definition
     target = Path(output)
     column_options = Options(columns=columns, label_column=label_column, group_column=group_column)
-    options = to_read_options(replace(column_options, file_pattern=file_pattern))
+    options = to_read_options(
+        replace(column_options, file_pattern=file_pattern, average_channels=average_channels)
+    )
     options = replace(
         options, rate=definition.sample_rate, axes=definition.axes, index=load_index(index)
     )

@@ -95,6 +95,8 @@ def to_read_options(options: Options, axes: int | str | None = None) -> ReadOpti
         file_pattern=checked.file_pattern,
         rate=checked["rate"],
         axes=count or None,
+        leaves_out_classes=checked.leave_out_classes,
+        averages_channels=checked.average_channels,
     )
 
 
@@ -145,6 +147,7 @@ def inspect_data(
     classes: Sequence[str] | str | Path | None = None,
     classes_encoding: str | None = None,
     index: str | PathLike[str] | None = None,
+    average_channels: bool = False,
 ) -> DataSetSummary:
     """Read a folder, ZIP file or single file of samples, and return what was found in it.
 
@@ -156,6 +159,7 @@ def inspect_data(
         UsageError: it cannot be read, or could be read in several ways.
     """
     from tinymlaas.inputs.class_files import classes_of
+    from tinymlaas.samples.readers.folders.omissions import refuse_empty_classes
     from tinymlaas.samples.readers.training_sets.copies import remove_copies
     from tinymlaas.samples.readers.training_sets.file_listing import HasPictures
     from tinymlaas.samples.readers.training_sets.given_recordings import name_classes
@@ -169,6 +173,7 @@ def inspect_data(
         group_column=group_column,
         file_pattern=file_pattern,
         rate=rate,
+        average_channels=average_channels,
     )
     column = None if regression is None else str(regression)
     options = replace(to_read_options(job_options, axes), table=table, regression=column)
@@ -192,6 +197,9 @@ def inspect_data(
         _save_index(new_index, write_index(data_set))
     if classes is not None:
         data_set = name_classes(data_set, classes_of(classes, classes_encoding))
+    if empty_classes := data_set.left_out.classes:
+        refusal = refuse_empty_classes(empty_classes, set(data_set.classes) - {*empty_classes})
+        data_set = replace(data_set, notes=(*refusal.reasons, *data_set.notes))
     return summarise_recordings(data_set)
 
 
@@ -219,7 +227,7 @@ def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
                 notes.append(
                     f"the pictures have {'masks' if folder.annotations.masks else 'boxes'}"
                 )
-            if skipped_count := folder.left_out[1]:
+            if skipped_count := folder.skipped[1]:
                 notes.append(f"left out {skipped_count:,} pictures that are neither PNG nor JPEG")
     classes = tuple(sorted({share.label for share in shares} - {""}))
     return DataSetSummary(

@@ -64,10 +64,11 @@ def find_readings(summary: ModelSummary, model: bytes, sensor: Sensor | None) ->
     if layout is None:
         return None
     if trained is not None and trained.axes == layout.axes:
-        # For recordings without a rate, the features have only an assumed one.
-        rate = trained.rate and (layout.rate or trained.rate)
         means = trained.means if len(trained.means) == layout.axes else ()
-        layout = layout.model_copy(update={"names": trained.names, "rate": rate, "means": means})
+        # The features' rate may only have been assumed, if the first training's data stated none.
+        layout = layout.model_copy(
+            update={"names": trained.names, "rate": trained.rate, "means": means}
+        )
     are_headings = len(columns) == layout.axes and not any(map(str.isdecimal, columns))
     names = layout.names or (columns if are_headings else ())
     return layout.model_copy(update={"names": names, "rate": sensor.rate or layout.rate})

@@ -20,6 +20,7 @@ from tinymlaas.contract.models.evaluation import (
     OutputMeaning,
     TaskName,
 )
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate import limits, text
@@ -72,6 +73,7 @@ class Evaluator:
     meanings: tuple[OutputMeaning, ...]
     criteria: Criteria
     playback: Playback | None = None
+    left_out: LeftOut | None = None
 
     @staticmethod
     def from_float_model(
@@ -140,7 +142,9 @@ class Evaluator:
         )
         meanings = infer_meanings(original, context)
         context = with_estimated_overlap(context, samples)
-        return Evaluator(samples, rows, original, context, meanings, criteria)
+        return Evaluator(
+            samples, rows, original, context, meanings, criteria, left_out=dataset.left_out or None
+        )
 
     def play(self, run: Run) -> list[list[Array]]:
         """Return the outputs of a model on `samples`, with its own state fed back if it has any."""
@@ -157,7 +161,9 @@ class Evaluator:
         evaluation = evaluate(
             self.original, arrays, self.context, self.criteria.limits, self.meanings
         )
-        return evaluation.model_copy(update={"with_state": self.playback is not None})
+        return evaluation.model_copy(
+            update={"with_state": self.playback is not None, "left_out": self.left_out}
+        )
 
     def with_threshold_of(self, calibration: Evaluator) -> Evaluator:
         """Return this evaluator with the anomaly threshold that the `calibration` samples set."""
@@ -204,7 +210,7 @@ def load_data(
     """
     size = max(sum(spec.nbytes for spec in boundary.inputs), 1)
     max_samples = max(min(MAX_SAMPLES, MAX_OUT_BYTES // size), 1)
-    tensors = _model_tensors(boundary, sensor)
+    tensors = replace(_model_tensors(boundary, sensor), is_test=True)
     return load_as_features(ExcerptReader(file), name, tensors, features, max_samples).to_samples()
 
 

@@ -129,6 +129,7 @@ def check_samples(
                 classes,
                 sensor=model_input.sensor,
                 columns=boundary.columns,
+                is_test=True,
             )
             samples = load(file, name, tensors)
             if need_labels:

@@ -24,6 +24,7 @@ from tinymlaas.contract.compiler_names import (
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.models.evaluation import Evaluation
+from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.module.compressed_modules import loss_text
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.module.coverage import Coverage
@@ -277,11 +278,12 @@ def _accuracy_rows(result: CompileResult, winner: CandidateReport) -> Iterator[t
     """Yield the accuracy, and what compressing or quantising has cost or why it was not chosen."""
     if result.training is not None:  # its figures begin the summary
         return
+    left_out = format_left_out(winner.evaluation.left_out if winner.evaluation else None)
     if winner.accuracy is not None:
-        yield "accuracy", f"{winner.accuracy:.2%} of the labelled samples"
+        yield "accuracy", f"{winner.accuracy:.2%} of the labelled samples{left_out}"
     elif labelled := _labelled_evaluations(result, winner):
         if figures := describe_main_figures(labelled[0]):
-            yield "accuracy", figures
+            yield "accuracy", figures + left_out
     elif winner.checked:
         yield "accuracy", "not measured: add --data FILE with labelled samples"
     elif report_text.calls_users_cmsis_nn(winner):

@@ -9,6 +9,7 @@ from typing import Any
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
+from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.results.report import NOT_APPLICABLE, name_of
 from tinymlaas.reports import report_text
 from tinymlaas.system.template_cache import TemplateCache
@@ -65,6 +66,7 @@ class Templates:
             "digits": report_text.format_3_digits,
             "duration": report_text.format_duration,
             "iso": format_iso_time,
+            "left_out": format_left_out,
             "name": name_of,
             "number": report_text.number,
             "reference": report_text.describe_reference,

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.models.evaluation import Interval
+from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.module.training_report import (
     StreamReport,
     TrainingCandidate,
@@ -48,6 +49,8 @@ _CLEARER_DOUBTS = {
     ),
     r"since none were named$": "since the recordings are not labelled with these",
 }
+ONE_CLASS = "anomaly detection, since the recordings for training have only one class"
+UNTESTED = "not measured, as --untested asks: nothing shows that the model works"
 _NO_BACKGROUND = (
     "the model names one of its classes even when nothing happens; to detect events in a live "
     "signal, use --stream"
@@ -68,12 +71,16 @@ def _reword_doubt(doubt: str) -> str:
 
 def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     """Yield a label and a text for each line on a training, beginning with its verdict."""
+    if report.is_anomaly_detector and report.normal is None:
+        yield "task", ONE_CLASS
     figures = list(_list_stream_figures(report.stream) if report.stream else _list_figures(report))
-    yield from figures[:1]
-    has_windows = not (report.stream or report.is_table or report.mae)
-    is_classifier = has_windows and report.false_alarms is None
+    label, first_figure = ("accuracy", UNTESTED) if report.untested else figures[0]
+    yield label, first_figure + format_left_out(report.left_out)
+    has_windows = not (report.stream or report.is_table or report.is_regression)
+    is_classifier = has_windows and not report.is_anomaly_detector
     lacks_background = is_classifier and not any(map(is_background_name, report.classes))
-    yield "tested on", _describe_test(report)
+    if not report.untested:
+        yield "tested on", _describe_test(report)
     if (comparison := report.comparison) is not None:
         doubt = "; the former module may have been trained on these" * comparison.may_favour_former
         yield (
@@ -147,6 +154,8 @@ def _describe_test(report: TrainingReport) -> str:
     else:
         tested += ", kept out of training"
         tested += " (the latest of each class)" if report.by_time else ""
+    if report.ignored_split:
+        tested += "; your own split was ignored"
     if report.folds or report.retrained:
         tested += "; the final model was then trained on all data"
     return tested
@@ -177,6 +186,8 @@ def _list_figures(report: TrainingReport) -> Iterator[tuple[str, str]]:
 
 
 def _list_stream_figures(stream: StreamReport) -> Iterator[tuple[str, str]]:
+    if stream.found is None:
+        return
     found_count = sum(counts.found for counts in stream.classes)
     events = _format_count(sum(counts.events for counts in stream.classes), "event")
     yield "found", f"{found_count:,} of {events}: {_describe(stream.found)}"
@@ -218,6 +229,8 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
     The second is the confusion matrix, or a stream's events and false alarms. The `board`'s clock
     converts cycles to milliseconds. Empty tables are left out.
     """
+    if report.untested:
+        return []
     hertz = board.clock_hz if board else None
     # Only a regression has a mean absolute error, and only an anomaly detector has false alarms.
     score = "R²" if report.mae else "AUC" if report.false_alarms else "balanced"

@@ -242,6 +242,7 @@ class BatchRunner:
             starts=tuple(starts),
             ends=ends or None,
             truth=classes.truth or join_truths([outcome.loaded.truth for outcome in outcomes]),
+            left_out=classes.left_out,
         )
         if folder.groups is not None:
             groups = number_groups(folder.groups)

@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.contract.text import path_text
 from tinymlaas.samples.readers import LoadResult, ModelTensors, encode_npz, load
 from tinymlaas.samples.readers.folder_samples import AT_ONCE
 from tinymlaas.samples.readers.folders.sample_folders import (
@@ -19,7 +20,8 @@ from tinymlaas.samples.readers.folders.sample_folders import (
     WavEntry,
 )
 from tinymlaas.samples.readers.formats.clips import RATE, CutSettings, check_one_rate
-from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS
+from tinymlaas.samples.readers.formats.wav import check_channels
+from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, OMISSIONS
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 _SAMPLE_BYTES_AT_ONCE = 2 * AT_ONCE
@@ -31,6 +33,8 @@ def split_sounds(folder: Folder, tensors: ModelTensors, cut: CutSettings) -> Ite
 
     Unless the module is a stream, only the beginning of each file is read.
     """
+    widest = max(folder.files, key=lambda file: file.channels)
+    check_channels(path_text(widest.path), widest.channels, may_average=tensors.averages_channels)
     rate = tensors.audio_rate(cut)
     window = cut.window
     if rate is None:
@@ -87,7 +91,8 @@ def load_class_labels(folder: Folder | PictureFolder, tensors: ModelTensors) -> 
     rate = folder.files[0].rate if isinstance(folder, Folder) else 1
     rate = round(tensors.front_end.features.sample_rate) if tensors.front_end else rate
     silence = np.zeros((len(folder.labels), 1), np.int16)
-    file = Excerpt.whole(encode_npz({ANONYMOUS: silence, RATE: rate, LABELS: folder.labels}))
+    arrays = {ANONYMOUS: silence, RATE: rate, LABELS: folder.labels}
+    file = Excerpt.whole(encode_npz(arrays | {OMISSIONS: folder.left_out.model_dump_json()}))
     stand_in_input = TensorSpec(name=ANONYMOUS, shape=(1,), dtype=DType.INT16)
     tensors = replace(tensors, inputs=[stand_in_input], quantised=None)
     loaded = load(ExcerptReader(file), folder.path.resolve().name, tensors)

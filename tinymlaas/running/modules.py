@@ -457,6 +457,8 @@ def run_samples(
     max_iou: float | None = None,
     max_boxes: int | None = None,
     index: Path | str | None = None,
+    leave_out_classes: bool = False,
+    average_channels: bool = False,
 ) -> RunReport:
     """Run the module at `path`, once its signature is verified, on the samples `data`.
 
@@ -467,7 +469,8 @@ def run_samples(
     A stream takes a recording, in which a
     `detector` finds hits. `columns` are those of a table that the model takes, by heading or by
     number from 1; the default is what the module was compiled with, or else found by the headings.
-    `label_column`, `group_column`, `file_pattern` and `index` are as for `compile`.
+    `label_column`, `group_column`, `file_pattern`, `index`, `leave_out_classes` and
+    `average_channels` are as for `compile`.
     A folder of WAV files or pictures is run piece by piece, which `progress` is told.
 
     The result has an evaluation if the samples have labels. With the file of the `original` model,
@@ -489,13 +492,21 @@ def run_samples(
     checked = verify(Path(path), key)
     archive = checked.archive
     prepare_to_run(on_board=on_board is not None, with_original=original is not None)
-    # A foreign label is one that is no class of the model. Such samples are run, but not judged.
-    tensors = replace(archive_run.get_io_tensors(archive, quantised=quantised), keeps_foreign=True)
+    # A foreign label is one that is no class of the model. If the user leaves such samples out,
+    # they are run, but not judged.
+    tensors = replace(
+        archive_run.get_io_tensors(archive, quantised=quantised),
+        is_test=True,
+        leaves_out_classes=leave_out_classes,
+        keeps_foreign=True,
+    )
     record = read_record(archive, Path(path))
     box_limits = BoxLimits.of(min_score, max_iou, max_boxes)
     decoder = find_decoder(archive) if box_limits == BoxLimits() else require_decoder(archive)
     reading = Options(columns=columns, label_column=label_column, group_column=group_column)
-    reading = replace(reading, file_pattern=file_pattern).checked()
+    reading = replace(
+        reading, file_pattern=file_pattern, average_channels=average_channels
+    ).checked()
     tensors = tensors.with_columns(reading["columns"], record.known_headings).with_sensor(
         Sensor.of(reading)
     )

@@ -86,9 +86,8 @@ def predict_recordings(
 
 def to_answers(outputs: Array, training: TrainingReport) -> Array:
     """Return the label, or a regression's value, for each of a trained module's `outputs`."""
-    # Only a regression has `mae`, its mean absolute error.
-    rows = outputs.reshape(-1, outputs.shape[-1] if training.mae is None else 1)
-    if training.mae is not None:
+    rows = outputs.reshape(-1, 1 if training.is_regression else outputs.shape[-1])
+    if training.is_regression:
         return rows[:, 0]
     class_indices = rows[:, 0] >= _DETECTOR_THRESHOLD if rows.shape[1] == 1 else rows.argmax(axis=1)
     return np.asarray(_to_labels(training.classes)[class_indices.astype(int)])

@@ -11,6 +11,7 @@ from collections.abc import Hashable, Sequence
 from dataclasses import replace
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.samples.readers.training_sets.near_copies import find_copy_families
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
@@ -26,30 +27,34 @@ def mark_near_copies(takes: Sequence[Recording], other_takes: Sequence[Recording
 
 
 def drop_copies_of_test(
-    training: list[Recording], test: Sequence[Recording], classes: Sequence[str], notes: list[str]
+    training: list[Recording], test: Sequence[Recording], notes: list[str]
 ) -> list[Recording]:
     """Return `training` without the near copies of the user's `test`. Appends to `notes`.
 
-    All stay if that would cost a class half of its takes.
+    Raises:
+        UsageError: that would cost a class over half of its takes.
     """
     is_copy = mark_near_copies(training, test)
     copies = [take for take, is_marked in zip(training, is_copy, strict=True) if is_marked]
     sizes = Counter(map(class_of, training))
     losses = Counter(map(class_of, copies))
     if any(2 * loss > sizes[label] for label, loss in losses.items()):
-        notes.append(_warn_of_copies(copies, classes))
-        return training
+        example = f", with near copies such as {copies[0].file}"
+        raise UsageError(Code.TEST_OVERLAPS_TRAINING(example=example))
     if copies:
         notes.append(Code.NEAR_COPIES_LEFT_OUT(count=len(copies), file=copies[0].file))
     return [take for take, is_marked in zip(training, is_copy, strict=True) if not is_marked]
 
 
 def group_near_copies(
-    takes: list[Recording], classes: Sequence[str], notes: list[str]
+    takes: list[Recording], classes: Sequence[str], notes: list[str], *, may_leak: bool
 ) -> list[Recording]:
     """Put each near copy into the group of its family's first take. Appends to `notes`.
 
     A *family* is a take with its near copies. One that makes up most of a class stays as it is.
+
+    Raises:
+        UsageError: there is such a family, and the test would have a part of it; unless `may_leak`.
     """
     families = find_copy_families([take.readings for take in takes])
     large_families = _find_majorities(takes, families)
@@ -57,8 +62,10 @@ def group_near_copies(
     strays = [
         index for index, take in enumerate(takes) if take.group != takes[families[index]].group
     ]
-    if inseparable := [takes[index] for index in strays if families[index] in large_families]:
-        notes.append(_warn_of_copies(inseparable, classes))
+    inseparable = [takes[index] for index in strays if families[index] in large_families]
+    if inseparable and not may_leak:
+        names = name_list([classes[label] for label in sorted({*map(class_of, inseparable)})])
+        raise UsageError(Code.NEAR_COPIES_ON_BOTH_SIDES(classes=names, file=inseparable[0].file))
     if not (moved := [index for index in strays if families[index] not in large_families]):
         return takes
     old_groups = [take.group for take in takes]
@@ -86,8 +93,3 @@ def _find_majorities(takes: Sequence[Recording], owners: Sequence[Hashable]) -> 
     return {
         owner for (owner, label), count in counts.items() if count > _MAJORITY_SHARE * sizes[label]
     }
-
-
-def _warn_of_copies(copies: Sequence[Recording], classes: Sequence[str]) -> str:
-    names = name_list([classes[label] for label in sorted({*map(class_of, copies)})])
-    return Code.NEAR_COPIES_ON_BOTH_SIDES(classes=names, file=copies[0].file)

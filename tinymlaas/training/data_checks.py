@@ -25,8 +25,10 @@ from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.runs import count_overlapping_windows, find_correlated_runs
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.training_sets.copies import MIN_DISTINCT_SHARE, list_copied_test_rows
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import (
+    MIN_READINGS,
     UNLABELLED,
     DataSet,
     class_of,
@@ -38,7 +40,6 @@ from tinymlaas.training.folds import make_folds
 from tinymlaas.training.levels import describe_telling_levels
 from tinymlaas.training.request import TrainingRequest
 
-MIN_READINGS = 4
 MAX_AXES = 64
 MAX_CLASSES = 256
 _NORMAL = 0  # the class that an anomaly detector learns
@@ -54,8 +55,6 @@ _MAX_PIECE_SHARE = 0.8  # of a class's readings; a longer recording is cut
 _MANY_GROUPS = 40
 _MANY_ROWS = 1000
 _MIN_DISTINCT_ROWS = 100  # with fewer, rows are equal by chance
-# Equal rows of a table count as copies only if at least this share of its rows is distinct.
-_MIN_DISTINCT_SHARE = 0.9
 _TABLE_PIECES = 16  # as `_PIECES`, for a table whose neighbouring rows are alike
 _TEST_FOLDS = 4
 # When the test's groups are drawn, each class's recordings are repeated to about this many.
@@ -121,11 +120,12 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
     that makes the test misleading.
 
     Raises:
-        UsageError: nothing can be learnt from the recordings.
+        UsageError: nothing can be learnt from the recordings, or the test is known to leak.
     """
     data = request.data
     notes = list[str]()
     _check_task(request)
+    _check_user_test(data)
     user_split = _clean_recordings(request, notes)
     has_groups = has_groups and has_named_groups(replace(data, recordings=user_split.training))
     # The rows of a table, and a regression's files, are often sorted by their values.
@@ -135,16 +135,18 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
     pooled = list[Recording]()
     if user_split.test:
         test = user_split.test
-        training = drop_copies_of_test(user_split.training, test, user_split.classes, notes)
+        training = drop_copies_of_test(user_split.training, test, notes)
         notes += _describe_shared_groups(training, test)
         # This only serves the choice among models, so it needs no note.
         training = group_near_copies(
-            _divide_single_groups(training, data)[0], user_split.classes, []
+            _divide_single_groups(training, data)[0], user_split.classes, [], may_leak=True
         )
     else:
         regrouped, correlated_classes = _divide_single_groups(user_split.training, data)
         notes += _describe_correlated_classes(correlated_classes, user_split.classes, regrouped)
-        regrouped = group_near_copies(regrouped, user_split.classes, notes)
+        regrouped = group_near_copies(
+            regrouped, user_split.classes, notes, may_leak=request.may_leak
+        )
         training, test = _hold_out(regrouped, request.seed, by_time=by_time)
         if request.stream or _has_few_groups(regrouped, data):
             pooled = regrouped
@@ -266,6 +268,21 @@ def _check_task(request: TrainingRequest) -> None:
             raise UsageError("the values to predict are all the same: check --regression's column")
 
 
+def _check_user_test(data: DataSet) -> None:
+    """Refuse a test split that repeats so much of the training data that this cannot spare it."""
+    if data.test_overlap == "kept":
+        notes = filter(Code.TEST_OVERLAPS_TRAINING.matches, data.notes)  # a worker has none
+        raise UsageError(next(notes, Code.TEST_OVERLAPS_TRAINING(example="")))
+    if not (copies := list_copied_test_rows(data)):
+        return
+    training = [row for row in data.recordings if not is_for_testing(row.split)]
+    # A large table loses the copied rows from its training. A small one keeps them, since a few may
+    # be equal by chance.
+    limit = len(training) if _are_repeats_rare(training) else len(data.recordings) - len(training)
+    if 2 * len(copies) > limit:
+        raise UsageError(Code.TEST_OVERLAPS_TRAINING(example=f", as in {copies[0].file}"))
+
+
 def split_into_folds(
     parts: TrainTestSplit, seed: int
 ) -> tuple[TrainTestSplit, list[TrainTestSplit]]:
@@ -365,7 +382,7 @@ def _are_repeats_rare(rows: Sequence[Recording]) -> bool:
     Ratings and flags repeat often, and the model must learn how often each has which label.
     """
     training = [row for row in rows if not is_for_testing(row.split)]
-    return _count_distinct(training) >= max(_MIN_DISTINCT_ROWS, _MIN_DISTINCT_SHARE * len(training))
+    return _count_distinct(training) >= max(_MIN_DISTINCT_ROWS, MIN_DISTINCT_SHARE * len(training))
 
 
 def _drop_duplicates(

@@ -4,7 +4,8 @@
 
 The arrays are a row for each recording, all readings, and the labels of those recordings in which
 they change. A regression has a fourth, with the value of each reading.
-Last lines may give facts on the groups and the test; older workers would refuse those in the JSON.
+Last lines may give facts on the groups, the test and what was left out; older workers would refuse
+those in the JSON.
 The same data set always gives the same bytes.
 """
 
@@ -17,6 +18,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
@@ -28,6 +30,7 @@ _LAST_LINES = {
     b"test overlap removed\n": ("test_overlap", "removed"),
     b"test overlap kept\n": ("test_overlap", "kept"),
 }
+_LEFT_OUT = b"left out "  # begins a last line of JSON
 # Stored in place of a recording's class: it has no label, or its labels are in the third array.
 _NO_LABEL = -2
 _LABEL_PER_STEP = -3
@@ -68,6 +71,8 @@ def pack_data_set(data: DataSet) -> bytes:
     if values := [take.values for take in data.recordings if take.values is not None]:
         np.save(file, np.concatenate(values, dtype=np.float32))
     file.writelines(line for line, (name, x) in _LAST_LINES.items() if getattr(data, name) == x)
+    if data.left_out:
+        file.write(_LEFT_OUT + data.left_out.model_dump_json().encode() + b"\n")
     return file.getvalue()
 
 
@@ -135,5 +140,9 @@ def _read(file: io.BytesIO) -> DataSet:
                 values=truth,
             )
         )
-    facts.update(_LAST_LINES[line] for line in file if line in _LAST_LINES)
+    for line in file:
+        if line.startswith(_LEFT_OUT):
+            facts["left_out"] = LeftOut.model_validate_json(line.removeprefix(_LEFT_OUT))
+        elif line in _LAST_LINES:
+            facts.update([_LAST_LINES[line]])
     return DataSet(recordings, **facts)

@@ -93,6 +93,7 @@ class TrainingRequest:
         max_cycles_per_second: What a stream may take, if it is to keep up with its sensor.
         capacity: The bytes that an updatable module has for a forest's trees.
         former: The model that the new one is to replace, and is compared with.
+        may_leak: Whether the test's figures are not stated, so that it may hold near copies.
     """
 
     data: DataSet
@@ -111,6 +112,7 @@ class TrainingRequest:
     max_cycles_per_second: int | None = None
     capacity: int | None = None
     former: FormerModel | None = None
+    may_leak: bool = False
 
     @property
     def has_test(self) -> bool:

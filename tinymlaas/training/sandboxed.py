@@ -108,6 +108,7 @@ def make_request(data: DataSet, goal: TrainingGoal) -> TrainingRequest:
         background=training.background,
         max_cycles_per_second=goal.cycles_per_second,
         capacity=goal.capacity,
+        may_leak=training.untested,
     )
 
 
@@ -150,16 +151,19 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     report_fields |= {"held_out": _find_held_out(data, result), "regression": goal.asked.regression}
     report_fields |= {"normal": goal.asked.normal, "design": result.design.model_dump(mode="json")}
     report_fields["trained_on"] = encode_fingerprints(data)
-    report_fields["preview"] = make_preview(data, result.design.window, result.wrong_answers)
+    report_fields |= {"left_out": data.left_out or None, "ignored_split": goal.asked.ignore_split}
+    wrong_answers = () if goal.asked.untested else result.wrong_answers
+    report_fields["preview"] = make_preview(data, result.design.window, wrong_answers)
+    report = add_verdict(
+        result.report.model_copy(update=report_fields), result.notes, data.test_overlap
+    )
     facts = {
         "model": sha256(model),
         "filename": f"trained.{result.format}",
         "samples": sha256(samples),
         "features": result.features,
         "meaning": result.meaning,
-        "report": add_verdict(
-            result.report.model_copy(update=report_fields), result.notes, data.test_overlap
-        ),
+        "report": report.without_figures() if goal.asked.untested else report,
         "notes": result.notes,
         "recordings": former and sha256(packed),
     }

@@ -697,7 +697,8 @@ def _list_notes(
             notes.append(Code.WINDOWS_WITHOUT_RATE(lengths=", ".join(map(str, lengths))))
         if design.features is not None:
             notes.append(Code.RATE_ASSUMED(rate=ASSUMED_RATE))
-    if (alarms := report.false_alarms) is not None and alarms.low > FALSE_ALARMS:
+    alarms = None if request.may_leak else report.false_alarms
+    if alarms is not None and alarms.low > FALSE_ALARMS:
         notes.append(Code.MANY_FALSE_ALARMS(share=alarms.value, wanted=FALSE_ALARMS))
     if report.auc is None and parts.is_detector and any(map(class_of, parts.test.recordings)):
         notes.append(Code.ANOMALIES_TOO_SHORT(count=design.window))

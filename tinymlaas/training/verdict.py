@@ -16,10 +16,6 @@ _NAMED_OTHERS = f"{_OTHERS}, and name them, as in --file-pattern '{{label}}/{{gr
 # A doubt and its advice for each note, the gravest first. Both may use the note's fields.
 # They go into the module's record, so they may name classes and columns, but no file or group.
 _BY_NOTE = {
-    Code.NEAR_COPIES_ON_BOTH_SIDES: (
-        "may be far too good: near copies of {classes} are in both training and test",
-        "new takes of {classes}, and leave out the copies",
-    ),
     Code.CLASS_FROM_ONE_GROUP: (
         "may be far too good: training and test share the one source of {classes}",
         "{classes} again, from " + _OTHERS,
@@ -40,10 +36,7 @@ _BY_NOTE = {
     Code.CLASS_NOT_TESTED: ("leaves out {classes}, which could not be tested", "more of {classes}"),
     Code.FEW_RECORDINGS: ("rests on few recordings of {classes}", "more of {classes}"),
 }
-_BY_OVERLAP = {
-    "kept": "may be far too good: the test split shares readings with the training data",
-    "removed": "may be too good: the test split shared readings with files for training",
-}
+_OVERLAP_DOUBT = "may be too good: the test split shared readings with files for training"
 _GOOD_RECALL = 0.9
 _GROUP_GAP = 0.05  # between the figures for known and for new groups
 
@@ -60,7 +53,7 @@ def add_verdict(
         fields.pop(Code.LEVEL_TELLS_CLASS.code, None)
     advice_by_doubt = dict[str, str]()
     if test_overlap:
-        advice_by_doubt[_BY_OVERLAP[test_overlap]] = "a test with " + _OTHERS
+        advice_by_doubt[_OVERLAP_DOUBT] = "a test with " + _OTHERS
     for code, (doubt, advice) in _BY_NOTE.items():
         if (note_fields := fields.get(code.code)) is not None:
             advice_by_doubt[doubt.format(**note_fields)] = advice.format(**note_fields)

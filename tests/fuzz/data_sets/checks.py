@@ -13,6 +13,7 @@ import numpy as np
 
 from tests.fuzz.data_sets.commands import list_command_faults
 from tests.fuzz.data_sets.layouts import Case, write_files
+from tinymlaas.contract.codes import code_of
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
 from tinymlaas.samples.readers.folders.index_files import IndexFile
@@ -21,6 +22,7 @@ from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
 from tinymlaas.samples.readers.training_sets.written_index import write_index
 from tinymlaas.targets import catalog
+from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.request import TrainingRequest
 
 READ = "read rightly"
@@ -29,12 +31,41 @@ EXPLAINED = "refused with the cause"
 
 def read_case(case: Case, folder: Path) -> DataSet:
     write_files(case, folder)
-    return read_for_training(folder, None, _follow_advice(case), Training())
+    return _read(case, folder, _follow_advice(case))
+
+
+def _has_way_on(case: Case, option: str) -> bool:
+    return case.stop is not None and case.stop[1] == option
+
+
+def _read(case: Case, folder: Path, options: ReadOptions) -> DataSet:
+    training = Training(ignore_split=_has_way_on(case, "--ignore-split"))
+    return read_for_training(folder, None, options, training)
+
+
+def _make_request(data: DataSet) -> TrainingRequest:
+    board = catalog.get("nucleo-f446re")
+    return TrainingRequest(data, board.capability_class(), board.timing, effort=0.1)
+
+
+def _list_stop_faults(case: Case, folder: Path) -> Iterator[tuple[str, str]]:
+    """Yield a fault unless a training stops before its search exactly where the case says so."""
+    options = ReadOptions() if case.stop else _follow_advice(case)
+    try:
+        split_recordings(_make_request(read_for_training(folder, None, options, Training())))
+    except UsageError as error:
+        reason = error.reasons[0]
+        if case.stop is None or code_of(reason) != case.stop[0] or case.stop[1] not in reason:
+            yield "stops wrongly", reason
+    else:
+        yield from [("does not stop", case.stop[0])] if case.stop else []
 
 
 def _follow_advice(case: Case) -> ReadOptions:
     return ReadOptions(
         columns=case.columns,
+        leaves_out_classes=_has_way_on(case, "--leave-out-classes"),
+        averages_channels=_has_way_on(case, "--average-channels"),
         label_column=case.advice.removeprefix("--label-column ") or None,
         index=IndexFile("takes.csv", case.index.encode()) if case.index else None,
     )
@@ -59,9 +90,13 @@ def check_case(case: Case, folder: Path) -> tuple[str, str]:
         return EXPLAINED if case.cause and case.cause in str(error) else "refused", str(error)
     faults = chain(
         _list_faults(case, data),
+        _list_stop_faults(case, folder),
         _list_advice_faults(case, folder),
         _list_index_faults(case, data, folder),
-        list_command_faults(case, folder, _follow_advice(case)),
+        # These commands read only one split.
+        ()
+        if _has_way_on(case, "--ignore-split")
+        else list_command_faults(case, folder, _follow_advice(case)),
     )
     return next(faults, (READ, ""))
 
@@ -70,7 +105,7 @@ def _list_index_faults(case: Case, data: DataSet, folder: Path) -> Iterator[tupl
     index = IndexFile("index.csv", write_index(data))
     try:
         options = replace(_follow_advice(case), index=index)
-        again = read_for_training(folder, None, options, Training())
+        again = _read(case, folder, options)
     except UsageError as error:
         yield "its index is refused", str(error)
         return
@@ -127,6 +162,8 @@ def _list_faults(case: Case, data: DataSet) -> Iterator[tuple[str, str]]:
     ]
     if unnamed := [name for name in case.named if not any(name in each for each in remarks)]:
         yield "a loss is not named", f"{unnamed}\n{notes}"
+    if data.left_out.files != case.lost_files:
+        yield "left-out files are miscounted", f"{data.left_out.files}, not {case.lost_files}"
     if case.told not in notes:
         yield "a guess is not told", f"{case.told}\n{notes}"
     if bool(case.copies) != any("share readings" in each for each in data.notes):
@@ -148,8 +185,4 @@ def claims_to_learn(case: Case, folder: Path) -> bool:
     """Run the search at a tenth of its effort, and return whether it says that it beats chance."""
     from tinymlaas.training.search import train_model
 
-    board = catalog.get("nucleo-f446re")
-    request = TrainingRequest(
-        read_case(case, folder), board.capability_class(), board.timing, effort=0.1
-    )
-    return train_model(request).report.learnt
+    return train_model(_make_request(read_case(case, folder))).report.learnt

@@ -87,6 +87,8 @@ class Case:
         named: What the notes must mention.
         told: What a note must say about a guess.
         cause: What a refusal must mention; None if the set must be read.
+        stop: The code that must stop a training, and the option with which the set is read rightly.
+        lost_files: How many files must be counted as left out.
         advice: The option that a message must suggest, and with which the set is read rightly.
         index: The user's index, if the set needs one.
         columns: The user's ``--columns``.
@@ -100,6 +102,8 @@ class Case:
     named: list[str] = field(default_factory=list)
     told: str = ""
     cause: str | None = None
+    stop: tuple[str, str] | None = None
+    lost_files: int = 0
     advice: str = ""
     index: str = ""
     columns: tuple[str, ...] | None = None
@@ -230,10 +234,10 @@ def _format_reading(case: Case, take: Take, index: int) -> str:
     return layout.separator.join(str(cells[kind]) for kind in layout.columns)
 
 
-def encode_wav(samples: bytes) -> bytes:
+def encode_wav(samples: bytes, channels: int = 1) -> bytes:
     file = io.BytesIO()
     with wave.open(file, "wb") as sound:
-        sound.setparams((1, 2, AUDIO_RATE, 0, "NONE", ""))
+        sound.setparams((channels, 2, AUDIO_RATE, 0, "NONE", ""))
         sound.writeframes(samples)
     return file.getvalue()
 

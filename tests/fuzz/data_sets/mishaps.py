@@ -29,6 +29,7 @@ def abort_take(case: Case, name: str, random: Random) -> bool:
         return False
     (take,) = layouts.sort_into_files(case)[name]
     take.readings = take.readings[: random.choice((1, 3, 9))]
+    case.lost_files += len(take.readings) < 4
     case.files[name] = layouts.render(case, [take])
     return True
 
@@ -41,6 +42,7 @@ def leave_empty(case: Case, name: str, random: Random) -> bool:
         layouts.encode_wav(b"") if case.layout.style == "wav" else layouts.render(case, [])
     )
     case.files[name] = random.choice((b"", only_header))
+    case.lost_files += 1
     case.named.append(name)
     return True
 
@@ -148,12 +150,50 @@ def garble_file(case: Case, name: str, random: Random) -> bool:
         line.text += line.text
     takes = layouts.sort_into_files(case)[name]
     case.session.takes = [each for each in case.session.takes if each not in takes]
+    case.lost_files += 1
     case.named.append(name)
     if takes[0].label not in {each.label for each in case.session.takes}:
         case.cause = f"{name}: line "
     return True
 
 
+def forget_class(case: Case, random: Random) -> bool:
+    """Make the folder of a class, and record nothing that can be read."""
+    if case.layout.file_per != "take" or "label" in case.layout.columns:
+        return False
+    person = case.session.takes[0].person
+    other_format = "1.mp3" if case.layout.style == "wav" else "1.xlsx"
+    name = random.choice((".gitkeep", other_format))
+    case.files[f"{person and f'{person}/'}jog/{name}"] = b""
+    case.lost_files += name == other_format
+    case.stop = ("class-without-files", "--leave-out-classes")
+    return True
+
+
+def copy_as_test(case: Case, random: Random) -> bool:
+    """Give the same recordings for training and for the test."""
+    # Nobody can tell the copy of a resting sensor from another take.
+    if any(take.label == "idle" for take in case.session.takes):
+        return False
+    files = case.files.items()
+    case.files = {f"{split}/{name}": x for split in ("training", "testing") for name, x in files}
+    case.copies = {name for name in case.files if name.startswith("training")}
+    case.stop = ("test-overlaps-training", "--ignore-split")
+    return True
+
+
+def record_more_channels(case: Case, random: Random) -> bool:
+    if case.layout.style != "wav":
+        return False
+    channels = random.randint(3, 6)
+    for name, (take,) in layouts.sort_into_files(case).items():
+        samples = take.readings.repeat(channels, axis=1).astype("<i2")
+        case.files[name] = layouts.encode_wav(samples.tobytes(), channels)
+    case.stop = ("many-channels", "--average-channels")
+    return True
+
+
+STOPPING = (forget_class, copy_as_test, record_more_channels)
 Mishap = Callable[[Case, str, Random], bool]
 OF_ONE_FILE: tuple[Mishap, ...] = (
     abort_take,
@@ -179,6 +219,10 @@ def draw_case(seed: int, *, is_noise: bool = False) -> Case:
         if case.layout.oddity in layouts.PRINTED:
             random.choice((print_boot_text, reset_board))(case, min(case.files), random)
         return case
+    for mistake in random.sample(STOPPING, len(STOPPING)) if seed % 10 == 8 else ():
+        if mistake(case, random):
+            case.mishaps.append(mistake.__name__)
+            return case
     mishaps = random.sample(OF_ONE_FILE, random.randint(1, 3))
     if random.random() < (0.6 if is_noise else 0.3):  # a sound copy would replace a damaged file
         mishaps = [x for x in mishaps if x in (abort_take, leave_empty, print_boot_text)]

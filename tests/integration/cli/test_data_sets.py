@@ -49,14 +49,22 @@ def test_run_gives_outputs_for_foreign_labels_and_does_not_judge_them(
     x = np.stack([take(kind, 0, STEPS) for kind in kinds])
     np.savez(tmp_path / "rows.npz", x=x, labels=labels, groups=[0, 0, 1, 1, 2])
     report = cli(
-        "run", "net-host.zip", str(tmp_path / "rows.npz"), "--original", str(model), "--json"
+        "run",
+        "net-host.zip",
+        str(tmp_path / "rows.npz"),
+        "--original",
+        str(model),
+        "--json",
+        "--leave-out-classes",
     ).json
     assert np.argmax(report["outputs"], axis=-1).ravel().tolist() == kinds
     assert (report["labelled"], report["evaluation"]["samples"], report["accuracy"]) == (4, 4, 0.75)
     assert "1 of 5 samples were run but not scored" in str(report["remarks"])
 
     logs = by_path("{c}/{p}.csv") | {"extra/a.csv": text(take(2, 0), "x,y,z")}
-    report = cli("run", "net-host.zip", str(write(tmp_path / "logs", logs)), "--json").json
+    report = cli(
+        "run", "net-host.zip", str(write(tmp_path / "logs", logs)), "--json", "--leave-out-classes"
+    ).json
     assert (report["samples"], report["labelled"], report["accuracy"]) == (14, 12, 1)
     for file in report["files"]:
         named = file["file"].partition("/")[0]
@@ -74,7 +82,8 @@ def test_run_judges_a_folder_of_wav_files_by_its_people(cli: Cli, tmp_path: Path
         wavfile.write(folder / f"{take_number}_{person}.wav", 8000, np.full(STEPS, level, np.int16))
 
     def run(*options: str) -> dict:
-        return cli("run", "net-host.zip", str(tmp_path / "clips"), *options, "--json").json
+        clips = str(tmp_path / "clips")
+        return cli("run", "net-host.zip", clips, *options, "--leave-out-classes", "--json").json
 
     alone, grouped = run(), run("--file-pattern", "{label}/*_{group}")
     assert (grouped["samples"], grouped["labelled"], grouped["accuracy"]) == (72, 48, 42 / 48)

@@ -184,6 +184,7 @@ def test_an_index_gives_the_classes_and_new_recordings_test_the_module(page, tmp
     for take in range(20):  # on the next day, 14 of 20 takes have the other class
         path = tmp_path / "tuesday" / ("slow", "fast")[(take + (take < 14)) % 2] / f"{take}.csv"
         write(path, *(takes / path.name).read_text().splitlines())
+    write(tmp_path / "tuesday/fsat/21.csv", *(takes / "21.csv").read_text().splitlines())
 
     type_into(page, "task-compile", Keys.ARROW_RIGHT)
     choose(page, "Choose a folder", takes)
@@ -198,9 +199,14 @@ def test_an_index_gives_the_classes_and_new_recordings_test_the_module(page, tmp
 
     choose(page, "Choose a folder", tmp_path / "tuesday", into="new-test")
     activate(page, "button Test the module")
+    refusal = until(lambda: shown(page, "test-notes"), seconds=COMPILE_SECONDS)
+    assert ("no class 'fsat'" in refusal, "tick “Leave out classes”" in refusal) == (True, True)
+    type_into(page, "test-leave-out-classes", Keys.SPACE)
+    activate(page, "button Test the module")
     figures = until(lambda: shown(page, "test-figures"), seconds=COMPILE_SECONDS)
     assert "100.0%\naccuracy, as stated by the training" in figures
     assert "30.0%\naccuracy on 20 samples of tuesday.zip" in figures
+    assert "left out: 1 file, the class “fsat”" in figures
     assert "worse than stated" in figures
     assert_presentable(page)
     page.refresh()

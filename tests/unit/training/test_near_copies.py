@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 import numpy as np
 import pytest
 from scipy.ndimage import gaussian_filter1d
 
-from tests.unit.training.example_reports import make_report
 from tests.unit.training.recordings import make_recording, make_request
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.training_sets import near_copies
+from tinymlaas.samples.readers.training_sets.copies import ignore_split
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
 from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.streams.recordings import split_for_stream
-from tinymlaas.training.verdict import add_verdict
 
 
 def make_signal(random, length=120, axes=3, smoothness=2.0):
@@ -110,16 +111,43 @@ def test_copies_of_the_users_test_are_left_out_of_training():
 
 
 @pytest.mark.parametrize(
-    "layout",
+    ("layout", "way_on"),
     [
-        {"place": lambda take, copy: {"split": "test" if copy == 1 else "train"}},
-        {"count": 2, "copies": 12},
+        (
+            {"place": lambda take, copy: {"split": "test" if copy == 1 else "train"}},
+            "--ignore-split",
+        ),
+        ({"count": 2, "copies": 12}, "--untested"),
     ],
     ids=["every family is in the test", "each class is one family"],
 )
-def test_copies_that_cannot_be_kept_apart_are_a_doubt(layout):
-    parts = split_recordings(make_request(make_families(np.random.default_rng(0), **layout)))
-    assert "near copies of '0', '1'" in add_verdict(make_report(None), parts.notes).doubt
+def test_copies_that_cannot_be_kept_apart_stop_a_training(layout, way_on):
+    request = make_request(make_families(np.random.default_rng(0), **layout))
+    with pytest.raises(UsageError, match=f"near copies .* add {way_on}"):
+        split_recordings(request)
+    with pytest.raises(UsageError, match=way_on):
+        split_for_stream(replace(request, stream="auto"))
+
+
+@pytest.mark.parametrize(
+    ("rows", "copied", "leaks"), [(40, 9, True), (40, 2, False), (200, 9, False)]
+)
+def test_a_test_split_of_copied_rows_stops_a_training_unless_they_can_be_dropped(
+    rows, copied, leaks
+):
+    values = np.random.default_rng(0).random((rows + 10, 1, 2))
+    values[-copied:] = values[:copied]
+    table = [
+        make_recording(
+            row, index % 2, "rows", is_window=True, split="train" if index < rows else "test"
+        )
+        for index, row in enumerate(values)
+    ]
+    request = make_request(table)
+    request = replace(request, data=replace(request.data, is_table=True))
+    with pytest.raises(UsageError, match="--ignore-split") if leaks else nullcontext():
+        split_recordings(request)
+    assert len(ignore_split(request.data).recordings) == rows + 10 - copied
 
 
 def test_a_detector_of_events_is_not_tested_on_copies():

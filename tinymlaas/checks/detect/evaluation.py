@@ -62,6 +62,7 @@ def evaluate_detector(
     index: Path | str | None = None,
     group_column: str | int | None = None,
     file_pattern: str | None = None,
+    average_channels: bool = False,
 ) -> DetectionReport:
     """Measure the misses, false accepts and delay of a stream's detector; see docs/detectors.md.
 
@@ -98,6 +99,7 @@ def evaluate_detector(
         label_column=reading["label_column"],
         group_column=reading["group_column"],
         file_pattern=reading.file_pattern,
+        average_channels=average_channels,
         index=load_index(index),
     )
     progress = progress or Silent()

@@ -57,6 +57,8 @@ def check_labelled_samples(
             "columns",
             "label_column",
             "group_column",
+            "leave_out_classes",
+            "average_channels",
         },
     )
     key = keys.accuracy(
@@ -126,6 +128,7 @@ def _collect_notes(
         gaps=missing_values.model_accepts_nan(summary),
         columns=input_columns.read_embedded(static_model),
         sensor=order.sensor,
+        is_test=True,
     )
     loaded = read_samples(data, tensors)
     if order.needs_labels:

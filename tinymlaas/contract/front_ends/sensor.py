@@ -44,7 +44,8 @@ class Sensor(Model):
 
     A column is given by its heading, or by its number from 1. `label` and `group` are the
     columns with each row's class, and with its person, machine or recording. `windows` is set
-    if a trained model is tested on new recordings.
+    if a trained model is tested on new recordings. `leaves_out_classes` and `averages_channels`
+    are the options ``--leave-out-classes`` and ``--average-channels``.
     """
 
     columns: Columns | None = omittable(None)
@@ -52,6 +53,8 @@ class Sensor(Model):
     label: Column | None = omittable(None)
     group: Column | None = omittable(None)
     windows: TrainedWindows | None = omittable(None)
+    leaves_out_classes: bool = omittable(False)
+    averages_channels: bool = omittable(False)
 
     @staticmethod
     def of(
@@ -64,6 +67,8 @@ class Sensor(Model):
             label=options.label_column,
             group=options.group_column,
             windows=windows,
+            leaves_out_classes=options.leave_out_classes,
+            averages_channels=options.average_channels,
         )
         return None if sensor == Sensor() else sensor
 

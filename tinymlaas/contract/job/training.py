@@ -58,6 +58,8 @@ class Training(Model):
     - `axes`: the values in a reading, if each row is a whole window.
     - `table`: each row is a sample.
     - `regression`: the column to predict; true or ``label`` predicts the labels.
+    - `ignore_split`: the data's own split into training and test does not count.
+    - `untested`: the model learns from all recordings, and no figure is stated.
     """
 
     window: Annotated[int, Field(ge=1, le=1 << 20), WHOLE] | None = None
@@ -73,6 +75,8 @@ class Training(Model):
     axes: Annotated[int, Field(ge=1, le=1 << 16), WHOLE] | None = omittable(None)
     table: bool = omittable(False)
     regression: Annotated[Column | None, BeforeValidator(_read_column)] = omittable(None)
+    ignore_split: bool = omittable(False)
+    untested: bool = omittable(False)
 
 
 class TrainingGoal(Model):

@@ -9,6 +9,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.text import fold_name
 
 EVERY_OUTPUT = "*"
@@ -222,7 +223,7 @@ class Evaluation(Model):
     `task_metrics` are those whose names older versions would refuse among the `metrics`.
 
     `with_state` says that the quantiser has played the samples in order, each model with its own
-    state fed back.
+    state fed back. `left_out` is what the user gave, and the metrics do not cover.
     """
 
     samples: int
@@ -232,6 +233,7 @@ class Evaluation(Model):
     omitted: int = 0
     task_metrics: tuple[Metric, ...] = omittable(())
     with_state: bool = omittable(False)
+    left_out: LeftOut | None = omittable(None)
 
     @property
     def all_metrics(self) -> tuple[Metric, ...]:

@@ -15,6 +15,7 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.front_ends.sensor import TrainedWindows
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Interval
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.module.comparison import FormerComparison
 
 # A small drawing of a recording, as hexadecimal bytes; see `DataPreview`.
@@ -23,6 +24,13 @@ _Sketch = Annotated[str, Field(pattern=r"^([0-9a-f]{2} ?)*$")]
 SHARED_GROUPS_DOUBT = "may be too good: some groups are in both training and test"
 # The same doubt from workers before 0.6.0, which named the groups.
 _NAMED_GROUPS_DOUBT = re.compile(r"may be too good: .* are in both training and test", re.DOTALL)
+# The fields of a `TrainingReport` that do not come from its test.
+_ABOUT_MODEL = (
+    *("training_windows", "training_groups", "classes", "design", "rate", "resolution", "columns"),
+    *("normal", "rms", "padding", "regression", "whole_takes", "left_out", "trained_on", "preview"),
+)
+_NO_STREAM_FIGURES = {"classes": (), "found": None, "false_alarms_per_hour": None, "repeats": 0}
+_NO_STREAM_FIGURES |= {"delay": None, "delay_after_end": None}
 
 
 class TrainingCandidate(Model):
@@ -30,7 +38,8 @@ class TrainingCandidate(Model):
 
     `score` is its balanced accuracy in cross-validation, or for a detector the AUC against
     distorted normal windows. For a stream it is the F1 score of the events, for a regression R².
-    It is None if the candidate does not fit the limits. With `too_slow`, only its time does not.
+    It is None if the candidate does not fit the limits, or the training is untested. With
+    `too_slow`, only its time does not fit.
     """
 
     # The model's name for people.
@@ -73,7 +82,7 @@ class StreamReport(Model):
         simulated_seconds: The rest that was generated between takes; a part of the spliced time.
         background_seconds: The recorded time outside the events, without simulated rest.
         classes: The counts for each class of events.
-        found: The share of the events that were found.
+        found: The share of the events that were found; None if the detector is untested.
         false_alarms_per_hour: For each hour of that background; None if there is none.
         repeats: Further hits during events that outlast the window. They are no false alarms.
         delay: The median of the seconds from an event's start to its hit.
@@ -89,7 +98,7 @@ class StreamReport(Model):
     simulated_seconds: float
     background_seconds: float
     classes: tuple[EventCounts, ...]
-    found: Interval
+    found: Interval | None
     false_alarms_per_hour: Interval | None
     repeats: int
     delay: float | None = omittable(None)
@@ -160,6 +169,9 @@ class TrainingReport(Model):
     - `comparison`: how it did beside the module that it is to replace (``--for``).
     - `trained_on`: the fingerprints of its recordings, by which a later training tells the new
       ones. Tables have none, and neither have reports before 0.8.0.
+    - `left_out`: what the user gave, and neither the training nor the test has used.
+    - `ignored_split`: the user's own split into training and test did not count.
+    - `untested`: the user has asked for no test, so there are no figures, and `learnt` is false.
     - `preview`: a little of the user's data. Only a job's result has it, and modules before 0.6.0.
     """
 
@@ -200,12 +212,47 @@ class TrainingReport(Model):
     record_next: str = omittable("")
     comparison: FormerComparison | None = omittable(None)
     trained_on: str = omittable("")
+    left_out: LeftOut | None = omittable(None)
+    ignored_split: bool = omittable(False)
+    untested: bool = omittable(False)
     preview: DataPreview | None = omittable(None)
 
     def without_user_data(self) -> TrainingReport:
         """Return the report for a module's record, with no reading, file name or group's name."""
         doubt = SHARED_GROUPS_DOUBT if _NAMED_GROUPS_DOUBT.fullmatch(self.doubt) else self.doubt
         return self.model_copy(update={"preview": None, "doubt": doubt})
+
+    def without_figures(self) -> TrainingReport:
+        """Return the report of an untested model. The search's scores rest on the same data."""
+        stream = self.stream and self.stream.model_copy(update=_NO_STREAM_FIGURES)
+        candidates = (x.model_copy(update={"score": None}) for x in self.candidates if x.chosen)
+        kept = {name: getattr(self, name) for name in _ABOUT_MODEL}
+        return TrainingReport(
+            **kept,
+            candidates=tuple(candidates),
+            stream=stream,
+            test_windows=0,
+            test_groups=0,
+            learnt=False,
+            untested=True,
+            record_next="takes that are no copies of others, to test the module on them",
+        )
+
+    @property
+    def is_regression(self) -> bool:
+        """Whether the model predicts a value."""
+        return self.mae is not None or self.regression is not None
+
+    @property
+    def is_anomaly_detector(self) -> bool:
+        """Whether the model has learnt only what is normal."""
+        has_one_score = self.design.get("outputs") == 1 and not self.is_regression
+        return self.false_alarms is not None or has_one_score
+
+    @property
+    def is_window_classifier(self) -> bool:
+        """Whether the model gives each window, or each row of a table, one of several classes."""
+        return not (self.stream or self.is_regression or self.is_anomaly_detector)
 
     @property
     def weakest_class(self) -> tuple[float, str] | None:
@@ -226,7 +273,7 @@ class TrainingReport(Model):
             return TrainedWindows()
         is_raw = self.design.get("features") is None
         # As in training, less than half a window is an aborted take. Padding would seem an anomaly.
-        is_padded = self.padding == "last" and self.false_alarms is None
+        is_padded = self.padding == "last" and not self.is_anomaly_detector
         min_take_share = 0 if self.whole_takes else 0.5 if is_padded else 1
         rate = self.rate if is_raw else None
         return TrainedWindows(is_raw=is_raw, rate=rate, min_take_share=min_take_share)

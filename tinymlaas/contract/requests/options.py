@@ -88,12 +88,12 @@ FILES = (SAMPLES, MODEL_FILE, INDEX)  # the kinds of value that are sent as file
 STATES = "IN=OUT|auto"
 MEANINGS = "[OUTPUT=]KIND"
 LIMITS = "METRIC[:CLASS]=SHARE"
-READING = ("columns", "label_column", "group_column", "file_pattern")
+READING = ("columns", "label_column", "group_column", "file_pattern", "average_channels")
 """The options that say how samples are read, which every command with samples takes."""
 TRAINING = (
     *("name", "compiler", "objective", "race", "first", "budget", "options", "weights_section"),
     *("max_flash", "max_ram", "max_instructions", "max_time", "min_accuracy"),
-    *("classes", "classes_encoding", *READING, "rate", "index"),
+    *("classes", "classes_encoding", *READING, "rate", "index", "leave_out_classes"),
     *("clock", "flash_size", "ram_size", "measure", "priority", "deadline", "labels"),
     *("updatable", "capacity"),
 )
@@ -110,13 +110,14 @@ QUANTISING = (
     "meanings",
     "limits",
     "accept_loss",
+    "leave_out_classes",
     *READING,
 )
 """The options that `quantize` takes, besides its samples and their type."""
 SAMPLE_LIMITS = ("min_accuracy", "limits")
 COST_LIMITS = ("max_ram", "max_time", "max_instructions")
-WEIGHTS_LIMITS = (*SAMPLE_LIMITS, *COST_LIMITS, "max_error", "accept_loss")
-"""The options that replace a module's limits for new weights, which cannot change its flash."""
+WEIGHTS_LIMITS = (*SAMPLE_LIMITS, *COST_LIMITS, "max_error", "accept_loss", "leave_out_classes")
+"""The options that replace a module's limits for new weights, or say how these are judged."""
 DETECTOR = "threshold=T,…"
 REPEATABLE = (*PAIRS, STATES, MEANINGS, LIMITS)
 # How an error describes an option that another one `needs`.
@@ -432,6 +433,14 @@ class Options:
     )
     drop_limits: Sequence[str] | str | None = None
     """For new weights, the names of the module's limits that they are not held to."""
+    leave_out_classes: bool = _option(
+        False, "Go on without classes that have no usable file, or that the model does not know.",
+        "", SAMPLE_FILES, on_off, affects="build", wire_type=bool,
+    )
+    average_channels: bool = _option(
+        False, "Average the channels of WAV files that have more than two.",
+        "", SAMPLE_FILES, on_off, affects="build", wire_type=bool,
+    )
     # fmt: on
 
     def criteria(self) -> Criteria:

@@ -17,6 +17,7 @@ from rich.text import Text
 
 from tinymlaas.contract.front_ends.stream import Hit
 from tinymlaas.contract.models.box_layout import DetectedBox
+from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.manifest import (
     IN_STRETCHES,
@@ -349,7 +350,9 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> UncutT
     if report.accuracy is not None:
         labelled_count = report.labelled or report.samples
         correct_count = round(report.accuracy * labelled_count)
-        table.add_row("accuracy", f"{report.accuracy:.2%} ({correct_count} of {labelled_count})")
+        left_out = format_left_out(report.evaluation.left_out if report.evaluation else None)
+        figure = f"{report.accuracy:.2%} ({correct_count} of {labelled_count})"
+        table.add_row("accuracy", Text(figure + left_out))
     if wrong := [file for file in files if file.label != file.predicted]:
         lines = [
             printable(f"{file.file}: taken for {file.predicted}") for file in wrong[:_WRONG_SHOWN]

@@ -79,6 +79,7 @@ class DetectorRequest:
         index: The table of the takes in the recordings.
         group_column: The column of a log that tells its recordings apart.
         file_pattern: Selects and labels the files of a folder.
+        average_channels: Whether more than two channels of a WAV file may be averaged.
     """
 
     recordings: Sequence[Path | UserFile]
@@ -97,6 +98,7 @@ class DetectorRequest:
     index: IndexFile | None = None
     group_column: str | None = None
     file_pattern: str | None = None
+    average_channels: bool = False
 
     @property
     def should_tune_settings(self) -> bool:
@@ -245,7 +247,13 @@ def _find_scores(archive: Archive, request: DetectorRequest) -> tuple[ModelTenso
         .with_columns(
             request.columns, request.known_headings or read_record(archive).known_headings
         )
-        .with_sensor(Sensor(label=request.label_column, group=request.group_column))
+        .with_sensor(
+            Sensor(
+                label=request.label_column,
+                group=request.group_column,
+                averages_channels=request.average_channels,
+            )
+        )
     )
     number = scores_index(tensors.outputs)
     if not archive.manifest.is_streaming or number is None:

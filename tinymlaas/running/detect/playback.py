@@ -26,7 +26,7 @@ from tinymlaas.samples.readers.folder_samples import open_samples, open_sound
 from tinymlaas.samples.readers.folders.event_files import MarkedEvent
 from tinymlaas.samples.readers.folders.index_files import IndexRow
 from tinymlaas.samples.readers.formats.clips import check_one_rate, needs_no_resampling
-from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
+from tinymlaas.samples.readers.formats.wav import check_channels, open_wav, resampled_note
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
 from tinymlaas.samples.readers.recordings import Recording
 from tinymlaas.samples.readers.tables.logs import LogClock
@@ -77,6 +77,7 @@ class Player:
         for index, source in enumerate(sources):
             if file_types.WAV.has_suffix(source.path):
                 with open_wav(source.path) as wav:
+                    check_channels(source.name, wav.channels, may_average=tensors.averages_channels)
                     self._wavs[index] = wav.rate, (source.part or wav).frames
         logs = [source for index, source in enumerate(sources) if index not in self._wavs]
         self._batches = list(_batch_logs(logs))

@@ -33,12 +33,20 @@ from tinymlaas.samples.readers.formats.clips import (
 )
 from tinymlaas.samples.readers.formats.pictures import LEFT_OUT, NAMES, SIZES
 from tinymlaas.samples.readers.formats.python_objects import encode_npz
-from tinymlaas.samples.readers.formats.wav import open_wav
+from tinymlaas.samples.readers.formats.wav import STEREO, open_wav
 from tinymlaas.samples.readers.loading import (
     MAX_OUT_BYTES,
     MAX_SAMPLES_BYTES,
 )
-from tinymlaas.samples.readers.naming import ANONYMOUS, GROUPS, LABELS, NOTES, PICTURES
+from tinymlaas.samples.readers.naming import (
+    ANONYMOUS,
+    CHANNELS,
+    GROUPS,
+    LABELS,
+    NOTES,
+    OMISSIONS,
+    PICTURES,
+)
 from tinymlaas.samples.readers.training_sets.file_listing import open_folder
 from tinymlaas.samples.readers.training_sets.packed_logs import pack_logs, pack_periods
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -124,6 +132,8 @@ def pack_folder(folder: AnyFolder, *, padded: bool = True) -> UserFile:
     if isinstance(folder, LogFolder):
         arrays |= pack_periods(folder.periods)
     arrays |= {NOTES: list(folder.notes)} if folder.notes else {}
+    if folder.left_out and (folder.labels is not None or isinstance(folder, LogFolder)):
+        arrays[OMISSIONS] = folder.left_out.model_dump_json()
     return UserFile.of(encode_npz(arrays), folder.path.resolve().name)
 
 
@@ -157,6 +167,8 @@ def _pack_sounds(folder: Folder, *, padded: bool) -> dict[str, Any]:
     arrays: dict[str, Any] = {ANONYMOUS: steps, RATE: rates[0] if padded else rates}
     if not padded or np.ptp(lengths):
         arrays[LENGTHS] = lengths
+    if (channels := max(file.channels for file in folder.files)) > STEREO:
+        arrays[CHANNELS] = channels
     return arrays
 
 
@@ -173,7 +185,7 @@ def _pack_pictures(folder: PictureFolder) -> dict[str, Any]:
         SIZES: np.array(list(map(len, contents)), np.int64),
         PICTURES: np.frombuffer(b"".join(contents), np.uint8),
         NAMES: [path_text(file.relative_to(folder.path).as_posix()) for file, _ in folder.files],
-        LEFT_OUT: folder.left_out,
+        LEFT_OUT: folder.skipped,
     }
     return arrays | (folder.annotations.pack(folder.paths) if folder.annotations else {})
 

@@ -8,7 +8,7 @@ excerpt, which holds only some byte ranges of the file.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from math import prod
 
@@ -16,6 +16,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.truth import Truth, take_truth
@@ -29,12 +30,14 @@ from tinymlaas.samples.readers.array_layout import (
     layout_of,
     reorder_code,
 )
+from tinymlaas.samples.readers.folders.omissions import refuse_empty_classes
 from tinymlaas.samples.readers.formats.clips import Clips, CutSettings
 from tinymlaas.samples.readers.formats.file_formats import (
     MAX_OUT_BYTES,
     MAX_SAMPLES_BYTES,
     READ_WHOLE,
     Arrays,
+    get_left_out,
     is_table,
     open_arrays,
     read_number,
@@ -44,7 +47,7 @@ from tinymlaas.samples.readers.formats.file_formats import (
 )
 from tinymlaas.samples.readers.formats.pictures import Pictures, find_pictures
 from tinymlaas.samples.readers.formats.subsampling import SubsampledArrays
-from tinymlaas.samples.readers.formats.wav import is_wav
+from tinymlaas.samples.readers.formats.wav import check_channels, is_wav
 from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.labels.answers import (
     read_answers,
@@ -91,6 +94,7 @@ class Samples:
         groups: The person, machine or recording of each label, as an index into `group_names`.
         group_names: The names of the groups.
         parts: For a folder of logs, the part of a log that begins at each of the `starts`.
+        left_out: What the user gave, and is not among the samples.
     """
 
     samples: list[list[Array]]
@@ -106,6 +110,7 @@ class Samples:
     groups: Array | None = None
     group_names: tuple[str, ...] = ()
     parts: tuple[LogPart, ...] = ()
+    left_out: LeftOut = field(default_factory=LeftOut)
 
     @property
     def answers(self) -> Array | None:
@@ -153,6 +158,7 @@ class LoadResult:
     groups: Array | None = None
     group_names: tuple[str, ...] = ()
     parts: tuple[LogPart, ...] = ()
+    left_out: LeftOut = field(default_factory=LeftOut)
 
     def to_samples(self) -> Samples:
         """Split the batched input arrays into a list of individual samples."""
@@ -164,7 +170,11 @@ class LoadResult:
             sample_inputs, self.labels, remarks, self.unlabelled, self.output, self.overlap
         )
         samples = replace(
-            samples, groups=self.groups, group_names=self.group_names, parts=self.parts
+            samples,
+            groups=self.groups,
+            group_names=self.group_names,
+            parts=self.parts,
+            left_out=self.left_out,
         )
         return replace(
             samples, starts=tuple(starts), words=self.words, truth=self.truth, columns=self.columns
@@ -224,10 +234,11 @@ def load(
     tensors = with_surveyed_columns(file, name, tensors) if readings else tensors
     selection = tensors.table_signal(readings=readings)
     arrays = open_arrays(file, name, lines, size, gaps=tensors.gaps, signal=selection)
+    left_out = get_left_out(arrays)
     arrays = find_pictures(arrays, specs, tensors.camera, name) or arrays
     # `opened` keeps all samples if `arrays` becomes a subsample. `file_bounds` is an empty result
     # that says where each file of audio or each log begins.
-    opened, file_bounds = _cut_recordings(arrays, tensors, cut or CutSettings(), name)
+    opened, file_bounds = _cut_recordings(arrays, tensors, cut or CutSettings(), name, left_out)
     arrays = opened
     file_bounds = replace(file_bounds, starts=None) if spread else file_bounds
     roles = naming.assign_roles(
@@ -256,7 +267,11 @@ def load(
     is_recording = tensors.step or (cut and (cut.window or cut.stream))
     are_files = file_bounds.starts is not None and not file_bounds.by_rows
     may_drop = tensors.keeps_foreign or are_files or not is_recording
-    labels, unlabelled = read_answers(arrays, roles, tensors, name, limit, may_drop=may_drop)
+    labels, unlabelled = read_answers(
+        arrays, roles, tensors, name, limit, may_drop=may_drop, is_stream=bool(is_recording)
+    )
+    if labels is not None and labels.truth is None and tensors.needs_all_classes:
+        _check_empty_classes(file_bounds.left_out.classes, labels, tensors)
     if labels is not None and roles.labels is not None:
         counts.add(arrays.head(roles.labels).shape[0])
     if len(counts) != 1:
@@ -289,6 +304,16 @@ def load(
     loaded = replace(loaded, columns=read_headings(opened))
     loaded = _with_groups(loaded, arrays, roles.groups, layouts[0].count if layouts else 0, count)
     return loaded if labels is None else _with_answers(loaded, labels, count, tensors)
+
+
+def _check_empty_classes(empty: Sequence[str], labels: Labels, tensors: ModelTensors) -> None:
+    """Refuse a test whose folder has classes that are `empty`, beside those of its `labels`."""
+    if empty:
+        names = tensors.class_names(labels.output) if tensors.outputs else ()
+        numbers = np.unique(labels.classes).tolist()
+        raise refuse_empty_classes(
+            empty, (names[x] if 0 <= x < len(names) else str(x) for x in numbers)
+        )
 
 
 def _convert_inputs(
@@ -369,7 +394,9 @@ def _with_answers(
 ) -> LoadResult:
     """Add the first `count` labels or other truth; drop or mark the samples with foreign labels."""
     if labels.truth is not None:
-        return replace(loaded, truth=take_truth(labels.truth, slice(count)), output=labels.output)
+        left_out = LeftOut(files=loaded.left_out.files)  # its folders are no classes
+        truth = take_truth(labels.truth, slice(count))
+        return replace(loaded, truth=truth, output=labels.output, left_out=left_out)
     loaded = replace(
         loaded, labels=labels.classes[:count], words=labels.words, output=labels.output
     )
@@ -378,6 +405,7 @@ def _with_answers(
     loaded = replace(
         loaded, remarks=[*loaded.remarks, foreign.describe(are_kept=tensors.keeps_foreign)]
     )
+    loaded = replace(loaded, left_out=loaded.left_out.add(classes=filter(None, foreign.names)))
     if tensors.keeps_foreign:
         return replace(loaded, labels=np.where(foreign.mask, UNJUDGED, labels.classes)[:count])
     return _drop_foreign_samples(loaded, foreign)
@@ -385,8 +413,14 @@ def _with_answers(
 
 def _drop_foreign_samples(loaded: LoadResult, foreign: ForeignLabels) -> LoadResult:
     kept_rows = np.flatnonzero(~foreign.mask[: len(loaded.inputs[0])])
+    count = len(loaded.inputs[0])
+    left_out = loaded.left_out.add(samples=count - len(kept_rows))
+    if loaded.starts is not None and not loaded.by_rows:
+        first_rows = np.unique(loaded.starts[loaded.starts < count])
+        left_out = loaded.left_out.add(files=int(foreign.mask[first_rows].sum()))
     return replace(
         loaded,
+        left_out=left_out,
         inputs=[array[kept_rows] for array in loaded.inputs],
         labels=None if loaded.labels is None else loaded.labels[kept_rows],
         groups=take_groups(loaded.groups, kept_rows),
@@ -396,18 +430,25 @@ def _drop_foreign_samples(loaded: LoadResult, foreign: ForeignLabels) -> LoadRes
 
 
 def _cut_recordings(
-    arrays: Arrays, tensors: ModelTensors, cut: CutSettings, name: str
+    arrays: Arrays, tensors: ModelTensors, cut: CutSettings, name: str, left_out: LeftOut
 ) -> tuple[Arrays, LoadResult]:
-    """Cut audio or packed logs to the model's input; the empty result says where files begin."""
-    empty = LoadResult([], None, [])
+    """Cut audio or packed logs to the model's input.
+
+    The empty result says where files begin, and adds the logs without samples to `left_out`.
+    """
+    empty = LoadResult([], None, [], left_out=left_out)
     if isinstance(arrays, Clips):
+        check_channels(name, arrays.channels, may_average=tensors.averages_channels)
         arrays.fit_to_input(tensors.inputs, tensors.front_end, tensors.audio_rate(cut), cut)
         return arrays, replace(empty, starts=arrays.starts, total=arrays.total)
     if naming.LOGS not in arrays.names:
         return arrays, empty
     logs = read_log_files(arrays, tensors, cut, name)
     bounds = replace(empty, starts=logs.starts, parts=logs.parts, by_rows=logs.by_rows)
-    return logs, replace(bounds, group_names=logs.group_names)
+    # Where the rows have labels, the folders are no classes.
+    empty_classes = () if logs.by_rows else (*left_out.classes, *logs.left_out.classes)
+    left_out = LeftOut().add(files=left_out.files + logs.left_out.files, classes=empty_classes)
+    return logs, replace(bounds, group_names=logs.group_names, left_out=left_out)
 
 
 def _line_limit(file: ExcerptReader, limit: int | None) -> int | None:

@@ -17,12 +17,15 @@ from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import Window
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import fold_name
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers import naming
 from tinymlaas.samples.readers.folders.data_sets import FileNotes
 from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table
+from tinymlaas.samples.readers.folders.omissions import is_noise
 from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.formats.file_formats import READ_WHOLE, Arrays, InMemoryArrays
 from tinymlaas.samples.readers.groups import (
@@ -85,10 +88,12 @@ class LogFiles(InMemoryArrays):
     """The samples cut from a folder of logs; `starts` has the first sample of each of its `parts`.
 
     With `by_rows`, the labels come from the logs' rows, and not from their folders or names.
+    `left_out` has the logs that gave no sample, and the classes that have only such logs.
     """
 
     starts: Array
     parts: tuple[LogPart, ...]
+    left_out: LeftOut
     by_rows = False
     group_names: tuple[str, ...] = ()
 
@@ -160,8 +165,25 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
     log_files.parts, sample_counts = zip(*counted_parts, strict=True)
     log_files.starts = np.cumsum([0, *sample_counts[:-1]])
     log_files.by_rows = by_rows
+    used = [file for file in files.files if any(count for _, count in parts[file.name])]
+    log_files.left_out = LeftOut().add(
+        files=len(files.files) - len(used),
+        classes=_list_lost_classes(files.files, used),
+    )
     log_files.group_names = groups.names if len(groups.names) > 1 else ()
     return log_files
+
+
+def _list_lost_classes(files: Sequence[DataFile], used: Sequence[DataFile]) -> list[str]:
+    """Return the classes of the `files` of which no file is `used`."""
+    used_classes = {fold_name(file.likely_class) for file in used}
+    return [
+        file.likely_class
+        for file in files
+        if file.label is not None
+        and fold_name(file.likely_class) not in used_classes
+        and not is_noise(file.likely_class)
+    ]
 
 
 def with_surveyed_columns(file: ExcerptReader, name: str, tensors: ModelTensors) -> ModelTensors:
@@ -206,6 +228,7 @@ def _make_reader(files: FileList, tensors: ModelTensors, cut: CutSettings) -> Re
     )
     whole_files = [file for file in files.files if file.label is not None and not file.is_cut]
     foreign = find_foreign_labels(np.array([file.label for file in whole_files]), known_classes)
+    foreign = foreign if foreign and foreign.are_few else None
     model = ModelInput(
         signal, tensors.inputs[0].size, tensors.gaps, foreign.names if foreign else ()
     )
@@ -218,9 +241,9 @@ def _iter_logs(
     """Yield each log with the readings, takes and labels that its rows in the index give."""
     for file, whole_log in reader.iter_logs():
         log = whole_log
-        # A foreign label of the file does not matter if its rows have labels of their own, or if
-        # the caller wants such samples kept.
-        if reader.is_foreign(file) and not (log.has_row_labels or tensors.keeps_foreign):
+        # A foreign label of the file does not matter if its rows have labels of their own, or in a
+        # test, where `load` decides on all labels together.
+        if reader.is_foreign(file) and not (log.has_row_labels or tensors.is_test):
             reader.leave_out_foreign(file)
             continue
         if file.rows:

@@ -42,10 +42,15 @@ class ModelTensors:
         tells_position: Whether to add a remark if columns are read by position.
         columns: The input columns that hold text categories or are unused.
         keeps_foreign: Whether samples with an unknown label are kept, and labelled `UNJUDGED`.
+        is_test: Whether the samples give a figure, which must then cover all their classes.
+        leaves_out_classes: Whether the user allows a figure without some classes.
+        background: The labels that the training of a stream took as no events.
         min_take_share: The share of a window that a take (one continuous recording, such as a
             gesture) must fill. Its last reading is repeated for the rest.
         is_raw_window: Whether `train` made the model for windows of [readings, axes].
         trained_rate: The rate of those readings in hertz, if it is known.
+        has_nominal_rate: Whether the front end's rate only scales its features. The sensor's is
+            then `trained_rate`.
     """
 
     inputs: Sequence[TensorSpec]
@@ -65,9 +70,13 @@ class ModelTensors:
     tells_position: bool = False
     columns: Sequence[InputColumn] = ()
     keeps_foreign: bool = False
+    is_test: bool = False
+    leaves_out_classes: bool = False
+    background: Sequence[str] = ()
     min_take_share: float = 1
     is_raw_window: bool = False
     trained_rate: float | None = None
+    has_nominal_rate: bool = False
 
     @classmethod
     def of(
@@ -82,12 +91,15 @@ class ModelTensors:
         gaps: bool = False,
         sensor: Sensor | None = None,
         columns: Sequence[InputColumn] = (),
+        is_test: bool = False,
     ) -> ModelTensors:
         """Describe a model for loading samples, given its `inputs` and all its `outputs`."""
         first = outputs[0]
         further = outputs[1:]
         tensors = cls(inputs, first, beside_float, quantised, further, classes, None, gaps, sensor)
         tensors = replace(tensors, columns=columns).with_windows(sensor.windows if sensor else None)
+        leaves_out_classes = sensor is not None and sensor.leaves_out_classes
+        tensors = replace(tensors, is_test=is_test, leaves_out_classes=leaves_out_classes)
         if isinstance(front_end, ImageFrontEnd):
             return replace(tensors, camera=front_end)
         return replace(tensors, front_end=front_end)
@@ -116,8 +128,18 @@ class ModelTensors:
         """Return a copy whose sensor settings are replaced by those that are set in `overrides`."""
         if overrides is None:
             return self
-        changes = {name: value for name, value in overrides if value is not None}
+        changes = {name: value for name, value in overrides if value}
         return replace(self, sensor=(self.sensor or overrides).model_copy(update=changes))
+
+    @property
+    def needs_all_classes(self) -> bool:
+        """Whether a class that is unknown to the model, or has no samples, is an error."""
+        return self.is_test and not (self.leaves_out_classes or self.any_labels)
+
+    @property
+    def averages_channels(self) -> bool:
+        """Whether the user allows to average more than two channels of a WAV file."""
+        return self.sensor is not None and self.sensor.averages_channels
 
     @property
     def sample_bytes(self) -> int:
@@ -127,6 +149,8 @@ class ModelTensors:
     @property
     def rate(self) -> float | None:
         """The sample rate in hertz that the model's first input expects, if it is known."""
+        if self.has_nominal_rate:
+            return self.trained_rate
         if self.front_end is not None:
             return self.front_end.features.sample_rate
         return self.sensor.rate if self.sensor else None

@@ -111,6 +111,7 @@ def read_calls(
     sensor: Sensor | None = None,
     *,
     every_call: bool = False,
+    is_test: bool = False,
 ) -> RecordedCalls:
     """Cut a recording into the calls of a module.
 
@@ -121,7 +122,12 @@ def read_calls(
         UsageError: the file does not go with the module's inputs.
     """
     tensors = ModelTensors.of(
-        module.inputs, module.outputs, classes, front_end=module.front_end, sensor=sensor
+        module.inputs,
+        module.outputs,
+        classes,
+        front_end=module.front_end,
+        sensor=sensor,
+        is_test=is_test,
     )
     window = window_of(module.stream, module.front_end)
     cut = CutSettings(window, stream=module.streams)
@@ -147,6 +153,7 @@ def collect_inputs(
     sensor: Sensor | None = None,
     *,
     keep_raw: bool = False,
+    is_test: bool = False,
 ) -> CollectedInputs:
     """Feed a recording through a module's features and window, and collect the network's inputs.
 
@@ -156,7 +163,7 @@ def collect_inputs(
     Raises:
         UsageError: see `read_calls`.
     """
-    recorded = read_calls(file, name, module, classes, sensor)
+    recorded = read_calls(file, name, module, classes, sensor, is_test=is_test)
     recording = recorded.all_calls
     calls = recorded.calls
     # Keep every `step`-th call, so that the float32 inputs are not too many or too large.

@@ -347,7 +347,7 @@ def split_into_hops(
     truth = pieces.truth if are_clips else take_truth(pieces.truth, owners)
     groups = pieces.groups if are_clips else take_groups(pieces.groups, owners)
     recording = replace(recording, groups=groups, group_names=pieces.group_names)
-    return replace(recording, words=pieces.words, truth=truth)
+    return replace(recording, words=pieces.words, truth=truth, left_out=pieces.left_out)
 
 
 def _pad_and_join(pieces: Array, spec: TensorSpec, window: Window, padded: int, hops: int) -> Array:

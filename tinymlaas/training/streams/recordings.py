@@ -26,13 +26,13 @@ from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.samples.readers.training_sets.whole_data_set import (
+    MIN_READINGS,
     UNLABELLED,
     DataSet,
     class_of,
     has_named_groups,
 )
 from tinymlaas.training.data_checks import (
-    MIN_READINGS,
     add_test_to_training,
     split_into_folds,
     split_recordings,
@@ -230,7 +230,8 @@ def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False)
         data, recordings=[_renumber(x, split_numbers) for x in takes + logs], classes=classes
     )
     main_split = split_recordings(
-        replace(request, data=renumbered, design=None), has_groups=has_groups
+        replace(request, data=renumbered, design=None, may_leak=request.may_leak or not may_fold),
+        has_groups=has_groups,
     )
     if len(list_classes(main_split.training.recordings)) < len(original_numbers):
         raise UsageError(

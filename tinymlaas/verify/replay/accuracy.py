@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
@@ -10,6 +11,7 @@ from tinymlaas.contract.models.evaluation import Meaning, MetricLimit
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.samples.readers.labels.class_labels import confusion_counts
+from tinymlaas.samples.readers.labels.foreign_labels import UNJUDGED
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
@@ -68,7 +70,8 @@ def measure_archive_accuracy(
 ) -> Accuracy:
     """Do the work of `plan_accuracy`, for a module that need not be stored."""
     manifest = archive.manifest
-    tensors = get_io_tensors(archive)
+    # A stream must hear the samples of a class that is left out, too.
+    tensors = replace(get_io_tensors(archive), is_test=True, keeps_foreign=manifest.is_streaming)
     read = partial(load_samples, manifest, data)
     loaded = read(tensors)
     accuracy = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
@@ -108,6 +111,7 @@ def measure_archive_accuracy(
                 tensors.outputs[loaded.output],
                 logit=is_logit(evaluation, loaded.output),
             )
+            confusion = tuple(counts for counts in confusion if counts[0] != UNJUDGED)
             measured_fields |= {"accuracy": accuracy_metric.module.value, "confusion": confusion}
         accuracy = accuracy.model_copy(update=measured_fields)
     return accuracy

@@ -82,7 +82,14 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
     # One score is evaluated as the header splits it.
     head = Head.SIGNED if record.open_split else Head.LOGIT if record.logit else Head.OTHER
     tensors = replace(tensors, head=head, known_headings=record.known_headings)
-    return tensors.with_windows(record.training.windows if record.training else None)
+    tensors = tensors.with_windows(record.training.windows if record.training else None)
+    if record.training and record.training.stream:
+        tensors = replace(tensors, background=record.training.stream.background)
+    # Features of motion need a rate, so `train` assumes one for recordings that state none.
+    trained = None if archive.manifest.is_streaming else record.training or record.readings
+    if trained and tensors.front_end and tensors.front_end.features.kind == "motion":
+        return replace(tensors, has_nominal_rate=True, trained_rate=trained.rate)
+    return tensors
 
 
 def run_archive(

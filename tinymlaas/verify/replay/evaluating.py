@@ -102,15 +102,18 @@ def evaluate_outputs(
 
     actual = evaluated(list(map(real_values, stack_outputs(outputs), tensors.outputs)))
     expected = None if original is None else evaluated(original)
+    left_out = loaded.left_out
     # Samples with the label `UNJUDGED` are left out.
     if loaded.labels is not None and not (is_judged := loaded.labels != UNJUDGED).all():
+        left_out = left_out.add(samples=int((~is_judged).sum()))
         context = context.select_samples(is_judged)
         actual = [output[is_judged] for output in actual]
         expected = None if expected is None else [output[is_judged] for output in expected]
     inferred_meanings = infer_meanings(actual if expected is None else expected, context)
     if not clip_ends and manifest.front_end is None and window is None:
         context = with_estimated_overlap(context, loaded.samples)
-    return evaluate(expected, actual, context, limits, inferred_meanings)
+    evaluation = evaluate(expected, actual, context, limits, inferred_meanings)
+    return evaluation.model_copy(update={"left_out": left_out or None})
 
 
 def find_peak_hops(

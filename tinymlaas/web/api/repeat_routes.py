@@ -108,14 +108,14 @@ def _check_same_reading(order: RepeatedJob, earlier: CompileOrder) -> None:
     """
     changed = [
         flag(name)
-        for name in (*READING, "rate", "classes")
+        for name in (*READING, "rate", "classes", "leave_out_classes")
         if (getattr(order, name) or None) != (getattr(earlier, name) or None)
     ]
-    for name in ("axes", "table", "regression"):
+    for name in ("axes", "table", "regression", "ignore_split", "untested"):
         if order.training and getattr(order.training, name) != getattr(
             earlier.training, name, None
         ):
-            changed.append(f"--{name}")
+            changed.append(f"--{name}".replace("_", "-"))
     if changed:
         raise UsageError(
             f"to change {changed[0]}, send the recordings again: the earlier job did not upload "

@@ -34,12 +34,14 @@ class NewTest(Model):
     """Labelled recordings in `data`: a table, a NumPy file, or a folder as a ZIP file.
 
     `file_pattern` says where the folder's paths have the class, and `index` is the table that
-    describes its takes.
+    describes its takes. `leave_out_classes` and `average_channels` are as for a job.
     """
 
     data: File
     file_pattern: Annotated[str, Field(max_length=200)] | None = None
     index: File | None = None
+    leave_out_classes: bool = False
+    average_channels: bool = False
 
 
 @router.post("/v1/jobs/{id}/test", response_model=JobStatus, status_code=HTTPStatus.ACCEPTED)
@@ -73,6 +75,8 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         "data": test.data,
         "file_pattern": test.file_pattern,
         "index": test.index,
+        "leave_out_classes": test.leave_out_classes,
+        "average_channels": test.average_channels or sensor.averages_channels,
         "labels": {"tests": id},
     }
     order = NewJob.model_validate({name: x for name, x in fields.items() if x is not None})

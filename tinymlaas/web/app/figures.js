@@ -1,11 +1,20 @@
 // Writes a module's time, memory and accuracy, as text and as bars.
 
 import { capacity } from "./boards.js";
-import { cell, element } from "./dom.js";
+import { cell, element, text } from "./dom.js";
 
 export const bytes = (count) => (count == null ? "–" : `${count.toLocaleString("en")} B`);
 export const time = (ms) => (ms == null ? "–" : `${Number(ms.toPrecision(3)).toLocaleString("en", { maximumFractionDigits: 6 })} ms`);
 export const percent = (part) => (part == null ? "–" : `${(100 * part).toFixed(1)}%`);
+
+// Returns a line on the files, samples and classes that a figure does not cover, if there are any.
+export function leftOutLines(leftOut) {
+  if (!leftOut) return [];
+  const count = (number, unit) => (number ? [`${number.toLocaleString("en")} ${unit}${number > 1 ? "s" : ""}`] : []);
+  const classes = (leftOut.classes ?? []).map((name) => `the class “${name}”`);
+  const parts = [...count(leftOut.files, "file"), ...count(leftOut.samples, "sample"), ...classes];
+  return [element("small", "doubt", text(`left out: ${parts.join(", ")}`))];
+}
 
 // Rounded up, so that a module which is a byte too large does not show as 100%.
 export function shareOfBoard(report, board, kind) {

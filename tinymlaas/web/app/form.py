@@ -80,7 +80,7 @@ class FormField:
 
 def _training_field(key: str, control: str, label: str, text: str) -> FormField:
     name = key if key in options.TRAINING else f"training.{key}"
-    return FormField(f"training-{key}", name, control, label, text, key, "train")
+    return FormField(f"training-{key}", name, control, label, text, key.replace("_", "-"), "train")
 
 
 _TRAINING_FIELDS = {
@@ -134,6 +134,15 @@ _TRAINING_FIELDS = {
             "text",
             "Regression",
             "The column with a value to predict, instead of a class.",
+        ),
+        _training_field(
+            "ignore_split",
+            "checkbox",
+            "Ignore the split",
+            "Split the data anew, whatever it marks as its test.",
+        ),
+        _training_field(
+            "untested", "checkbox", "Untested", "State no accuracy, for data without a fair test."
         ),
         _training_field("effort", "number", "Effort", "With 2, the search takes twice as long."),
         _training_field("seed", "number", "Seed", "Another number gives another split and model."),

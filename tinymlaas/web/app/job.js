@@ -3,7 +3,7 @@
 import { boardNamed } from "./boards.js";
 import { drawDataSet } from "./data_set.js";
 import { $, badge, cell, element, fill, text } from "./dom.js";
-import { bytes, costCells, percent, shareOfBoard, time } from "./figures.js";
+import { bytes, costCells, leftOutLines, percent, shareOfBoard, time } from "./figures.js";
 import { hint } from "./hints.js";
 
 const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
@@ -69,17 +69,18 @@ function figures(report, board, training, doubts) {
   const heldOut = ({ value, low, high }, what) => {
     const made = tile(percent(value), what, "on data kept out of training", element("small", "", `${percent(low)} to ${percent(high)}, with 95% confidence`));
     if (training.known_groups) made.append(element("small", "", `${percent(training.known_groups.value)} for people or groups that were in the training`));
-    made.append(...doubts.map((doubt) => element("small", "doubt", text(doubt))));
+    made.append(...leftOutLines(training.left_out), ...doubts.map((doubt) => element("small", "doubt", text(doubt))));
     return made;
   };
-  if (training?.stream) {
+  if (training?.untested) tiles.push(tile("–", "accuracy, not measured", "", ...leftOutLines(training.left_out)));
+  else if (training?.stream) {
     const alarms = training.stream.false_alarms_per_hour;
     tiles.push(heldOut(training.stream.found, "events found"));
     if (alarms) tiles.push(tile(alarms.value.toFixed(1), "false alarms an hour", "", element("small", "", `at most ${alarms.high.toFixed(1)}`)));
   } else if (training?.r2) tiles.push(heldOut(training.r2, "R²"));
   else if (training?.accuracy) tiles.push(heldOut(training.accuracy, "accuracy"));
   else if (training?.false_alarms) tiles.push(heldOut(training.false_alarms, "false alarms"));
-  else if (report.accuracy != null) tiles.push(tile(percent(report.accuracy), "accuracy on your samples", report.level));
+  else if (report.accuracy != null) tiles.push(tile(percent(report.accuracy), "accuracy on your samples", report.level, ...leftOutLines(report.evaluation?.left_out)));
   return tiles;
 }
 

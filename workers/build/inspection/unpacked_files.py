@@ -181,6 +181,8 @@ def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
         file_pattern=task.file_pattern,
         rate=sensor.rate,
         axes=training.axes,
+        leaves_out_classes=sensor.leaves_out_classes,
+        averages_channels=sensor.averages_channels,
         index=IndexFile(task.index.filename, index) if task.index else None,
     )
     data = given_recordings.read_for_training(path, None, options, training)

@@ -19,7 +19,7 @@ from tinymlaas.contract.text import path_text
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.formats import edge_impulse
 
-_NOISES = "_background_noise_"
+NOISES = "_background_noise_"
 _LOGS = file_types.list_suffixes(file_types.TABLE, file_types.CBOR)
 # The stems of files that describe a data set, and are no logs.
 _NO_LOG = re.compile(r"readme|licen[cs]e|notes|classes|(.*\.)?labels", re.IGNORECASE)
@@ -103,12 +103,12 @@ def list_sample_files(folder: Path, suffixes: Sequence[str]) -> list[Path]:
     """Return the files with one of the `suffixes` in `folder`, at any depth.
 
     The subfolders take turns, so that the first few files cover all classes. Speech Commands keeps
-    long noises in `_NOISES`, which is skipped; its ``_silence_`` and ``_unknown_`` are classes.
+    long noises in `NOISES`, which is skipped; its ``_silence_`` and ``_unknown_`` are classes.
     """
     classes = defaultdict[str | None, list[Path]](list)
     for file in walk(folder, suffixes):
         classes[find_subfolder(folder, file)].append(file)
-    classes.pop(_NOISES, None)
+    classes.pop(NOISES, None)
     return [file for turn in zip_longest(*classes.values()) for file in turn if file is not None]
 
 

@@ -67,6 +67,7 @@ class Log:
         span: The earliest and the latest time stamp, in the log's own unit.
         original: Its readings as they were, if it was resampled.
         has_row_groups: Whether the groups come from a column, and not from its path.
+        group_column: The heading or number of that column, in a table.
         source: Where the rows are in the file; None unless it is a table.
         positions: The number of each row in the whole log, if the index has selected them.
         has_gaps: Whether that selection keeps the readings between the labels of a list.
@@ -81,6 +82,7 @@ class Log:
     span: tuple[float, float] | None = None
     original: Original | None = None
     has_row_groups: bool = False
+    group_column: str = ""
     source: LogSource | None = None
     positions: Array | None = None
     has_gaps: bool = False
@@ -178,6 +180,7 @@ def read_log_file(
         original=arrays.original,
         span=arrays.span,
         has_row_groups=naming.GROUPS in arrays.names,
+        group_column=arrays.group_column,
         source=arrays.source,
     )
 

@@ -15,6 +15,7 @@ from typing import NamedTuple
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
@@ -66,6 +67,7 @@ class WavEntry(NamedTuple):
     rate: int
     frames: int
     first: int = 0
+    channels: int = 1
 
 
 @dataclass(frozen=True)
@@ -77,6 +79,7 @@ class Folder:
     labels: Array | None
     notes: tuple[str, ...] = ()
     groups: Array | None = None
+    left_out: LeftOut = field(default_factory=LeftOut)
 
     @property
     def paths(self) -> list[Path]:
@@ -96,7 +99,7 @@ class Folder:
             try:
                 # A note is packed, and the same files must give the same bytes in any place.
                 with open_wav(file, name_inside(path, file)) as wav:
-                    entries.append(WavEntry(file, wav.rate, wav.frames))
+                    entries.append(WavEntry(file, wav.rate, wav.frames, channels=wav.channels))
             except UsageError as error:
                 notes.append(bad_files.leave_out(error, file.parent))
         overflow_notes = (
@@ -109,17 +112,18 @@ class Folder:
 class PictureFolder:
     """The PNG and JPEG `files` of a folder with their sizes in bytes, and their `labels`.
 
-    The files are only copied here, and are decoded in the sandbox. `left_out` has two counts: the
+    The files are only copied here, and are decoded in the sandbox. `skipped` has two counts: the
     pictures that were dropped to keep the total size within its limit, and those in other formats.
     """
 
     path: Path
     files: Sequence[tuple[Path, int]]
     labels: Array | None
-    left_out: tuple[int, int] = (0, 0)
+    skipped: tuple[int, int] = (0, 0)
     annotations: Annotations | None = None
     notes: tuple[str, ...] = field(default=(), kw_only=True)
     groups: Array | None = field(default=None, kw_only=True)
+    left_out: LeftOut = field(default_factory=LeftOut, kw_only=True)
 
     @property
     def paths(self) -> list[Path]:
@@ -159,9 +163,9 @@ class PictureFolder:
                 every, max(len(files) * MAX_OUT_BYTES // sum(sizes), 1), spread=True
             )
             sizes = list(map(_picture_file_bytes, files))
-        left_out = requested_count - len(files)
+        dropped_count = requested_count - len(files)
         return PictureFolder(
-            path, [*zip(files, sizes, strict=True)], None, (left_out, len(unsupported_files))
+            path, [*zip(files, sizes, strict=True)], None, (dropped_count, len(unsupported_files))
         )
 
 
@@ -181,6 +185,7 @@ class LogFolder:
     name_notes: tuple[str, ...] = ()  # notes on file names; void if the rows have labels
     rows: Sequence[Sequence[IndexRow]] = ()
     is_exact: bool = False
+    left_out: LeftOut = field(default_factory=LeftOut)
 
     @staticmethod
     def from_files(

@@ -16,6 +16,7 @@ from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.contract.front_ends.stream import Window
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.formats.wav import Wav, resampled_note
@@ -73,6 +74,7 @@ class Clips(ABC):
     unlabelled = ""
     starts: Array | None = None
     total = 0
+    channels = 1
 
     def __init__(self, name: str, rates: Sequence[int], count: int, length: int) -> None:
         """Store the audio file's `name` for messages, and the sample `rates` that occur in it."""
@@ -151,6 +153,7 @@ class CutRecording(Clips):
         length = length or wav.frames
         super().__init__(wav.name, [wav.rate], -(-wav.frames // length), length)
         self._wav = wav
+        self.channels = wav.channels
         # The number of the first clip to read, and the samples of silence before the recording.
         self._first = 0
         self._silence = 0
@@ -210,10 +213,14 @@ class Recordings(Clips):
     count no files, so that they hold for any piece of a folder.
     """
 
-    def __init__(self, file: Npz, name: str, remarks: tuple[str, ...] = ()) -> None:
+    def __init__(
+        self, file: Npz, name: str, remarks: tuple[str, ...], channels: int, left_out: LeftOut
+    ) -> None:
         """Open a packed folder of WAV recordings; raise `UsageError` if it is malformed."""
         self._file = file
         self.remarks = remarks
+        self.channels = channels
+        self.left_out = left_out
         self._rates, self._lengths, self._offsets = _read_recording_index(file, name)
         rates = np.unique(self._rates).tolist()
         count = len(self._lengths)

@@ -16,6 +16,7 @@ from typing import NamedTuple, Protocol, runtime_checkable
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError, one_line
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples import file_types
@@ -70,6 +71,8 @@ READ_WHOLE = 32 << 20
 _MAX_SCANNED = 256 << 20
 _MAX_NOTES = 8
 _MAX_NOTE_BYTES = 1 << 16
+_MAX_FACT_BYTES = 1 << 18
+_ABOUT_FOLDER = (naming.NOTES, naming.OMISSIONS, naming.CHANNELS)
 _ANY = ColumnSelection()
 
 
@@ -147,6 +150,7 @@ class InMemoryArrays:
         span: tuple[float, float] | None = None,
         original: Original | None = None,
         source: LogSource | None = None,
+        group_column: str = "",
     ) -> None:
         """Wrap `arrays`; `columns` are the headings of the samples' values."""
         self.labelled_lines = labelled_lines  # the label and the line of each row of a table
@@ -154,6 +158,7 @@ class InMemoryArrays:
         self.span = span  # a log's earliest and latest time stamp
         self.original = original
         self.source = source
+        self.group_column = group_column
         self._arrays = arrays
         self.columns = columns
         self.remarks = remarks
@@ -224,15 +229,26 @@ class _NpzArrays(Npz):
         noted = naming.NOTES in super().names and self.head(naming.NOTES).bytes <= _MAX_NOTE_BYTES
         notes = np.asarray(self.get(naming.NOTES)).ravel()[:_MAX_NOTES] if noted else ()
         self.remarks = tuple(f"{name}: {one_line(str(note))}" for note in notes)
+        try:
+            self.left_out = LeftOut.model_validate_json(self._read_fact(naming.OMISSIONS) or "{}")
+            self.channels = int(self._read_fact(naming.CHANNELS) or 1)
+        except ValueError:
+            raise UsageError(f"{name}: the packed folder is damaged: pack it again") from None
+
+    def _read_fact(self, array: str) -> str:
+        is_present = array in super().names and self.head(array).bytes <= _MAX_FACT_BYTES
+        return str(self.get(array)) if is_present else ""
 
     @property
     def names(self) -> tuple[str, ...]:
-        return tuple(name for name in super().names if name != naming.NOTES)
+        return tuple(name for name in super().names if name not in _ABOUT_FOLDER)
 
 
 def _open_npz(file: ExcerptReader, name: str, size: int | None) -> Arrays:
     archive = _NpzArrays(file, name)
-    return Recordings(archive, name, archive.remarks) if RATE in archive.names else archive
+    if RATE not in archive.names:
+        return archive
+    return Recordings(archive, name, archive.remarks, archive.channels, archive.left_out)
 
 
 def _open_npy(file: ExcerptReader, name: str, size: int | None) -> Arrays:
@@ -350,6 +366,11 @@ def is_table(arrays: Arrays) -> bool:
 def column_names(arrays: Arrays) -> tuple[str, ...]:
     """Return the headings of a CSV table's data columns; empty for other kinds of file."""
     return arrays.columns if isinstance(arrays, InMemoryArrays) else ()
+
+
+def get_left_out(arrays: Arrays) -> LeftOut:
+    """Return what was left out when a folder was packed as these `arrays`."""
+    return arrays.left_out if isinstance(arrays, _NpzArrays | Recordings) else LeftOut()
 
 
 def line_of_label(arrays: Arrays, label: str | int | None) -> int | None:
@@ -475,7 +496,16 @@ def split_table(
         lines = None if table.words is None else (table.words, table.lines)
         arrays = {**inputs, **words} | ({} if targets is None else {TARGETS: targets})
         return InMemoryArrays(
-            arrays, tuple(remarks), table.unlabelled, names, lines, takes, span, original, source
+            arrays,
+            tuple(remarks),
+            table.unlabelled,
+            names,
+            lines,
+            takes,
+            span,
+            original,
+            source,
+            table.group_column,
         )
     label = table.columns[roles.label]
     may_be_values = label.casefold() in ("y", "target", TARGETS)
@@ -483,7 +513,9 @@ def split_table(
         label = LABELS
     arrays = {**inputs, label: table.values[rows, roles.label]}
     lines = (table.values[:, roles.label].copy(), table.lines)
-    return InMemoryArrays(arrays, tuple(remarks), "", names, lines, takes, span, original, source)
+    return InMemoryArrays(
+        arrays, tuple(remarks), "", names, lines, takes, span, original, source, table.group_column
+    )
 
 
 def _read_each_group(

@@ -15,11 +15,13 @@ from typing import Protocol
 
 import numpy as np
 
+from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.resampling import Resampler
 
+STEREO = 2
 # The header's codes for the formats of samples. `_WIDTHS` has the valid bytes per sample.
 _PCM = 1
 _FLOAT = 3
@@ -51,6 +53,12 @@ def is_wav_file(path: Path) -> bool:
             return is_wav(file.read(12))
     except OSError:
         return False
+
+
+def check_channels(name: str, channels: int, *, may_average: bool) -> None:
+    """Refuse to average more than two `channels` unasked: they may be the axes of a sensor."""
+    if channels > STEREO and not may_average:
+        raise UsageError(about_file(name, Code.MANY_CHANNELS(channels=channels)))
 
 
 def resampled_note(rate: int, target_rate: float) -> str:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from math import prod
 
@@ -10,6 +10,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
 from tinymlaas.samples.readers.formats.file_formats import (
@@ -28,11 +29,14 @@ from tinymlaas.samples.readers.labels.class_labels import (
     read_unmatched_labels,
 )
 from tinymlaas.samples.readers.labels.foreign_labels import (
+    ForeignLabels,
     find_foreign_labels,
     list_known_classes,
+    refuse_foreign_labels,
 )
 from tinymlaas.samples.readers.labels.truth_arrays import read_truth
 from tinymlaas.samples.readers.model_tensors import ModelTensors
+from tinymlaas.samples.readers.numbers import is_whole
 
 _MAX_GROUP_BYTES = 256 << 20
 _NAMES_BYTES = 4 << 20
@@ -46,6 +50,7 @@ def read_answers(
     rows: int | None,
     *,
     may_drop: bool,
+    is_stream: bool,
 ) -> tuple[Labels | None, str]:
     """Read the correct answers, such as labels, of the first `rows` samples in the file `name`.
 
@@ -59,7 +64,9 @@ def read_answers(
     outputs = () if tensors.any_labels else tensors.outputs
     if truth_and_output := read_truth(arrays, roles.labels, feeds, outputs, name, rows):
         return Labels(np.zeros(0, np.int64), truth_and_output[1], truth=truth_and_output[0]), ""
-    return read_class_labels(arrays, roles, tensors, name, rows, may_drop=may_drop)
+    return read_class_labels(
+        arrays, roles, tensors, name, rows, may_drop=may_drop, is_stream=is_stream
+    )
 
 
 def read_class_labels(
@@ -70,14 +77,16 @@ def read_class_labels(
     rows: int | None = None,
     *,
     may_drop: bool = False,
+    is_stream: bool = False,
 ) -> tuple[Labels | None, str]:
     """Return the labels of the first `rows` samples, or None and the reason why there are none.
 
-    With `may_drop`, a few labels that the model does not know are marked to be left out. `tensors`
-    describes the model, and `name` is the file's name for messages.
+    With `may_drop`, labels that the model does not know may be marked to be left out; see
+    `settle_foreign_labels`. `tensors` describes the model, and `name` is the file's name.
 
     Raises:
-        UsageError: an array called 'labels' holds none, or the classes belong to another output.
+        UsageError: an array called 'labels' holds none, the classes belong to another output, or
+            a test has some that the model lacks.
     """
     if roles.labels is None:
         return None, arrays.unlabelled or roles.unlabelled
@@ -95,11 +104,25 @@ def read_class_labels(
         assert array is not None  # noqa: S101 - it was chosen from the names
         file_classes = None if is_text(array) else read_class_names(all_arrays, roles)
         if tensors.any_labels:
-            labels = read_unmatched_labels(array, file_classes)
+            return replace(read_unmatched_labels(array, file_classes), output=first_output), ""
+        names, known_classes = _spell_labels(array, file_classes, outputs, tensors)
+        foreign = settle_foreign_labels(
+            names,
+            known_classes,
+            tensors,
+            lambda label: _locate_label(all_arrays, label, name),
+            is_stream=is_stream,
+        )
+        if foreign is not None and may_drop:
+            # Samples with unknown labels borrow a valid one for now, so that all arrays stay
+            # equally long.
+            valid = to_names(names) if file_classes is not None else array.reshape(-1)
+            valid = np.where(foreign.mask, valid[~foreign.mask][0], valid)
+            labels = replace(read_labels(valid, outputs, tensors.classes), foreign=foreign)
+        elif file_classes is not None:
+            labels = read_indexed_labels(array, file_classes, outputs, tensors.classes)
         else:
-            labels = _match_classes(
-                array, file_classes, outputs, tensors.classes, may_drop=may_drop
-            )
+            labels = read_labels(array, outputs, tensors.classes)
         return replace(labels, output=first_output + labels.output), ""
     except NotClassLabels as error:
         if arrays.unlabelled:  # a table's words, for a model that has no names for its classes
@@ -116,36 +139,62 @@ def read_class_labels(
     return None, problem
 
 
-def _match_classes(
-    array: Array,
-    file_classes: Array | None,
-    outputs: Sequence[TensorSpec],
-    classes: Sequence[str],
-    *,
-    may_drop: bool,
-) -> Labels:
-    """Convert the labels in `array` to the model's class numbers; see `read_labels`.
+def _spell_labels(
+    array: Array, file_classes: Array | None, outputs: Sequence[TensorSpec], tensors: ModelTensors
+) -> tuple[Array, Sequence[str]]:
+    """Return the labels in `array` as text, and the model's classes in the same terms.
 
     If the file lists its own class names (`file_classes`), the labels are indices into that list.
-    With `may_drop`, a few unknown labels are marked instead of refused.
     """
-    names = array
-    if (
-        file_classes is not None
-        and array.dtype.kind in "iu"
-        and np.isin(array, range(len(file_classes))).all()
-    ):
-        names = file_classes[array]
-    known_classes = list_known_classes(classes, outputs) if may_drop else ()
-    if (foreign := find_foreign_labels(names, known_classes)) is not None:
-        # Samples with unknown labels borrow a valid one for now, so that all arrays stay equally
-        # long.
-        names = to_names(names)
-        names = np.where(foreign.mask, names[~foreign.mask][0], names)
-        return replace(read_labels(names, outputs, classes), foreign=foreign)
+    known_classes = list_known_classes(tensors.classes, outputs)
+    are_integers = array.dtype.kind in "iu"
     if file_classes is not None:
-        return read_indexed_labels(array, file_classes, outputs, classes)
-    return read_labels(array, outputs, classes)
+        are_indices = are_integers and np.isin(array, range(len(file_classes))).all()
+        return file_classes[array] if are_indices else array, known_classes
+    # For any other model, numbers may be values to predict.
+    has_scores = len(outputs) == 1 and outputs[0].size > 1
+    if has_scores and array.ndim == 1 and array.dtype.kind in "iuf" and is_whole(array):
+        positions = list_known_classes((), outputs)
+        if np.isin(array, range(len(positions))).all():
+            return array, positions
+        numeric_names = [name for name in known_classes if name.removeprefix("-").isdecimal()]
+        return to_names(array), numeric_names or positions
+    return array, known_classes
+
+
+def settle_foreign_labels(
+    labels: Array,
+    known_classes: Sequence[str],
+    tensors: ModelTensors,
+    locate: Callable[[str], str],
+    *,
+    is_stream: bool,
+) -> ForeignLabels | None:
+    """Return those of the `labels` that are to be left out, since the model lacks their classes.
+
+    Samples that give no figure, as for calibration, lose only a few strays. `locate` returns the
+    place of a label, for the message.
+
+    Raises:
+        UsageError: the samples are a test, which needs all its classes.
+    """
+    if (foreign := find_foreign_labels(labels, known_classes)) is None:
+        return None
+    if tensors.needs_all_classes:
+        # The training of a stream merges its background into one class.
+        names = [
+            name
+            for name in foreign.names
+            if not (is_stream and (is_background_name(name) or name in tensors.background))
+        ]
+        refuse_foreign_labels(names, known_classes, locate(foreign.names[-1]))
+    return foreign if foreign.are_few or tensors.is_test or tensors.leaves_out_classes else None
+
+
+def _locate_label(arrays: Arrays, label: str, name: str) -> str:
+    """Return the `name` of a file, and for a table the first line that has this `label`."""
+    line = line_of_label(arrays, label)
+    return f"{name}: line {line}" if line else name
 
 
 def read_class_names(arrays: Arrays, roles: naming.ArrayRoles) -> Array | None:

@@ -30,6 +30,8 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import (
     is_for_testing,
 )
 
+MIN_DISTINCT_SHARE = 0.9
+"""Equal rows of a table count as copies only if at least this share of its rows is distinct."""
 _NO_OWNER = -1
 _MIN_SHARED_READINGS = 16  # a sensor's buffer may repeat a few at the start of the next take
 # A copied file with no more than this many readings of its own is dropped whole.
@@ -57,7 +59,7 @@ def remove_copies(data: DataSet) -> DataSet:
     """Return `data` without the readings that repeat others, with notes that name the files.
 
     The user's test split keeps its readings. Training then loses them, unless that would cost a
-    class half of its own.
+    class half of its own. A note that stops then says so.
 
     Raises:
         UsageError: all classes are copies of one.
@@ -76,7 +78,7 @@ def remove_copies(data: DataSet) -> DataSet:
             for x, count in _count_training_readings(unique.kept).items()
         ):
             data = replace(data, test_overlap="kept")
-            notes.append(Code.TEST_OVERLAPS_TRAINING(files=files))
+            notes.append(Code.TEST_OVERLAPS_TRAINING(example=f", as in {files}"))
         elif strict.copies_of_test:
             data = replace(data, test_overlap="removed")
             notes.append(Code.TEST_COPIES_LEFT_OUT(files=files))
@@ -89,7 +91,7 @@ def remove_copies(data: DataSet) -> DataSet:
     if not notes:
         return data
     cleaned = replace(
-        _with_recordings(data, unique.kept),
+        with_recordings(data, unique.kept),
         groups_are_takes=not has_named_groups(data),
         notes=(*notes, *data.notes),
     )
@@ -102,11 +104,35 @@ def remove_copies(data: DataSet) -> DataSet:
     return cleaned
 
 
+def ignore_split(data: DataSet) -> DataSet:
+    """Return `data` with all recordings for training. A table loses its test's copied rows."""
+    copies = {*map(id, list_copied_test_rows(data))}
+    recordings = [replace(x, split="") for x in data.recordings if id(x) not in copies]
+    notes = [Code.DUPLICATES_LEFT_OUT(count=len(copies))] if copies else []
+    return replace(data, recordings=recordings, notes=(*data.notes, *notes))
+
+
+def list_copied_test_rows(data: DataSet) -> list[Recording]:
+    """Return the rows of a table's test split that repeat rows for training.
+
+    If those repeat each other too, as ratings do, equal rows are no copies.
+    """
+    test = [row for row in data.recordings if data.is_table and is_for_testing(row.split)]
+    if not test:
+        return []
+    training = [row.readings.tobytes() for row in data.recordings if not is_for_testing(row.split)]
+    distinct_rows = set(training)
+    if len(distinct_rows) < MIN_DISTINCT_SHARE * len(training):
+        return []
+    return [row for row in test if row.readings.tobytes() in distinct_rows]
+
+
 def _get_original(recording: Recording) -> Array:
     return recording.readings if recording.original is None else recording.original
 
 
-def _list_classes(recording: Recording) -> set[int]:
+def list_classes(recording: Recording) -> set[int]:
+    """Return the numbers of the classes that occur in a recording."""
     if (labels := recording.labels) is None:
         return set()
     # A stride of 0 means that one label was broadcast to all readings.
@@ -118,7 +144,7 @@ def _count_training_readings(recordings: Sequence[Recording]) -> Counter[int]:
     for recording in recordings:
         if not is_for_testing(recording.split):
             counts.update(
-                dict.fromkeys(_list_classes(recording) or [UNLABELLED], len(recording.readings))
+                dict.fromkeys(list_classes(recording) or [UNLABELLED], len(recording.readings))
             )
     return counts
 
@@ -251,7 +277,7 @@ def _rank_owners(
     for recording, recording_runs in zip(recordings, runs, strict=True):
         sizes[recording.file] += len(_get_original(recording))
         ids[recording.file].append(recording_runs.ids)
-        classes[recording.file] |= _list_classes(recording)
+        classes[recording.file] |= list_classes(recording)
     files = sorted(sizes, key=lambda file: (sizes[file], file))
     files_of_class = Counter(classes.values())
     # A file combines others if smaller files of several classes hold its runs, or most files of
@@ -361,9 +387,9 @@ def _measure_disorder(recordings: Sequence[Recording]) -> tuple[int, float]:
     return int(changes), float(np.abs(np.diff(rows, axis=0)).mean() / rows.std(axis=0).mean())
 
 
-def _with_recordings(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
+def with_recordings(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
     """Return `data` with these `recordings`, and only their classes and groups."""
-    present = sorted({number for recording in recordings for number in _list_classes(recording)})
+    present = sorted({number for recording in recordings for number in list_classes(recording)})
     classes = tuple(data.classes[number] for number in present)
     if classes != data.classes:
         # The extra last entry is the one that the index `UNLABELLED`, -1, selects.

@@ -14,6 +14,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.text import fold_name
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
@@ -109,6 +110,7 @@ class FileList:
         unused: A row of the index for each recording that is not read.
         is_exact: Whether the rows are the user's index. Rows that overlap or reach beyond their
             file are then refused, and not shortened.
+        left_out: The recordings that are not read, and the folders of classes that have none.
     """
 
     root: Path
@@ -119,6 +121,7 @@ class FileList:
     doubts: Sequence[str] = ()
     unused: Sequence[IndexRow] = field(default=(), repr=False)
     is_exact: bool = False
+    left_out: LeftOut = field(default_factory=LeftOut)
 
     def list_training_files(self) -> list[DataFile]:
         """Return the files from which the columns' roles and the rate are found."""

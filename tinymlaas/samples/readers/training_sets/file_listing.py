@@ -12,6 +12,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
@@ -34,6 +35,7 @@ from tinymlaas.samples.readers.folders.label_lists import (
     LabelLists,
     read_label_lists,
 )
+from tinymlaas.samples.readers.folders.omissions import find_omissions
 from tinymlaas.samples.readers.folders.sample_folders import (
     AnyFolder,
     ArrayFolder,
@@ -84,7 +86,11 @@ def open_folder(
     picture_count = sum(map(file_types.PICTURE.has_suffix, paths))
     has_pictures = picture_count and picture_count >= sum(map(_is_recording, paths.values()))
     if not choice.index and (has_pictures or not paths):
-        return open_split(split, purpose, choice, notes)
+        folder = open_split(split, purpose, choice, notes)
+        if not isinstance(folder, PictureFolder) or folder.labels is None:
+            return folder
+        classes = dict(zip(folder.paths, map(str, folder.labels), strict=True))
+        return replace(folder, left_out=_find_omissions([split], paths, classes, choice))
     labels = _find_label_lists(path, paths, choice)
     if choice.index or labels.rows:
         files = _list_recordings(path, paths, labels, replace(choice, most=None), [])
@@ -97,7 +103,23 @@ def open_folder(
     if not isinstance(folder, Folder | LogFolder):
         return folder
     files = _list_files(path, paths, [(split, folder)], LabelLists(notes=labels.notes), choice, [])
-    return replace(folder, notes=tuple(files.notes))
+    return replace(folder, notes=tuple(files.notes), left_out=files.left_out)
+
+
+def _find_omissions(
+    splits: Sequence[Split],
+    paths: Mapping[str, Path],
+    labels: Mapping[Path, str | None],
+    choice: FolderChoice,
+) -> LeftOut:
+    """Return what `find_omissions` does, for all `splits` together."""
+    left_out = LeftOut()
+    # With a limit on the files, the user has asked to leave some out.
+    is_limited = choice.most is not None and len(labels) >= choice.most
+    for split in splits:
+        part = find_omissions(split, paths.values(), labels, choice.pattern, choice.classes or ())
+        left_out = left_out.add(files=0 if is_limited else part.files, classes=part.classes)
+    return left_out
 
 
 def _is_recording(file: Path) -> bool:
@@ -160,6 +182,7 @@ def to_log_folder(files: FileList) -> LogFolder:
         _to_names([row.group or log.group for row, log in zip(rows, logs, strict=True)]),
         rows=[log.rows for log in logs],
         is_exact=files.is_exact,
+        left_out=files.left_out,
     )
 
 
@@ -191,9 +214,9 @@ def to_wav_folder(files: FileList) -> Folder:
         all_notes.append(describe_left_out([x.file for _, x in clips if not x.label], "no class"))
     entries, rows = zip(*labelled, strict=True)
     labels = _to_names([row.label for row in rows])
-    return Folder(
-        folder.path, entries, labels, tuple(all_notes), _to_names([x.group for x in rows])
-    )
+    groups = _to_names([row.group for row in rows])
+    left_out = files.left_out.add(files=len(by_path.keys() - {entry.path for entry in entries}))
+    return Folder(folder.path, entries, labels, tuple(all_notes), groups, left_out)
 
 
 def _to_names(values: Sequence[object]) -> Array | None:
@@ -300,6 +323,11 @@ def _list_files(
         files = replace(files, notes=[*find_sensor_doubts(files, has_pattern=True), *files.notes])
     files = replace(files, notes=[*_describe_other_kinds(files, paths), *files.notes])
     reason = "no list or track gives a class" if listed_files else None
+    # Where a list gives the classes, folders are none. Its unused rows are the user's choice.
+    classes = {x.path: None if x.label is None or x.rows else str(x.label) for x in files.files}
+    classes |= {paths[row.file]: None for row in files.unused}
+    left_out = _find_omissions([split for split, _ in splits], paths, classes, choice)
+    files = replace(files, left_out=left_out)
     return data_set_files.name_unused_files(files, paths, used_lists, reason)
 
 

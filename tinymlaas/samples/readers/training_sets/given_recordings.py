@@ -24,7 +24,8 @@ from tinymlaas.samples.readers.formats import python_objects as objects
 from tinymlaas.samples.readers.numbers import is_whole
 from tinymlaas.samples.readers.tables.number_notation import is_number
 from tinymlaas.samples.readers.training_sets import whole_data_set as whole
-from tinymlaas.samples.readers.training_sets.copies import remove_copies
+from tinymlaas.samples.readers.training_sets.copies import ignore_split, remove_copies
+from tinymlaas.samples.readers.training_sets.lost_classes import settle_lost_classes
 from tinymlaas.samples.readers.training_sets.recording_order import sort_by_time
 from tinymlaas.samples.readers.training_sets.recording_reader import (
     MAX_MAGNITUDE,
@@ -91,14 +92,29 @@ def read_for_training(
 ) -> DataSet:
     """Read a data set as `read_recordings` does, as a table or regression if `training` says so.
 
-    Copies are removed. If no take fills the window, logs are read again without dividing them.
+    Copies are removed, and so is the user's split if `training` does not use it.
 
     Raises:
-        UsageError: it cannot be read, or no recording fills the window that the user has given.
+        UsageError: it cannot be read, no recording fills the window that the user has given, or a
+            class has nothing to train on.
     """
     options = replace(
-        options, table=training.table, regression=training.regression, are_roles_shown=True
+        options,
+        table=training.table,
+        regression=training.regression,
+        are_roles_shown=True,
+        ignores_split=training.ignore_split or training.untested,
     )
+    given_data = _read_for_window(source, groups, options, training)
+    data = remove_copies(ignore_split(given_data) if options.ignores_split else given_data)
+    if data.test_overlap == "kept":  # splitting it will refuse that, which comes first
+        return data
+    may_leave_out = options.leaves_out_classes
+    return settle_lost_classes(data, given_data, training, may_leave_out=may_leave_out)
+
+
+def _read_for_window(source: Any, groups: Any, options: ReadOptions, training: Training) -> DataSet:
+    """Read a data set; if no take fills the window, read its logs again without dividing them."""
     data_set = read_recordings(source, groups, options)
     # `design` is set when a model is trained again. The data must then give that model's axes.
     axes = (training.design or {}).get("axes")
@@ -108,7 +124,7 @@ def read_for_training(
         data_set = read_recordings(source, groups, options)
     window = training.window or (training.design or {}).get("window")
     if training.stream or not isinstance(window, int):  # a stream's window may span several takes
-        return remove_copies(data_set)
+        return data_set
     if window > _measure_longest(data_set):  # some loggers print an empty line after each buffer
         joined = read_recordings(source, groups, replace(options, finds_takes=False))
         note = f"takes were not kept apart, since none fills the window of {window:,} readings"
@@ -119,7 +135,7 @@ def read_for_training(
         )
     if training.window and window > (longest := _measure_longest(data_set)):
         raise UsageError(f"--window is longer than every recording: give at most {longest:,}")
-    return remove_copies(data_set)
+    return data_set
 
 
 def _measure_longest(data: DataSet) -> int:

@@ -12,6 +12,7 @@ from typing import NamedTuple, TypeVar
 
 import numpy as np
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.results.data_set_summary import ColumnUse
@@ -22,8 +23,9 @@ from tinymlaas.samples.readers.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table, read_log_file
 from tinymlaas.samples.readers.folders.sample_folders import FolderChoice, WavEntry
 from tinymlaas.samples.readers.formats.file_formats import Original
-from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
-from tinymlaas.samples.readers.groups import is_constant, to_names
+from tinymlaas.samples.readers.formats.wav import check_channels, open_wav, resampled_note
+from tinymlaas.samples.readers.groups import is_constant, number_groups, number_recordings, to_names
+from tinymlaas.samples.readers.tables.headings import is_subject
 from tinymlaas.samples.readers.tables.parsed_table import (
     ColumnSelection,
     Table,
@@ -78,6 +80,9 @@ class ReadOptions:
         index: The user's table of the takes, which then decides what is read.
         drafts_index: Whether the reading is for an index that the user will correct. A doubt
             that would stop it then becomes a note.
+        ignores_split: Whether the user's split into training and test does not count.
+        leaves_out_classes: Whether a training may go on without classes that have no recordings.
+        averages_channels: Whether more than two channels of a WAV file may be averaged.
         model: The model that the logs are for, if there is one already.
     """
 
@@ -94,6 +99,9 @@ class ReadOptions:
     are_roles_shown: bool = False
     index: IndexFile | None = None
     drafts_index: bool = False
+    ignores_split: bool = False
+    leaves_out_classes: bool = False
+    averages_channels: bool = False
     model: ModelInput | None = None
 
     @property
@@ -171,6 +179,7 @@ class RecordingReader:
         self.index = list(files.unused)
         self.columns = tuple[ColumnUse, ...]()
         self.group_column = ""
+        self.has_row_labels = False
         self.is_audio = files.is_audio
         training_files = files.list_training_files()
         has_path_groups = any(x.group is not None and _leaves_group_open(x) for x in training_files)
@@ -241,6 +250,8 @@ class RecordingReader:
                 try:
                     log = self._read_file(file, max_samples)
                 except UsageError as error:
+                    if Code.MANY_CHANNELS.matches(error.reasons[0]):
+                        raise
                     remark = _describe_loss(error)
                     if self.is_exact:
                         raise file.refuse(error) from None
@@ -258,9 +269,25 @@ class RecordingReader:
                 if log is None:
                     self.index.append(IndexRow(file.name, is_used=False, note="has no readings"))
                     continue
+                self.has_row_labels |= log.has_row_labels
                 if not log.has_row_labels:
                     self._void_notes.clear()
-                yield file, log
+                yield file, self._prefer_path_group(file, log)
+
+    def _prefer_path_group(self, file: DataFile, log: Log) -> Log:
+        """Give a log the person in its path, if its own column of groups only tells takes apart."""
+        if file.group is None or log.groups is None or not self.yields_to_paths(log.group_column):
+            return log
+        return replace(
+            log,
+            groups=np.broadcast_to(file.group, len(log.rows)),
+            takes=number_recordings(number_groups(log.groups).numbers, log.takes),
+            has_row_groups=False,
+        )
+
+    def yields_to_paths(self, group_column: str) -> bool:
+        """Return whether people in paths outrank a column, as they do ``trial`` or ``session``."""
+        return bool(group_column) and not (self._signal.group or is_subject(group_column))
 
     def is_foreign(self, file: DataFile) -> bool:
         """Return whether a whole file has a label that is no class of the model."""
@@ -331,6 +358,12 @@ class RecordingReader:
         if survey.columns:
             self._signal = replace(self._signal, are_roles_shown=options.are_roles_shown)
         self.group_column = survey.group_column
+        if self.yields_to_paths(self.group_column) and any(x.group is not None for x in files):
+            take_use = ColumnUse(
+                name=self.group_column, role="take", reason="columns that number the takes"
+            )
+            self.columns = tuple(take_use if x.name == take_use.name else x for x in self.columns)
+            self.group_column = ""
         self.has_stated_groups |= survey.has_subjects
 
     def _read_file(self, file: DataFile, max_samples: int | None) -> Log | None:
@@ -391,6 +424,7 @@ class RecordingReader:
     def _read_wav(self, file: DataFile, max_samples: int | None) -> Log:
         """Read up to `max_samples` of a WAV file as a log of one axis, at the data set's rate."""
         with open_wav(file.path) as wav:
+            check_channels(file.name, wav.channels, may_average=self._options.averages_channels)
             blocks = list(wav.mono_blocks(self.rate, max_samples))
             samples = np.concatenate(blocks) if blocks[1:] else blocks[0]
             original = None

@@ -10,8 +10,9 @@ from typing import Literal
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.results.data_set_summary import ColumnUse
-from tinymlaas.contract.text import path_text
+from tinymlaas.contract.text import fold_name, path_text, respell
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
 from tinymlaas.samples.readers.folders.data_sets import is_for_testing as is_for_testing  # noqa: PLC0414
@@ -41,6 +42,8 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 
 UNLABELLED = -1
 """The label of a step whose cell is empty, or whose file has no label while others have one."""
+MIN_READINGS = 4
+"""A signal needs this many successive readings of a class to be trained on."""
 # Recordings up to this long are taken for single takes.
 _MAX_TAKE_SECONDS = 10
 _USUAL_RATE = 50  # in hertz; assumed if the data states none
@@ -90,6 +93,7 @@ class DataSet:
         groups_are_takes: Whether the groups are known to be no people, machines or sessions.
         test_overlap: What became of training's readings that are in the test split too, if any.
         columns: The role of each column of its tables.
+        left_out: The files that gave no recording, and the classes that have only such files.
         index: The table of all takes, also those that are not used.
     """
 
@@ -106,6 +110,7 @@ class DataSet:
     groups_are_takes: bool = False
     test_overlap: Literal["removed", "kept"] | None = None
     columns: tuple[ColumnUse, ...] = ()
+    left_out: LeftOut = field(default_factory=LeftOut)
     index: Sequence[IndexRow] = field(default=(), compare=False, repr=False)
 
     @property
@@ -121,6 +126,11 @@ class DataSet:
             for recording in self.recordings
         }
         return lengths.pop() if len(lengths) == 1 else None
+
+    def is_usable(self, recording: Recording) -> bool:
+        """Return whether a training can learn from a `recording`: by its length and its label."""
+        is_long_enough = recording.is_window or len(recording.readings) >= MIN_READINGS
+        return is_long_enough and (recording.labels is not None or not self.classes)
 
     def cut_windows(self, length: int, step: int | None = None, *, pad: bool = False) -> Windows:
         """Cut windows of `length` readings, every `step` readings or else without overlap.
@@ -244,9 +254,12 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         files = list_data_set(unpacked, options.folder_choice, notes)
         if not isinstance(files, FileList):
             return read_arrays([(split, folder.pack()) for split, folder in files], options, notes)
-        reader = RecordingReader(files, options)
-        takes = limit_values(reader.iter_recordings(), lambda take: take.readings.size, path)
-        recordings = list(map(_to_float32, takes))
+        reader, recordings = _read_files(files, options, path)
+        # Only the labels show whether folders are people, as they are if each has several classes.
+        may_yield = options.index is None and reader.yields_to_paths(reader.group_column)
+        if may_yield and (grouped_files := _group_by_folders(files, recordings)):
+            recordings.clear()
+            reader, recordings = _read_files(grouped_files, options, path)
     if not recordings:
         raise UsageError(
             f"{path}: has no row of numbers: write each reading as a line such as 0.1,0.2,9.8",
@@ -263,6 +276,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         has_stated_groups=reader.has_stated_groups,
         groups_are_takes=are_takes,
         columns=reader.columns,
+        left_out=_count_left_out(files, data_set, has_row_labels=reader.has_row_labels),
         index=reader.index,
     )
     if options.file_pattern is None and options.index is None:
@@ -276,6 +290,51 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
     return replace(
         data_set, rate=reader.rate, axes=reader.axes, is_audio=reader.is_audio, notes=(*notes,)
     )
+
+
+def _read_files(
+    files: FileList, options: ReadOptions, path: Path
+) -> tuple[RecordingReader, list[Recording]]:
+    reader = RecordingReader(files, options)
+    takes = limit_values(reader.iter_recordings(), lambda take: take.readings.size, path)
+    return reader, list(map(_to_float32, takes))
+
+
+def _count_left_out(files: FileList, data: DataSet, *, has_row_labels: bool) -> LeftOut:
+    """Add the `files` of which `data` has nothing usable to those that were not read at all."""
+    used_names = {recording.file for recording in data.recordings if data.is_usable(recording)}
+    unused = [file for file in files.files if file.name not in used_names]
+    left_out = LeftOut(files=files.left_out.files + len(unused))
+    if has_row_labels or not data.classes:  # its folders are no classes
+        return left_out
+    used_classes = {
+        (file.split, fold_name(file.likely_class))
+        for file in files.files
+        if file.name in used_names
+    }
+    lost_classes = [
+        file.likely_class
+        for file in unused
+        if (file.label is not None or any(row.label for row in file.rows))
+        and (file.split, fold_name(file.likely_class)) not in used_classes
+    ]
+    names = (*files.left_out.classes, *map(path_text, filter(None, lost_classes)))
+    return left_out.add(classes=(respell(name, data.classes) for name in names))
+
+
+def _group_by_folders(files: FileList, recordings: Sequence[Recording]) -> FileList | None:
+    """Return `files` with their top folders as their groups; None if these are no groups."""
+    groups = _choose_groups([replace(recording, group=None) for recording in recordings])
+    folders = {
+        x.file: group for x, group in zip(recordings, groups, strict=True) if group != x.file
+    }
+    if not folders:
+        return None
+    grouped = [
+        replace(file, group=np.str_(folders[file.name])) if file.name in folders else file
+        for file in files.files
+    ]
+    return replace(files, files=grouped)
 
 
 def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
@@ -339,7 +398,7 @@ def read_arrays(
         index += read.index
         for recording in read.recordings:
             has_groups |= recording.group is not None
-            is_own_group = recording.split and recording.group is None
+            is_own_group = recording.split and recording.group is None and not options.ignores_split
             recordings.append(
                 replace(recording, group=f"{recording.split}/{file.name}")
                 if is_own_group
