@@ -27,6 +27,8 @@ HEADINGS = {
     "label": ("label", "gesture", "Activity"),
     "person": ("subject", "user"),
 }
+# Where there are people, these headings of takes become ones that could pass for their groups.
+RIVALS_OF_PEOPLE = {"rep": "trial", "Segment No": "recording"}
 SPARE = (
     "PC's clock",
     "PC's seconds",
@@ -131,6 +133,8 @@ def draw_layout(random: Random, session: Session) -> Layout:
     columns = {kind: random.choice(HEADINGS.get(kind, (kind,))) for kind in kinds}
     if columns.get("take") == "Versuch" and "label" not in columns:  # it might hold the labels
         columns["take"] = "take"
+    if columns.get("take") in RIVALS_OF_PEOPLE and session.takes[0].person:
+        columns["take"] = RIVALS_OF_PEOPLE[columns["take"]]
     separator = random.choice((",", ",", ", ", "\t", ";"))
     return Layout(file_per, style, separator, divider, random.choice(("\n", "\r\n")), columns)
 
