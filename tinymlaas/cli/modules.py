@@ -540,7 +540,7 @@ def bundle(
     )
     checked = modules.verify(module, demands=policy)
     printer.notices(checked.remarks)
-    for path in modules.write_bundles(checked, module, output, (key, keyring, root)):
+    for path in modules.write_bundles(checked, module, output, (key, keyring)):
         printer.line(f"{path}")
 
 

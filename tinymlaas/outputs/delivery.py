@@ -52,18 +52,18 @@ def check_file(path: Path, keep: Iterable[object] = ()) -> None:
 
 
 def choose_output(
-    named: Path | str | None, default: Path, keep: Iterable[object], option: str = "-o"
+    user_path: Path | str | None, default: Path, keep: Iterable[object], option: str = "-o"
 ) -> Path:
-    """Return the file that the user has `named` with `option`, or else `default`, once checked.
+    """Return the `user_path` that was given with `option`, or else `default`, once checked.
 
     Neither may be one of the inputs in `keep`, and `default` may replace only a file of ours.
 
     Raises:
         UsageError: the file cannot be written, or must not be replaced.
     """
-    path = Path(named or default)
+    path = Path(user_path or default)
     check_file(path, keep)
-    if not named:
+    if not user_path:
         refuse_foreign_file(path, f"name the output with {option}")
     return path
 

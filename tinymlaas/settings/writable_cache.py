@@ -41,14 +41,19 @@ def ensure_writable_cache(
 
 
 def _use_temporary_folder(
-    ending: ExitStack, environment: MutableMapping[str, str], variable: str, usual: Path | None
+    ending: ExitStack,
+    environment: MutableMapping[str, str],
+    variable: str,
+    usual_folder: Path | None,
 ) -> str:
-    """Point `variable` at a temporary folder in place of the `usual` one; return a warning."""
+    """Point `variable` at a temporary folder in place of `usual_folder`; return a warning."""
     from tinymlaas.system import guardian
 
     ending.callback(_restore_variable, environment, variable, environment.get(variable))
     environment[variable] = str(ending.enter_context(guardian.scratch_folder("cache")))
-    problem = "there is no home folder" if usual is None else f"{usual} cannot be written"
+    problem = (
+        "there is no home folder" if usual_folder is None else f"{usual_folder} cannot be written"
+    )
     return f"{problem}: intermediate files are not cached; set {variable} to a writable folder"
 
 

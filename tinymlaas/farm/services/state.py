@@ -58,7 +58,7 @@ def lock_state_folder(folder: Path) -> Iterator[None]:
         Failure: another process has it, or it cannot be made.
     """
     try:
-        files.make_private_folder(folder)
+        files.make_secret_folder(folder)
         lock = os.open(folder / _LOCK, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
         raise Failure(f"cannot use the folder {folder}: {error.strerror or error}") from error
