@@ -40,9 +40,13 @@ def is_safe_for_tenants(version: Version) -> bool:
 def find_tenant_warning(url: str) -> str | None:
     """Return a warning if the node that answers cannot keep tenants apart; None if none answers."""
     try:
-        version = read_version(url)
+        return describe_tenant_risk(read_version(url))
     except TinymlaasError:
         return None
+
+
+def describe_tenant_risk(version: Version | None) -> str | None:
+    """Return why a RabbitMQ of this `version` cannot serve several tenants, or None if it can."""
     if version is None or is_safe_for_tenants(version):
         return None
     return (

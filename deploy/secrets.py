@@ -18,6 +18,7 @@ import shlex
 import sys
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
@@ -51,6 +52,7 @@ _OPTIONS = "options.json"
 _STORE = "store"
 _OPERATORS_ENV = "operator.env"
 _REMOVED = "removed "  # before a former tenant's name, among the passwords
+_READDED = "readded "  # before the name of one that came back; its value is the time
 _FORWARDED_S3 = "http://127.0.0.1:8333"
 _NOTHING = on_broker.BrokerRights()
 _NAMES = {
@@ -66,7 +68,8 @@ class SecretsSpec:
     `without` are tenants to remove. `broker` and `management` are URLs without a user, or None for
     RabbitMQ in the cluster. `s3` has existing credentials by role: access key id and secret.
     `board_pool` names the pools of real boards, which get a role and no signing key.
-    The tenants in `renew` get new credentials.
+    The tenants in `renew` get new credentials. `readded` has ``NAME=TIME`` for removed tenants that
+    were added again, in case the folder does not know.
     """
 
     pools: tuple[str, ...]
@@ -80,6 +83,7 @@ class SecretsSpec:
     s3: Mapping[str, tuple[str, str]] | None = None
     board_pool: tuple[str, ...] = ()
     renew: tuple[str, ...] = ()
+    readded: tuple[str, ...] = ()
 
     @property
     def broker_url(self) -> str:
@@ -235,6 +239,12 @@ def write(wanted: SecretsSpec, folder: Path) -> Path:
     return folder / _OUT
 
 
+def read_api_tokens(folder: Path) -> dict[str, str]:
+    """Return the API token of each tenant that the secrets in `folder` have."""
+    state = _State(folder / _STATE)
+    return {tenant: state.of(f"api {tenant_role(tenant)}") for tenant in state.served()}
+
+
 def _operators_variables(wanted: SecretsSpec, state: _State) -> str:
     """Return the variables for `tinymlaas store`. SeaweedFS is reached by a forwarded port."""
     key, secret = _credentials(OPERATOR, wanted, state)
@@ -303,7 +313,10 @@ class _State:
             for prefix in ("", "s3 ", "api "):
                 self._known.pop(prefix + tenant_role(name), None)
         for name in found:
-            self._known.pop(_REMOVED + name, None)
+            if self._known.pop(_REMOVED + name, None) is not None:
+                self._known[_READDED + name] = datetime.now(UTC).isoformat()
+        for name, _, moment in (entry.partition("=") for entry in wanted.readded):
+            self._known[_READDED + name] = max(moment, self._known.get(_READDED + name, ""))
         self._known |= {_REMOVED + name: "" for name in wanted.without}
         return tuple(sorted(found))
 
@@ -315,6 +328,11 @@ class _State:
     def removed(self) -> list[str]:
         """Return the tenants that were removed, and not added again."""
         return sorted(n.removeprefix(_REMOVED) for n in self._known if n.startswith(_REMOVED))
+
+    def readded(self) -> list[str]:
+        """Return ``NAME=TIME`` for each tenant that was added again after its removal."""
+        names = sorted(name for name in self._known if name.startswith(_READDED))
+        return [f"{name.removeprefix(_READDED)}={self._known[name]}" for name in names]
 
     def save(self) -> None:
         if self._path is not None:
@@ -337,9 +355,8 @@ def _objects(wanted: SecretsSpec, state: _State, keys: Path | None) -> list[dict
     made.append(_secret("seaweedfs-identities", {"s3.json": identities}))
     made.append(_secret(STATUS, {"token": state.of(STATUS)}))
     tokens = (f"{name}={state.of(f'api {tenant_role(name)}')}" for name in wanted.tenants)
-    made.append(
-        _secret(API_TOKENS, {"tokens": ",".join(tokens), "removed": ",".join(state.removed())})
-    )
+    lists = {"tokens": tokens, "removed": state.removed(), "readded": state.readded()}
+    made.append(_secret(API_TOKENS, {key: ",".join(values) for key, values in lists.items()}))
     for pool in wanted.pools:
         private = keys and key_folder.private_path(keys, pool_builder(pool))
         pem = private.read_text(encoding="ascii") if private else ""

@@ -46,6 +46,7 @@ def farm_overview(
             TenantQueue(tenant=tenant_name, jobs=jobs[tenant_name]) for tenant_name in sorted(jobs)
         ),
         pools=tuple(_pool_queue_statuses(core)),
+        unsafe_broker=core.faults.unsafe_broker,
         scheduler=name,
         jobs=tuple(
             _job_summary_line(core, job) for job in _select_jobs(core, of, max_jobs, job_filter)

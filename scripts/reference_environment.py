@@ -229,6 +229,13 @@ VARIABLES = (
         "Debian's",
     ),
     Variable(
+        "TINYMLAAS_READDED_TENANTS",
+        "scheduler",
+        "when removed tenants were [added again](../tenants.md#add-a-removed-tenant-again), as in "
+        "`lab=2027-01-31T09:30:00Z`; earlier entries of the access file do not admit to them",
+        "none",
+    ),
+    Variable(
         "TINYMLAAS_REMOVED_TENANTS",
         "scheduler",
         "[removed tenants](../tenants.md), separated by commas or spaces; their "
@@ -352,6 +359,13 @@ VARIABLES = (
         "TINYMLAAS_UNSAFE_NO_SANDBOX",
         "command line, workers",
         "as `TINYMLAAS_NO_SANDBOX`, and also for a farm's workers, as `--unsafe-no-sandbox` does",
+        "`0`",
+    ),
+    Variable(
+        "TINYMLAAS_UNSAFE_OLD_BROKER",
+        "`farm up`, scheduler",
+        "`1` lets several tenants share a RabbitMQ that "
+        "[cannot keep them apart](../tenants.md#several-tenants-need-a-recent-rabbitmq)",
         "`0`",
     ),
     Variable(

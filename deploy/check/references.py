@@ -14,6 +14,7 @@ from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import POOLS_VARIABLE, REMOVED_VARIABLE
 from tinymlaas.farm.roles import SCHEDULER, tenant_role, worker_role
 from tinymlaas.settings import PREFIX_VARIABLE, TENANT_VARIABLE
+from tinymlaas.web.api.tokens import READDED_VARIABLE
 
 _PROXY = "outbound-proxy"  # a Secret that all roles share
 # Created by hand for a cluster (docs/kubernetes.md), besides what `deploy.secrets` creates.
@@ -199,7 +200,11 @@ def _roles(overlay: Overlay, pod: Pod) -> Iterator[Finding]:
         role = {"scheduler": SCHEDULER, "workers": worker_role(pool)}.get(program)
         role = role or tenant_role(tenant)
         for variable, (name, _) in environment_of(overlay, container).secret.items():
-            is_token = role == SCHEDULER and variable in (*TOKENS, REMOVED_VARIABLE)
+            is_token = role == SCHEDULER and variable in (
+                *TOKENS,
+                REMOVED_VARIABLE,
+                READDED_VARIABLE,
+            )
             if name not in (role, _PROXY) and not is_token:
                 why = f"{variable} belongs to the role {name}, not to {role}"
                 yield overlay.finding(pod, f"{path}.env[{variable}]", why)

@@ -30,6 +30,7 @@ from deploy.compose.state import (
     write_state,
 )
 from deploy.compose.summary import print_summary
+from deploy.compose.withdrawn_trust import withdraw_again
 from deploy.engines import ContainerEngine
 from deploy.secrets import POOLS
 from tinymlaas.contract.errors import Failure, TinymlaasError, UsageError
@@ -110,25 +111,27 @@ def start_farm(
             backup.restore_files(restore_folder, _STATE)
         write_programs(_STATE)
         _provide_images(compose.engine, compose.read_services())
-        ownership.check_volumes(compose, _STATE)
+        mark_words = ownership.check_volumes(compose, _STATE)
         ownership.check_containers(compose)
     _remove_leftovers(compose)
-    state = write_state(_STATE, changes)
+    withdrawals = withdraw_again(_STATE, mark_words, changes)
+    state = write_state(_STATE, withdrawals.changes)
     switches.save_variables(FOLDER / ".env", variables)
     preparation = compose.output("run", "--rm", "-T", OWNERS_SERVICE)
-    ownership.mark_volumes(compose, _STATE)
+    ownership.mark_volumes(compose, state)
     if restore_folder:
         backup.restore_store(compose, _STATE, restore_folder)
     services = compose.read_services()
     # The scheduler reads the tenants' usage and history from the store only when it starts.
     remove_outdated(compose, services, state, forced=["scheduler"] if restore_folder else [])
-    logins.reload_logins(compose, changes.renewed)
+    logins.reload_logins(compose, withdrawals.changes.renewed)
     compose.up()
     url = f"http://127.0.0.1:{compose.published_port('scheduler', 9100)}"
     logins.delete_broker_users(compose, state.removed_tenants)
     _await_pools(compose, url, {pool for pool in POOLS if f"worker-{pool}" in services})
     print_summary(compose, state, url, services)
-    for warning in (*state.warnings, *re.findall("^warning: .*", preparation, re.MULTILINE)):
+    volume_warnings = re.findall("^warning: .*", preparation, re.MULTILINE)
+    for warning in (*withdrawals.notes, *state.warnings, *volume_warnings):
         print(warning, file=sys.stderr)
 
 

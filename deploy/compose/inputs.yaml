@@ -20,6 +20,9 @@ secretVariables:
     TINYMLAAS_REMOVED_TENANTS:
     - api-tokens
     - removed
+    TINYMLAAS_READDED_TENANTS:
+    - api-tokens
+    - readded
   worker-cmsis-nn:
     TINYMLAAS_AMQP_URL:
     - worker-cmsis-nn

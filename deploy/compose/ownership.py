@@ -2,6 +2,7 @@
 
 Each data volume has a *mark*: a file with the fingerprints of its farm's keys. The volume belongs
 to a `state` that has any one of these keys, so it stays with its farm when keys are rotated.
+The mark also tells which trust the farm has withdrawn: see `withdrawn_trust`.
 The volumes of 0.6.0 have no mark. They belong to a `state` whose keys have signed work in them.
 """
 
@@ -18,12 +19,14 @@ from deploy.compose.project import Compose, display_path
 from deploy.compose.state import (
     FOLDER,
     OWNERS_SERVICE,
+    ComposeState,
     has_store_logins,
     may_have_keys,
     read_own_keys,
     write_state,
 )
 from deploy.compose.store_access import LoginRefused, open_store
+from deploy.compose.withdrawn_trust import list_mark_words
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.wire import parse_stored
@@ -59,14 +62,16 @@ done
 
 @dataclass(frozen=True)
 class Volume:
-    """A volume that holds data. It has no `fingerprints` if it has no mark."""
+    """A volume that holds data. `words` are those of its mark, if it has one."""
 
     name: str
-    fingerprints: frozenset[str]
+    words: frozenset[str]
 
 
-def check_volumes(compose: Compose, folder: Path) -> None:
+def check_volumes(compose: Compose, folder: Path) -> set[str]:
     """Make sure that the volumes are empty, or belong to the state in `folder`.
+
+    The words of all their marks are returned.
 
     Raises:
         UsageError: they belong to other keys; the message says how to go on.
@@ -75,12 +80,13 @@ def check_volumes(compose: Compose, folder: Path) -> None:
     own_keys = read_own_keys(folder)
     fingerprints = {key.fingerprint for key in own_keys}
     volumes = read_volumes(compose)
-    marks = [volume.fingerprints for volume in volumes if volume.fingerprints]
+    marks = [volume.words for volume in volumes if volume.words]
     is_ours = all(mark & fingerprints for mark in marks)
     if is_ours and len(marks) < len(volumes):
         is_ours = bool(own_keys) and _may_adopt(compose, folder, own_keys)
     if not is_ours:
         raise UsageError(*_describe_refusal(compose, folder, has_keys=bool(own_keys)))
+    return {word for mark in marks for word in mark}
 
 
 def check_containers(compose: Compose) -> None:
@@ -105,13 +111,14 @@ def read_volumes(compose: Compose) -> list[Volume]:
     """Return the volumes that hold data."""
     output = compose.output("run", "--rm", "-T", OWNERS_SERVICE, _READ_MARKS)
     rows = (line.split() for line in output.splitlines() if line.startswith("volume "))
-    return [Volume(name, frozenset(fingerprints)) for _, name, *fingerprints in rows]
+    return [Volume(name, frozenset(words)) for _, name, *words in rows]
 
 
-def mark_volumes(compose: Compose, folder: Path) -> None:
-    """Mark the volumes with the present keys of the state in `folder`."""
-    fingerprints = sorted(key.fingerprint for key in read_own_keys(folder))
-    compose.output("run", "--rm", "-T", OWNERS_SERVICE, _WRITE_MARKS, "sh", *fingerprints)
+def mark_volumes(compose: Compose, state: ComposeState) -> None:
+    """Mark the volumes with the present keys and tenants of `state`."""
+    fingerprints = sorted(key.fingerprint for key in read_own_keys(state.folder))
+    words = (*fingerprints, *list_mark_words(state))
+    compose.output("run", "--rm", "-T", OWNERS_SERVICE, _WRITE_MARKS, "sh", *words)
 
 
 def has_signed_work(store: ObjectStore, own_keys: Sequence[PublicKey]) -> bool:

@@ -68,11 +68,17 @@ _READABLE_FOLDER = 0o755
 
 @dataclass(frozen=True)
 class TenantChanges:
-    """The tenants to add, those to remove, and those that get new credentials."""
+    """The tenants to add, those to remove, and those that get new credentials.
+
+    A restored state may not know of the tenants that were `removed_earlier`, or `readded` as in
+    `SecretsSpec`.
+    """
 
     added: tuple[str, ...] = ()
     removed: tuple[str, ...] = ()
     renewed: tuple[str, ...] = ()
+    removed_earlier: tuple[str, ...] = ()
+    readded: tuple[str, ...] = ()
 
     def __post_init__(self) -> None:
         """Raise UsageError if a tenant is both to be removed and to stay."""
@@ -89,6 +95,7 @@ class ComposeState:
     # The API token of each tenant.
     api_tokens: Mapping[str, str]
     removed_tenants: tuple[str, ...]
+    readded_tenants: tuple[str, ...]
     status_token: str
     grafana_password: str
     # For each service, a checksum of the files that it reads only when it starts.
@@ -104,7 +111,7 @@ class ComposeState:
         environment = dict(os.environ)
         strip_aws(environment)
         common = {name: environment[name] for name in DIRECT}
-        common[settings.KEYRING_VARIABLE] = str(_keys_folder(self.folder) / KEYRING_NAME)
+        common[settings.KEYRING_VARIABLE] = str(keys_folder(self.folder) / KEYRING_NAME)
 
         def write(path: Path, role: str, variables: Mapping[str, str]) -> Path:
             logins = _login_variables(self.folder, role, ports) if ports else {}
@@ -138,7 +145,7 @@ def read_own_keys(folder: Path) -> list[PublicKey]:
     Raises:
         StoreError: a key is damaged.
     """
-    keys = _keys_folder(folder)
+    keys = keys_folder(folder)
     root = key_folder.root_public_key(keys)
     signing_keys = [signer.public_key for signer in key_folder.private_keys(keys)]
     return [*([root] if root else []), *signing_keys]
@@ -147,7 +154,7 @@ def read_own_keys(folder: Path) -> list[PublicKey]:
 def may_have_keys(folder: Path) -> bool:
     """Return whether the state in `folder` has keys, or is another user's, who may have some."""
     try:
-        return any(_keys_folder(folder).iterdir())
+        return any(keys_folder(folder).iterdir())
     except OSError as error:
         return isinstance(error, PermissionError)
 
@@ -251,6 +258,7 @@ def write_state(folder: Path, changes: TenantChanges | None = None) -> ComposeSt
         folder=folder,
         api_tokens=api_tokens,
         removed_tenants=removed_tenants,
+        readded_tenants=tuple(filter(None, sources[farm_secrets.API_TOKENS]["readded"].split(","))),
         status_token=sources[farm_secrets.STATUS]["token"],
         grafana_password=password,
         checksums={name: checksum(name) for name in services},
@@ -272,8 +280,9 @@ def _write_secrets(folder: Path, changes: TenantChanges) -> dict[str, dict[str, 
     spec = farm_secrets.SecretsSpec(
         farm_secrets.POOLS,
         tenants=changes.added or ((FIRST_TENANT,) if is_new else ()),
-        without=changes.removed,
+        without=(*changes.removed, *changes.removed_earlier),
         renew=changes.renewed,
+        readded=changes.readded,
         broker=f"amqp://{_BROKER_HOST}",
         management=f"http://{BROKER_SERVICE}:15672",
     )
@@ -294,7 +303,8 @@ def _lock_out(identities_secret: dict[str, str], tenants: tuple[str, ...]) -> No
     identities_secret["s3.json"] = json.dumps(content)
 
 
-def _keys_folder(folder: Path) -> Path:
+def keys_folder(folder: Path) -> Path:
+    """Return the folder with the keys and the keyring of the state in `folder`."""
     return folder / _SECRETS / "keys"
 
 
@@ -304,6 +314,11 @@ def _secret_path(folder: Path, name: str) -> Path:
 
 def _read_secret(folder: Path, name: str) -> dict[str, str]:
     return dict(json.loads(_secret_path(folder, name).read_bytes()))
+
+
+def read_api_tokens(folder: Path) -> dict[str, str]:
+    """Return the API token of each tenant that the state in `folder` serves."""
+    return farm_secrets.read_api_tokens(folder / _SECRETS)
 
 
 def _read_known_tenants(folder: Path) -> list[str]:

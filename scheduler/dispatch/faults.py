@@ -47,6 +47,8 @@ class Faults:
         self._worker_seconds = worker_seconds
         # The faults of the scheduler's own requests to the store; those of a job are under its key.
         self.requests: dict[Hashable, Fault] = {}
+        # Whether RabbitMQ is too old for the farm's tenants. No job waits for that.
+        self.unsafe_broker = False
         # The pool and the fault of each piece of work that is being retried, by its digest.
         self._actions: dict[str, tuple[str, Fault]] = {}
         # Why a pool's workers cannot start, with the time of the report.

@@ -205,6 +205,7 @@ def _environment(
         "TINYMLAAS_COMPILERS": os.pathsep.join(map(str, compilers)),
         # The stub keeps a journal beside its program and kills its worker, as none can inside.
         "TINYMLAAS_UNSAFE_NO_SANDBOX": "1" if compilers else "0",
+        "TINYMLAAS_UNSAFE_OLD_BROKER": "1",  # Debian 12 has such a one
         **compiler_defects.VARIABLES,
         **unsandboxed.VARIABLES,
     }

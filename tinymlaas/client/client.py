@@ -447,6 +447,7 @@ class Client(JobClient):
         return QueueReport(
             tenants=queue_state.tenants,
             pools=queue_state.pools,
+            unsafe_broker=queue_state.unsafe_broker,
             scheduler=overview is not None,
             unread=unread or 0,
             dead=dead,

@@ -17,6 +17,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.patterns import BOARD, POOL
 from tinymlaas.contract.quantities import on_off, parse, parse_seconds, parse_size
+from tinymlaas.farm.old_broker import accepts_old_broker
 from tinymlaas.observability.log_lines import CONSOLE, FORMATS, LOG_FORMAT_VARIABLE
 from tinymlaas.observability.logs import LogSettings
 from tinymlaas.observability.trace_settings import traces_wanted
@@ -67,6 +68,7 @@ class Environment:
         webhooks: The hosts to which webhooks may go.
         boards: The board of each pool that has real ones.
         removed: The former tenants.
+        accepts_old_broker: Whether several tenants may share a RabbitMQ that is too old for that.
         http_prefix: The path at which a proxy serves the pages and the API.
         answers_early: Whether the answer to a long ``?wait=`` begins before a proxy would give up.
     """
@@ -86,6 +88,7 @@ class Environment:
     webhooks: hosts.AllowedHosts = field(default_factory=hosts.AllowedHosts)
     boards: Mapping[str, str] = field(default_factory=dict)
     removed: frozenset[str] = frozenset()
+    accepts_old_broker: bool = False
     http_prefix: str = ""
     answers_early: bool = False
 
@@ -138,6 +141,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         webhooks=read(lambda: hosts.from_environment(environment)) or hosts.AllowedHosts(),
         boards=read(lambda: board_pools(environment)) or {},
         removed=read_variable(REMOVED_VARIABLE, _parse_tenants) or frozenset(),
+        accepts_old_broker=read(lambda: accepts_old_broker(environment)) or False,
         http_prefix=read_variable(PREFIX_VARIABLE, lambda _, text: parse_prefix(text)) or "",
         answers_early=read_variable(
             EARLY_ANSWER_VARIABLE, lambda name, text: parse(on_off, text, name)

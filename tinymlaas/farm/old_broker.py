@@ -1,34 +1,77 @@
-"""Warns in a scheduler's log if several tenants share a RabbitMQ that cannot keep them apart."""
+"""Guards against several tenants on a RabbitMQ that cannot keep them apart."""
 
 from __future__ import annotations
 
+import os
 import threading
-from collections.abc import Iterable
+import time
+from collections.abc import Iterable, Mapping
 
-from tinymlaas.broker.server_version import find_tenant_warning
+from tinymlaas.broker.server_version import describe_tenant_risk, find_tenant_warning, read_version
+from tinymlaas.contract.errors import TinymlaasError, UsageError
+from tinymlaas.contract.job.faults import Cause, Fault
+from tinymlaas.contract.quantities import on_off, parse
 from tinymlaas.observability.logs import get_logger
 
+UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_OLD_BROKER"
+_CHECK_SECONDS = 60.0
 _log = get_logger(__name__)
 
 
-class OldBrokerWarning:
-    """Asks for RabbitMQ's version once, when a second tenant is known. Any thread may use it."""
+def accepts_old_broker(environment: Mapping[str, str] = os.environ) -> bool:
+    """Return whether the operator accepts the risk. Raises UsageError for a malformed value."""
+    return parse(on_off, environment.get(UNSAFE_VARIABLE) or "0", UNSAFE_VARIABLE)
 
-    def __init__(self, amqp_url: str) -> None:
-        """Start with no tenant."""
+
+def check_new_tenant(amqp_url: str, tenant: str) -> None:
+    """Check that `tenant` may join others on the broker at `amqp_url`.
+
+    Raises:
+        UsageError: the broker is too old for that, and the operator has not accepted the risk.
+    """
+    if not accepts_old_broker() and (warning := find_tenant_warning(amqp_url)):
+        raise UsageError(
+            f"--tenant {tenant}: {warning}, or set {UNSAFE_VARIABLE}=1 if the tenants trust each "
+            "other"
+        )
+
+
+class OldBrokerWatch:
+    """Asks for RabbitMQ's version once a second tenant is known, and again until it is safe.
+
+    Any thread may use it.
+    """
+
+    def __init__(self, amqp_url: str, removed: frozenset[str], *, is_accepted: bool) -> None:
+        """Start with no tenant; `removed` ones never count. If `is_accepted`, there is no fault."""
+        self._removed = removed
         self._amqp_url = amqp_url
+        self._is_accepted = is_accepted
         self._tenants: set[str] = set()
         self._lock = threading.Lock()
+        self.fault: Fault | None = None
 
     def add_tenants(self, tenants: Iterable[str]) -> None:
         """Record tenants that the farm's settings name, or that have sent a job."""
         with self._lock:
             if len(self._tenants) > 1:
                 return
-            self._tenants.update(tenants)
+            self._tenants |= {*tenants} - self._removed
             if len(self._tenants) > 1:
-                threading.Thread(target=self._warn, name="broker-version", daemon=True).start()
+                threading.Thread(target=self._watch, name="broker-version", daemon=True).start()
 
-    def _warn(self) -> None:
-        if (warning := find_tenant_warning(self._amqp_url)) is not None:
-            _log.warning(warning)
+    def _watch(self) -> None:
+        while not self._check_version():
+            time.sleep(_CHECK_SECONDS)
+
+    def _check_version(self) -> bool:
+        """Bring `fault` up to date; return whether there is nothing more to watch for."""
+        try:
+            risk = describe_tenant_risk(read_version(self._amqp_url))
+        except TinymlaasError:
+            return False
+        if risk is not None and self.fault is None:
+            _log.warning(risk)
+        is_fault = risk is not None and not self._is_accepted
+        self.fault = Fault(cause=Cause.OLD_BROKER, summary=str(risk)) if is_fault else None
+        return not is_fault

@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Collection
+from datetime import UTC, datetime
 from pathlib import Path
 
-from pydantic import ValidationError
+from pydantic import AwareDatetime, ValidationError
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.job.order import TenantName
 from tinymlaas.system import files
@@ -25,11 +26,12 @@ _SALT_BYTES = 16
 class TenantRecord(Model):
     """The `removed` tenants, and the salt that makes a tenant's passwords differ from its former.
 
-    A tenant without a salt has its first passwords.
+    A tenant without a salt has its first passwords. `readded` says when a removed tenant came back.
     """
 
     removed: tuple[TenantName, ...] = ()
     salts: dict[TenantName, str] = {}
+    readded: dict[TenantName, AwareDatetime] = omittable({})
 
 
 def token_path(state: Path, tenant: str) -> Path:
@@ -63,6 +65,20 @@ def unknown_tenant_warnings(
     ]
 
 
+def check_no_former_token(state: Path, tenants: Collection[str], token_owners: set[str]) -> None:
+    """Keep a token in the operator's own variable from working again when its tenant returns.
+
+    Raises:
+        UsageError: one of the `tenants` was removed, and is among the `token_owners`.
+    """
+    for tenant in _read_tenant_record(state / _FILE).removed:
+        if tenant in tenants and tenant in token_owners:
+            raise UsageError(
+                f"--tenant {tenant}: TINYMLAAS_API_TOKENS still has a token of the removed tenant "
+                "of that name: take it out"
+            )
+
+
 def check_not_removed(state: Path, tenant: str) -> None:
     """Keep a removed tenant from coming back just because it is the default one.
 
@@ -90,9 +106,11 @@ def update_tenants(
     replaced = sorted({*without, *renew})
     try:
         before = _read_tenant_record(path)
+        returning = sorted({*before.removed} & {*served_tenants})
         record = TenantRecord(
             removed=tuple(sorted({*before.removed, *without} - {*served_tenants})),
             salts=before.salts | {tenant: secrets.token_hex(_SALT_BYTES) for tenant in replaced},
+            readded=before.readded | dict.fromkeys(returning, datetime.now(UTC)),
         )
         for tenant in replaced:
             token_path(state, tenant).unlink(missing_ok=True)

@@ -41,7 +41,7 @@ from tinymlaas.farm.health_monitor import monitor_health
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.farm.http_server import HttpServer
 from tinymlaas.farm.job_logging import JobLoggerAndTracer
-from tinymlaas.farm.old_broker import OldBrokerWarning
+from tinymlaas.farm.old_broker import OldBrokerWatch
 from tinymlaas.farm.policy import TenantClasses, read_policy
 from tinymlaas.farm.self_checks import SelfChecks
 from tinymlaas.farm.signals import Stop, run_for_exit_status
@@ -224,6 +224,15 @@ class _KeyringCheck:
         return time.monotonic() - self._read_at > _KEYRING_OVERDUE_SECONDS
 
 
+def _watch_broker(environment: Environment, policy: Policy) -> OldBrokerWatch:
+    """Return the watch on RabbitMQ's version, which knows the tenants that the settings name."""
+    watch = OldBrokerWatch(
+        environment.farm.amqp_url, policy.removed, is_accepted=environment.accepts_old_broker
+    )
+    watch.add_tenants({*(policy.tenants or ()), *environment.api.tenants})
+    return watch
+
+
 def _start_self_checks(services: Services, keyring_check: _KeyringCheck) -> SelfChecks:
     """Start to check the store and the keyring."""
     checks = SelfChecks()
@@ -241,6 +250,7 @@ class _CoreWithMetrics(Core):
         metrics: SchedulerMetrics,
         history: HistoryWriter,
         checks: SelfChecks,
+        old_broker: OldBrokerWatch,
         request_queue: str,
         **core: Any,
     ) -> None:
@@ -249,6 +259,7 @@ class _CoreWithMetrics(Core):
         self.metrics = metrics
         self.history = history
         self.checks = checks
+        self.old_broker = old_broker
         self._request_queue = request_queue
         # The current faults, each with its pool, or None if it is the scheduler's own. Any thread
         # may read this.
@@ -274,7 +285,10 @@ class _CoreWithMetrics(Core):
         for pool, fault in present - self.present_faults:
             _log.error(f"waiting for {fault.waiting_status_text(pool)}", cause=fault.cause.value)
         self.present_faults = present
-        self.metrics.export_faults(present)
+        # An old broker raises the alert, but the scheduler stays ready, and no job waits for it.
+        broker_fault = self.old_broker.fault
+        self.faults.unsafe_broker = broker_fault is not None
+        self.metrics.export_faults(present | {(None, broker_fault)} if broker_fault else present)
 
 
 class _Scheduler:
@@ -366,6 +380,7 @@ class _Scheduler:
             metrics=self._metrics,
             history=self._history,
             checks=_start_self_checks(services, self._keyring_check),
+            old_broker=_watch_broker(environment, policy),
             request_queue=names.compile_queue,
             policy=policy,
             clock=clock,
@@ -451,8 +466,6 @@ class _Scheduler:
     ) -> FarmStore:
         """Return the scheduler's view of `store`, whose copies and writes go to the finishers."""
         amqp = environment.farm.amqp_url
-        self._old_broker = OldBrokerWarning(amqp)
-        self._old_broker.add_tenants({*(policy.tenants or ()), *environment.api.tenants})
         count_unusable(self._metrics.count_unusable_object)
         trusted = PoolResultKeys(environment.own)
         # `_finisher` does finishing work in this process. `_finishers` is the queue through which
@@ -562,7 +575,7 @@ class _Scheduler:
 
     def _on_recorded(self, record: JobEnded, is_new: bool) -> None:
         self._history.add(record, is_new)
-        self._old_broker.add_tenants([record.data.tenant])
+        self._core.old_broker.add_tenants([record.data.tenant])
 
     def _finish(self, work: Work) -> Receipt:
         """Have a standby scheduler do `work` on the store, or do it here if none does."""

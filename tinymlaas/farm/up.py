@@ -42,9 +42,12 @@ from tinymlaas.farm.environment import (
     with_built_in_pools,
 )
 from tinymlaas.farm.farm_process import FarmMember
+from tinymlaas.farm.old_broker import check_new_tenant
 from tinymlaas.farm.path_variables import with_absolute_paths
 from tinymlaas.farm.private_servers import PrivateServers, run_private_servers, strip_aws
 from tinymlaas.farm.private_tenants import (
+    TenantRecord,
+    check_no_former_token,
     known_tenants,
     tenants_with_tokens,
     token_path,
@@ -164,6 +167,7 @@ def run(spec: FarmSpec, say: Say) -> None:
         stack.enter_context(_lock_state_folder(state))
         for line in unknown_tenant_warnings(spec.without, known_tenants(state)):
             say(line)
+        check_no_former_token(state, spec.tenants, api.from_environment(os.environ).tenants)
         record = update_tenants(state, spec.tenants, spec.without, spec.renew)
         private = None
         if spec.private:
@@ -176,6 +180,9 @@ def run(spec: FarmSpec, say: Say) -> None:
             private = stack.enter_context(
                 run_private_servers(state, _roles(spec), salts, former_roles)
             )
+            new_tenants = sorted({*spec.tenants} - tenants_with_tokens(state))
+            if new_tenants and len(spec.tenants) > 1:
+                check_new_tenant(private.variables[settings.AMQP_VARIABLE], new_tenants[-1])
             if warning := private.store.durability_warning:
                 say(f"warning: {warning}")
             # With such a prefix, the farm's own queues would be among those deleted.
@@ -183,7 +190,7 @@ def run(spec: FarmSpec, say: Say) -> None:
                 private.broker.delete_queues(tuple(map(tenant_queue_prefix, spec.without)))
             for line in _describe_tenant_changes(spec, unnamed_tenants):
                 say(line)
-        environment = _child_environment(spec, private, record.removed)
+        environment = _child_environment(spec, private, record)
         from_environment(environment)  # reports all missing and malformed variables
         for name, reason in sorted(registry.discover().unavailable.items()):
             say(f"compiler {name} is left out: {reason}")
@@ -274,12 +281,18 @@ def _list_env_files(
 
 
 def _child_environment(
-    spec: FarmSpec, private: PrivateServers | None, removed: Sequence[str] = ()
+    spec: FarmSpec, private: PrivateServers | None, record: TenantRecord
 ) -> dict[str, str]:
     """Return the environment of all child processes."""
     environment = with_absolute_paths(with_secrets(os.environ))  # they run in the logs' folder
     environment[POOLS_VARIABLE] = ",".join(sorted(spec.workers))
-    environment[REMOVED_VARIABLE] = " ".join([environment.get(REMOVED_VARIABLE, ""), *removed])
+    environment[REMOVED_VARIABLE] = " ".join(
+        [environment.get(REMOVED_VARIABLE, ""), *record.removed]
+    )
+    readded = (f"{tenant}={moment.isoformat()}" for tenant, moment in record.readded.items())
+    environment[api.READDED_VARIABLE] = " ".join(
+        [environment.get(api.READDED_VARIABLE, ""), *readded]
+    )
     if private is not None:
         environment |= private.variables
         pairs = [f"{name}={_api_token(spec.state, name)}" for name in spec.tenants]

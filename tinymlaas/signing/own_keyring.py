@@ -209,6 +209,41 @@ def revoke(folder: Path, fingerprint: str, reason: str, now: datetime) -> Keyrin
         return KeyringChange(keyring, tuple(done))
 
 
+def merge_seen_keyring(folder: Path, data: bytes) -> tuple[str, ...]:
+    """Bring the keyring of a restored `folder` up to the signed version `data`, if it is behind.
+
+    The later version counts, with the revocations of both. A builder's key that is no longer
+    active is retired, so that the builder gets a new one. Those keys are named in the result.
+
+    Raises:
+        StoreError: see `add_folder_keys`.
+        VerificationError: `data` is not signed by the folder's root key.
+    """
+    now = datetime.now(UTC)
+    done = list[str]()
+    with _lock_key_folder(folder):
+        restored_keyring = _merge_keys_and_save(folder, now)
+        seen_keyring = open_keyring(data, restored_keyring.root_key.fingerprint)
+        keyring, earlier_keyring = (
+            (seen_keyring, restored_keyring)
+            if seen_keyring.version > restored_keyring.version
+            else (restored_keyring, seen_keyring)
+        )
+        revoked = (entry for entry in earlier_keyring.keys if entry.status is KeyStatus.REVOKED)
+        if missing := [entry for entry in revoked if entry not in keyring.keys]:
+            keyring = merge_entries(keyring, missing, now)
+        if keyring == restored_keyring:
+            return ()
+        # Keys go first: after an interruption, the keyring is then still behind.
+        for builder, public in key_folder.public_keys(folder).items():
+            entry = keyring.find_entry(public.fingerprint)
+            if entry is not None and entry.status is not KeyStatus.ACTIVE:
+                key_folder.retire_key(folder, builder)
+                done.append(f"key {entry.fingerprint[:16]}… of {builder} stays {entry.status}")
+        _sign_and_save(folder, keyring)
+    return tuple(done)
+
+
 def set_threshold(folder: Path, threshold: int, now: datetime) -> KeyringChange:
     """Set in the keyring how many distinct keys must sign a module.
 

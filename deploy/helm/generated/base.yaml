@@ -180,6 +180,12 @@ objects:
                 key: removed
                 name: api-tokens
                 optional: true
+          - name: TINYMLAAS_READDED_TENANTS
+            valueFrom:
+              secretKeyRef:
+                key: readded
+                name: api-tokens
+                optional: true
           envFrom:
           - configMapRef:
               name: farm

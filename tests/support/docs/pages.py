@@ -165,6 +165,7 @@ def _scripted(number: int, step: Step) -> str:
 def environment_of(home: Path) -> dict[str, str]:
     """Return the variables of a user who has never run tinymlaas before."""
     variables = {"HOME": str(home), "PATH": "/usr/bin:/bin", "LANG": "C.UTF-8", "COLUMNS": "300"}
+    variables["TINYMLAAS_UNSAFE_OLD_BROKER"] = "1"  # pages with two tenants run on Debian 12 too
     return variables | compiler_defects.VARIABLES
 
 

@@ -13,11 +13,12 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import yaml
 
-from deploy.compose import backup, nightly, ownership, replacement, state, switches
+from deploy.compose import backup, nightly, ownership, replacement, state, switches, withdrawn_trust
 from deploy.compose.__main__ import main
 from deploy.compose.state import TenantChanges, read_own_keys, write_state
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.signing import dsse, key_folder, own_keyring
+from tinymlaas.signing.keyring import open_keyring
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
@@ -229,3 +230,62 @@ def test_the_nightly_program_ends_on_sigterm():
         assert process.stdout.readline().startswith(b"next run at")
         process.send_signal(signal.SIGTERM)
         assert process.wait(30) == 0  # the default action, which process 1 lacks, would give -15
+
+
+def restore_over_volumes(backup_folder, live_state, tmp_path, added=()):
+    """Return the state that a restore makes, on volumes that `live_state` has marked."""
+    words = {*withdrawn_trust.list_mark_words(live_state)}
+    backup.restore_files(backup_folder, tmp_path / "restored")
+    withdrawals = withdrawn_trust.withdraw_again(tmp_path / "restored", words, TenantChanges(added))
+    return write_state(tmp_path / "restored", withdrawals.changes)
+
+
+def test_a_restore_brings_back_no_revoked_or_rotated_key(backup_folder, folder, tmp_path):
+    live_keys = state.keys_folder(folder)
+    former_keys = key_folder.public_keys(live_keys)
+    revoked = former_keys[pool_builder("tvm")].fingerprint
+    own_keyring.revoke(live_keys, revoked, "leaked", datetime.now(UTC))
+    rotate_key(folder, "native")
+    restored = restore_over_volumes(backup_folder, write_state(folder), tmp_path)
+    keyring = open_keyring((restored.folder / "mounts/keyring/keyring.json").read_bytes())
+    live_keyring = own_keyring.read_keyring(live_keys)
+    assert keyring.find_entry(revoked).status == "revoked"
+    assert set(live_keyring.keys) < set(keyring.keys), "what later keys have signed still verifies"
+    assert keyring.version > live_keyring.version, "else verifiers refuse it"
+    signing_keys = key_folder.public_keys(state.keys_folder(restored.folder))
+    assert {keyring.find_entry(key.fingerprint).status for key in signing_keys.values()} == {
+        "active"
+    }
+    assert signing_keys.keys() == former_keys.keys()
+
+
+@pytest.mark.parametrize(
+    ("history", "added", "tenants"),
+    [
+        ([{"removed": ("lab",)}], (), {"acme"}),
+        ([{"removed": ("lab",)}], ("lab",), {"acme", "lab"}),
+        ([{"renewed": ("lab",)}], (), {"acme", "lab"}),
+        ([{"removed": ("lab",)}, {"added": ("lab",)}], (), {"acme", "lab"}),
+    ],
+)
+def test_a_restore_brings_back_no_withdrawn_credentials(
+    first_state, backup_folder, folder, tmp_path, history, added, tenants
+):
+    live_state = [write_state(folder, TenantChanges(**change)) for change in history][-1]
+    restored = restore_over_volumes(backup_folder, live_state, tmp_path, added)
+    assert restored.api_tokens.keys() == tenants
+    assert restored.api_tokens["acme"] == first_state.api_tokens["acme"]
+    passwords = json.loads((first_state.folder / "secrets" / "passwords.json").read_text())
+    mounted = "".join(path.read_text() for path in restored.folder.glob("*/**/*") if path.is_file())
+    assert not [name for name in passwords if "lab" in name and passwords[name] in mounted]
+    is_readded = bool(added) or len(history) > 1
+    variables = (restored.folder / "env" / "scheduler.env").read_text()
+    assert ("TINYMLAAS_READDED_TENANTS=lab=" in variables) is is_readded
+
+
+def test_the_volumes_own_state_needs_no_withdrawal(folder):
+    live_state = write_state(folder, TenantChanges(removed=("lab",)))
+    words = {*withdrawn_trust.list_mark_words(live_state)}
+    withdrawals = withdrawn_trust.withdraw_again(folder, words, TenantChanges())
+    next_state = write_state(folder, withdrawals.changes)
+    assert (withdrawals.notes, next_state) == ((), live_state)

@@ -126,7 +126,7 @@ def test_farm_up_makes_relative_paths_absolute(tmp_path: Path, monkeypatch) -> N
     }
     for name, (value, _) in given.items():
         monkeypatch.setenv(name, value)
-    found = up._child_environment(up.FarmSpec(Path("farm"), False, {}), None)
+    found = up._child_environment(up.FarmSpec(Path("farm"), False, {}), None, up.TenantRecord())
     assert [found[name] for name in given] == [meant for _, meant in given.values()]
 
 

@@ -68,7 +68,7 @@ def test_farm_up_leaves_no_file_that_would_override_a_role(
 ) -> None:
     for name, path in as_files(tmp_path, {"TINYMLAAS_STATUS_TOKEN": TOKEN}).items():
         monkeypatch.setenv(name, path)
-    found = up._child_environment(up.FarmSpec(tmp_path, False, {}), None)
+    found = up._child_environment(up.FarmSpec(tmp_path, False, {}), None, up.TenantRecord())
     assert (found["TINYMLAAS_STATUS_TOKEN"], found["TINYMLAAS_STATUS_TOKEN_FILE"]) == (TOKEN, "")
 
 

@@ -69,6 +69,9 @@ class Diagnosis(Model):
         return self.compiles if self.farm is None else self.farm
 
 
+_ANSWER_SECONDS = 5.0
+
+
 @dataclass(frozen=True)
 class FarmOptions:
     """The settings for `doctor`'s test of a farm.
@@ -100,8 +103,12 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
     local_findings = [] if farm_only else [*_check_this_machine()]
     usable, farm = _check_farm(test) if has_farm else (None, [])
     notes = [] if farm_only else [*_notes()]
-    if any(finding.ok for finding in farm):
-        notes += _warn_of_old_broker()
+    for warning in _warn_of_old_broker() if any(finding.ok for finding in farm) else ():
+        if _has_unprotected_tenants():
+            farm.append(Finding(area="farm", name="tenants", ok=False, detail=warning))
+            usable = False
+        else:
+            notes.append(warning)
     return Diagnosis(
         system=f"{platform.system()} {platform.machine()}, Python {platform.python_version()}",
         compiles=_compiles_for_cortex_m(local_findings),
@@ -354,6 +361,18 @@ def _warn_of_old_broker() -> Iterator[str]:
         return
     if (warning := find_tenant_warning(amqp_url)) is not None:
         yield warning
+
+
+def _has_unprotected_tenants() -> bool:
+    """Return whether the farm's scheduler serves several tenants on a RabbitMQ that is too old."""
+    from tinymlaas.client.client import Client
+    from tinymlaas.client.farms.remote import RemoteFarm
+
+    try:
+        with Client.on(RemoteFarm(settings.farm_from_environment(), _ANSWER_SECONDS)) as client:
+            return client.queue().unsafe_broker
+    except TinymlaasError:  # as above
+        return False
 
 
 def _notes() -> Iterator[str]:

@@ -32,6 +32,7 @@ class Cause(StrEnum):
     WORKER_DISK = "worker-disk"
     WORKER_TOOL = "worker-tool"
     WORKER_SANDBOX = "worker-sandbox"
+    OLD_BROKER = "old-broker"
     OTHER = "other"
 
     @classmethod

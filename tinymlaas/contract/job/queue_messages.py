@@ -93,6 +93,8 @@ class QueueOverview(Model):
 
     tenants: tuple[TenantQueue, ...] = ()
     pools: tuple[PoolQueue, ...] = ()
+    # Set if the farm has several tenants, and a RabbitMQ that cannot keep them apart.
+    unsafe_broker: bool = omittable(False)
 
 
 class JobLine(Model):

@@ -6,6 +6,7 @@ name = "ci"                # in the access log
 sha256 = "9f86…"           # of the token
 scopes = ["jobs:write"]
 expires = 2027-01-31T00:00:00Z
+created = 2026-11-02T09:30:00Z
 
 [[oidc]]
 issuer = "https://token.actions.githubusercontent.com"
@@ -91,6 +92,7 @@ def _date_to_datetime(value: object) -> object:
 _Scopes = Annotated[tuple[Annotated[str, AfterValidator(_check_scope)], ...], Field(min_length=1)]
 _Url = Annotated[str, AfterValidator(validate_secure_url)]
 _File = Annotated[Path, AfterValidator(_resolve_relative_path)]
+_Time = Annotated[AwareDatetime | None, BeforeValidator(_date_to_datetime)]
 _Lower = BeforeValidator(lambda text: text.lower() if isinstance(text, str) else text)
 
 
@@ -101,7 +103,8 @@ class TokenEntry(Model):
     name: Annotated[str, Field(pattern=rf"^{_TOKEN_NAME}$")]
     sha256: Annotated[Sha256, _Lower]
     scopes: _Scopes
-    expires: Annotated[AwareDatetime | None, BeforeValidator(_date_to_datetime)] = None
+    expires: _Time = None
+    created: _Time = None
 
 
 def _flatten(claims: object) -> object:
@@ -160,6 +163,8 @@ class OidcRule(Model):
     token_file: _File | None = None
     # The certificates that vouch for the server of the keys.
     ca_file: _File | None = None
+    # When the rule was written. It admits nobody to a tenant that was added again since.
+    created: _Time = None
 
     @model_validator(mode="after")
     def _check_required_fields(self) -> Self:
@@ -182,6 +187,11 @@ class OidcRule(Model):
         if self.tenant is not None and not self.claims:
             raise ValueError(NEEDS_CLAIMS)
         return self
+
+
+def is_from_before(entry: TokenEntry | OidcRule, readded_at: datetime | None) -> bool:
+    """Return whether `entry` was made for a former tenant, whose name was given out again then."""
+    return readded_at is not None and (entry.created is None or entry.created < readded_at)
 
 
 class AccessFile(Model):
@@ -276,6 +286,7 @@ def with_new_token(
         raise UsageError(f"{path} has a token {name} of tenant {tenant}: choose another name")
     fields = entry.model_dump(exclude_none=True)
     lines = ["[[tokens]]", *(f"{key} = {json.dumps(value)}" for key, value in fields.items())]
+    lines.append(f"created = {datetime.now(UTC).isoformat()}")
     if expires is not None:
         lines.append(f"expires = {expires.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}")
     text = "\n".join([*([before.rstrip(), ""] if before.strip() else []), *lines, ""])

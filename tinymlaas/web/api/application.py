@@ -168,7 +168,7 @@ class Api:
                 if not rules:
                     raise BadToken("the token is not known")
                 grant = await self._oidc_limiter.in_thread(
-                    lambda: self._providers.grant(token, rules)
+                    lambda: self._providers.grant(token, rules, self._tokens.readded)
                 )
             if grant.tenant in self._removed:
                 raise BadToken(f"tenant {grant.tenant} was removed from this farm")

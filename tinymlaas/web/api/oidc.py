@@ -11,6 +11,7 @@ import logging
 import threading
 import time
 from collections.abc import Callable, Mapping, Sequence
+from datetime import datetime
 from http import HTTPStatus
 from typing import Any
 
@@ -22,7 +23,7 @@ from tinymlaas.contract.errors import RetryableFailure, UsageError
 from tinymlaas.system import tls
 from tinymlaas.system.inputs import read_input
 from tinymlaas.system.routes import Route, find_route
-from tinymlaas.web.api.access_file import OidcRule, validate_secure_url
+from tinymlaas.web.api.access_file import OidcRule, is_from_before, validate_secure_url
 from tinymlaas.web.api.claims import grant_for_claims
 from tinymlaas.web.api.grant import BadToken, Grant
 
@@ -49,8 +50,10 @@ class OidcVerifier:
         self._now = now
         self._keys: dict[tuple[object, ...], _SigningKeyCache] = {}
 
-    def grant(self, token: str, rules: Sequence[OidcRule]) -> Grant:
-        """Return what the first of `rules` that fits the token allows.
+    def grant(
+        self, token: str, rules: Sequence[OidcRule], readded: Mapping[str, datetime] | None = None
+    ) -> Grant:
+        """Return what the first of `rules` that fits the token allows; see `Tokens` for `readded`.
 
         Raises:
             BadToken: none fits, or the token is not its issuer's.
@@ -70,10 +73,12 @@ class OidcVerifier:
                 continue
             if not rule.claims:
                 reason = "the farm's rule for its issuer has no claims, and so admits nobody"
-            elif (token_grant := grant_for_claims(rule, claims)) is not None:
-                return token_grant
-            else:
+            elif (token_grant := grant_for_claims(rule, claims)) is None:
                 reason = "its claims match no tenant"
+            elif is_from_before(rule, (readded or {}).get(token_grant.tenant)):
+                reason = "the farm's rule for it is from before its tenant was removed"
+            else:
+                return token_grant
         raise BadToken(f"the OIDC token is refused: {reason}")
 
     def _verify(self, token: str, header: Mapping[str, Any], rule: OidcRule) -> dict[str, Any]:

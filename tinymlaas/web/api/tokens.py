@@ -10,8 +10,11 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from pathlib import Path
 
+from pydantic import AwareDatetime, TypeAdapter, ValidationError
+
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.patterns import TENANT
 from tinymlaas.settings import API_TOKEN_VARIABLE, API_URL_VARIABLE
 from tinymlaas.web.api.access_file import (
@@ -20,6 +23,7 @@ from tinymlaas.web.api.access_file import (
     SCOPES,
     AccessFile,
     OidcRule,
+    is_from_before,
     read_access,
 )
 from tinymlaas.web.api.grant import BadToken, Grant
@@ -27,11 +31,13 @@ from tinymlaas.web.api.own_cluster import resolve_kubernetes_rule
 
 TOKENS_VARIABLE = "TINYMLAAS_API_TOKENS"
 ACCESS_VARIABLE = "TINYMLAAS_API_ACCESS"
+READDED_VARIABLE = "TINYMLAAS_READDED_TENANTS"
 # What `farm up` writes for a tenant's own scripts.
 URL_VARIABLE = API_URL_VARIABLE
 TOKEN_VARIABLE = API_TOKEN_VARIABLE
 LOOK_SECONDS = 1.0  # between two checks of whether the access file has changed
 _PAIR = re.compile(rf"({TENANT})=([!-~]{{16,256}})")
+_READDED = TypeAdapter(dict[TenantName, AwareDatetime])
 _log = logging.getLogger(__name__)
 
 
@@ -41,8 +47,19 @@ class Tokens:
     It is not thread-safe.
     """
 
-    def __init__(self, fixed: Mapping[str, Grant] | None = None, file: Path | None = None) -> None:
-        """Start with the `fixed` tokens from the environment. `load` reads the access `file`."""
+    def __init__(
+        self,
+        fixed: Mapping[str, Grant] | None = None,
+        file: Path | None = None,
+        readded: Mapping[str, datetime] | None = None,
+    ) -> None:
+        """Start with the `fixed` tokens from the environment. `load` reads the access `file`.
+
+        `readded` says when removed tenants were added again; the file's earlier entries for them
+        are refused.
+        """
+        self.readded = dict(readded or {})
+        self._outdated_digests = set[str]()
         self._fixed = dict(fixed or {})
         self._file = file
         self._grants = self._fixed
@@ -68,7 +85,10 @@ class Tokens:
         """
         self._seen = self._access_file_stamp()
         access = AccessFile() if self._file is None else read_access(self._file)
-        file_grants = {t.sha256: Grant(**t.model_dump(exclude={"sha256"})) for t in access.tokens}
+        file_grants = {
+            entry.sha256: Grant(**entry.model_dump(exclude={"sha256", "created"}))
+            for entry in access.tokens
+        }
         rules = tuple(
             resolve_kubernetes_rule(rule, os.environ) if rule.issuer == OWN_CLUSTER else rule
             for rule in access.oidc
@@ -77,16 +97,24 @@ class Tokens:
             about = {"issuer": rule.issuer, "reason": NEEDS_CLAIMS}
             _log.error("an OIDC rule admits nobody", extra=about)
         self._grants = self._fixed | file_grants
+        self._outdated_digests = {
+            entry.sha256
+            for entry in access.tokens
+            if is_from_before(entry, self.readded.get(entry.tenant))
+        }
         self.oidc = rules
 
     def find_grant(self, token: str) -> Grant | None:
         """Return what `token` allows, None if it is none of ours.
 
         Raises:
-            BadToken: it has expired.
+            BadToken: it has expired, or is that of a former tenant.
         """
         self._reload_if_changed()
-        grant = self._grants.get(sha256(token.encode()))
+        digest = sha256(token.encode())
+        if digest in self._outdated_digests:
+            raise BadToken("the token is from before its tenant was removed: ask for a new one")
+        grant = self._grants.get(digest)
         if grant is not None and grant.expires is not None and grant.expires <= datetime.now(UTC):
             when = f"{grant.expires.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
             raise BadToken(f"the token {grant.name} of tenant {grant.tenant} expired at {when}")
@@ -139,4 +167,16 @@ def from_environment(environment: Mapping[str, str]) -> Tokens:
         if first != match[1]:
             raise UsageError(f"{TOKENS_VARIABLE}: {first} and {match[1]} have the same token")
     file = environment.get(ACCESS_VARIABLE, "").strip()
-    return Tokens(grants, Path(file) if file else None)
+    readded = _parse_readded(environment.get(READDED_VARIABLE, ""))
+    return Tokens(grants, Path(file) if file else None, readded)
+
+
+def _parse_readded(text: str) -> dict[str, datetime]:
+    """Return the time of each ``TENANT=TIME`` in `text`. Raises UsageError."""
+    pairs = (entry.partition("=") for entry in text.replace(",", " ").split())
+    try:
+        return _READDED.validate_python({tenant: moment for tenant, _, moment in pairs})
+    except ValidationError:
+        raise UsageError(
+            f"{READDED_VARIABLE}: each entry must be TENANT=TIME, as in lab=2027-01-31T09:30:00Z"
+        ) from None

@@ -58,6 +58,8 @@ spec:
               valueFrom: {secretKeyRef: {name: status-page, key: token}}
             - name: TINYMLAAS_REMOVED_TENANTS
               valueFrom: {secretKeyRef: {name: api-tokens, key: removed, optional: true}}
+            - name: TINYMLAAS_READDED_TENANTS
+              valueFrom: {secretKeyRef: {name: api-tokens, key: readded, optional: true}}
           ports:
             - {name: http, containerPort: 9100}
           # Proxies and load balancers learn late that a pod is ending. It serves them until then.

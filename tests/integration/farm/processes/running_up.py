@@ -93,6 +93,7 @@ def farm_up(
     output = state.parent / f"{state.name}.output"
     kept = {name: os.environ[name] for name in ("PATH", "HOME") if name in os.environ}
     kept |= compiler_defects.VARIABLES
+    kept["TINYMLAAS_UNSAFE_OLD_BROKER"] = "1"  # Debian 12 has such a one
     with output.open("w") as sink:
         process = subprocess.Popen(
             [*program, "farm", "up", "--state", str(state), *arguments],

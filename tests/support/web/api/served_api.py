@@ -20,8 +20,10 @@ def served(
     access: object = "",
     removed: tuple[str, ...] = (),
     answers_early: bool = False,
+    readded: str = "",
 ) -> str:
     variables = {tokens.TOKENS_VARIABLE: given, tokens.ACCESS_VARIABLE: str(access)}
+    variables[tokens.READDED_VARIABLE] = readded
     api = Api(
         tokens.from_environment(variables),
         lambda status: None,

@@ -15,6 +15,7 @@ import re
 import threading
 import time
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -229,6 +230,28 @@ def test_oidc_tokens_are_authorised_by_the_access_rules(provider: Provider, tmp_
     for token, reason in refused.items():
         assert reason in asked(token, 401)["reasons"][0]
     assert provider.asked == 2, "its discovery document and its keys, once"
+
+
+def test_a_tenant_that_was_added_again_has_none_of_its_former_access(
+    provider: Provider, tmp_path: Path
+) -> None:
+    file = tmp_path / "access.toml"
+    rule = f'[[oidc]]\nissuer = "{provider.url}"\naudience = "farm"\nscopes = ["jobs:read"]\n'
+    undated_token = "a-token-whose-entry-has-no-time"
+    file.write_text(
+        f'{rule}tenant = "acme"\nclaims = {{ sub = "new" }}\ncreated = 2999-01-01\n'
+        f'{rule}tenant_claim = "org"\nclaims = {{ sub = "*" }}\n'
+        f'[[tokens]]\ntenant = "acme"\nname = "undated"\nscopes = ["jobs:read"]\n'
+        f'sha256 = "{hashlib.sha256(undated_token.encode()).hexdigest()}"\n'
+    )
+    former_token = made(file, "former", "--scope", "jobs:read")
+    readded = f"acme={datetime.now(UTC).isoformat()}"
+    new_token = made(file, "new", "--scope", "jobs:read")
+    url = served(Mock(), access=file, readded=readded)
+    for token in (undated_token, former_token, provider.token(org="acme")):
+        assert "before its tenant was removed" in Http(url, token).reason("GET", "/v1/token", 401)
+    for token in (new_token, ACME, provider.token(sub="new"), provider.token(org="lab")):
+        Http(url, token)("GET", "/v1/token", 200)
 
 
 def test_keys_are_rotated_and_outlast_an_outage(provider: Provider) -> None:
