@@ -528,6 +528,10 @@ class Code(Enum):
         "most takes of {classes}, such as {file}, are near copies of one take, so no test can be "
         "kept free of them: record more takes, or add --untested for a module without an accuracy"
     )
+    TAKES_ALIKE = _Warns(
+        "most takes of {classes}, such as {file}, are one waveform with other noise: if they were "
+        "made from one take, the figures may be far too good; give only the original takes"
+    )
     NO_ACCURACY_TO_MEET = _Stops(
         "with --untested there is no accuracy, so --min-accuracy cannot be met: leave one out"
     )

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Hashable, Sequence
 from dataclasses import replace
+from itertools import compress
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
@@ -20,30 +21,41 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import class_of
 _MAJORITY_SHARE = 0.6  # of a class's takes; a test cannot keep so many together
 
 
-def mark_near_copies(takes: Sequence[Recording], other_takes: Sequence[Recording]) -> list[bool]:
+def mark_near_copies(
+    takes: Sequence[Recording], other_takes: Sequence[Recording], *, only_certain: bool = False
+) -> list[bool]:
     """Mark the `takes` that are near copies of one of the `other_takes`, or its original."""
-    families = find_copy_families([take.readings for take in (*other_takes, *takes)])
+    signals = [take.readings for take in (*other_takes, *takes)]
+    families = find_copy_families(signals, only_certain=only_certain)
     return [family < len(other_takes) for family in families[len(other_takes) :]]
 
 
 def drop_copies_of_test(
-    training: list[Recording], test: Sequence[Recording], notes: list[str]
+    training: list[Recording], test: Sequence[Recording], classes: Sequence[str], notes: list[str]
 ) -> list[Recording]:
     """Return `training` without the near copies of the user's `test`. Appends to `notes`.
 
+    If that would cost a class over half of its takes, only the certain copies are dropped.
+
     Raises:
-        UsageError: that would cost a class over half of its takes.
+        UsageError: even these are so many.
     """
     is_copy = mark_near_copies(training, test)
-    copies = [take for take, is_marked in zip(training, is_copy, strict=True) if is_marked]
-    sizes = Counter(map(class_of, training))
-    losses = Counter(map(class_of, copies))
-    if any(2 * loss > sizes[label] for label, loss in losses.items()):
-        example = f", with near copies such as {copies[0].file}"
-        raise UsageError(Code.TEST_OVERLAPS_TRAINING(example=example))
-    if copies:
+    if _would_halve_a_class(training, is_copy):
+        notes.append(_warn_of_likeness([*compress(training, is_copy)], classes))
+        is_copy = mark_near_copies(training, test, only_certain=True)
+    if copies := [*compress(training, is_copy)]:
+        if _would_halve_a_class(training, is_copy):
+            example = f", with near copies such as {copies[0].file}"
+            raise UsageError(Code.TEST_OVERLAPS_TRAINING(example=example))
         notes.append(Code.NEAR_COPIES_LEFT_OUT(count=len(copies), file=copies[0].file))
     return [take for take, is_marked in zip(training, is_copy, strict=True) if not is_marked]
+
+
+def _would_halve_a_class(takes: Sequence[Recording], is_dropped: Sequence[bool]) -> bool:
+    sizes = Counter(map(class_of, takes))
+    losses = Counter(map(class_of, compress(takes, is_dropped)))
+    return any(2 * loss > sizes[label] for label, loss in losses.items())
 
 
 def group_near_copies(
@@ -51,22 +63,25 @@ def group_near_copies(
 ) -> list[Recording]:
     """Put each near copy into the group of its family's first take. Appends to `notes`.
 
-    A *family* is a take with its near copies. One that makes up most of a class stays as it is.
+    A *family* is a take with its near copies. If one makes up most of a class, only the certain
+    copies count. With `may_leak`, such a family stays as it is instead.
 
     Raises:
-        UsageError: there is such a family, and the test would have a part of it; unless `may_leak`.
+        UsageError: even the certain copies cannot be kept out of a test.
     """
-    families = find_copy_families([take.readings for take in takes])
-    large_families = _find_majorities(takes, families)
-    # A family is numbered by its first take. A stray is in another group than that take.
-    strays = [
-        index for index, take in enumerate(takes) if take.group != takes[families[index]].group
-    ]
-    inseparable = [takes[index] for index in strays if families[index] in large_families]
+    signals = [take.readings for take in takes]
+    families = find_copy_families(signals)
+    moved, inseparable = _sort_strays(takes, families)
     if inseparable and not may_leak:
-        names = name_list([classes[label] for label in sorted({*map(class_of, inseparable)})])
-        raise UsageError(Code.NEAR_COPIES_ON_BOTH_SIDES(classes=names, file=inseparable[0].file))
-    if not (moved := [index for index in strays if families[index] not in large_families]):
+        notes.append(_warn_of_likeness(inseparable, classes))
+        families = find_copy_families(signals, only_certain=True)
+        moved, inseparable = _sort_strays(takes, families)
+        if inseparable:
+            names = _name_classes(inseparable, classes)
+            raise UsageError(
+                Code.NEAR_COPIES_ON_BOTH_SIDES(classes=names, file=inseparable[0].file)
+            )
+    if not moved:
         return takes
     old_groups = [take.group for take in takes]
     groups = old_groups.copy()
@@ -93,3 +108,26 @@ def _find_majorities(takes: Sequence[Recording], owners: Sequence[Hashable]) -> 
     return {
         owner for (owner, label), count in counts.items() if count > _MAJORITY_SHARE * sizes[label]
     }
+
+
+def _sort_strays(
+    takes: Sequence[Recording], families: Sequence[int]
+) -> tuple[list[int], list[Recording]]:
+    """Return the indices of the strays that can join their family, and the other strays.
+
+    A family is numbered by its first take. A stray is in another group than that take.
+    """
+    large_families = _find_majorities(takes, families)
+    strays = [
+        index for index, take in enumerate(takes) if take.group != takes[families[index]].group
+    ]
+    movable = [index for index in strays if families[index] not in large_families]
+    return movable, [takes[index] for index in strays if families[index] in large_families]
+
+
+def _name_classes(takes: Sequence[Recording], classes: Sequence[str]) -> str:
+    return name_list([classes[label] for label in sorted({*map(class_of, takes)})])
+
+
+def _warn_of_likeness(takes: Sequence[Recording], classes: Sequence[str]) -> str:
+    return Code.TAKES_ALIKE(classes=_name_classes(takes, classes), file=takes[0].file)

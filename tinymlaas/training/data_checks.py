@@ -135,7 +135,7 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
     pooled = list[Recording]()
     if user_split.test:
         test = user_split.test
-        training = drop_copies_of_test(user_split.training, test, notes)
+        training = drop_copies_of_test(user_split.training, test, user_split.classes, notes)
         notes += _describe_shared_groups(training, test)
         # This only serves the choice among models, so it needs no note.
         training = group_near_copies(

@@ -16,6 +16,10 @@ _NAMED_OTHERS = f"{_OTHERS}, and name them, as in --file-pattern '{{label}}/{{gr
 # A doubt and its advice for each note, the gravest first. Both may use the note's fields.
 # They go into the module's record, so they may name classes and columns, but no file or group.
 _BY_NOTE = {
+    Code.TAKES_ALIKE: (
+        "may be far too good: most takes of {classes} are so alike that they may be copies",
+        "new takes of {classes}, and leave out any copies",
+    ),
     Code.CLASS_FROM_ONE_GROUP: (
         "may be far too good: training and test share the one source of {classes}",
         "{classes} again, from " + _OTHERS,

@@ -68,6 +68,7 @@ CASES: dict[str, tuple[Callable[[], bytes], str]] = {
     "box-layout": (classifier, f"net.onnx {ONE_BUILD} --box-layout yolov8"),
     "updatable": (classifier, f"net.onnx {ONE_BUILD} --updatable --capacity 8k"),
     "int8-weights": (classifier, f"net.onnx {ONE_BUILD} --int8-weights"),
+    "reading": (classifier, f"net.onnx {ONE_BUILD} --leave-out-classes --average-channels"),
     "compressed": (
         classifier,
         f"net.onnx {ONE_BUILD} --calibration 'in/my samples.npz' --max-loss 20% --max-flash 8k",

@@ -124,7 +124,7 @@ def _may_be(place: tuple[str, ...], wrong: Any) -> bool:
         return wrong in (None, "x")
     if key in {"label_column", "group_column"}:  # a position, or any text as a heading
         return wrong in (None, 5, -1, "x", "5")
-    if key in {"updatable", "int8_weights"}:
+    if key in {"updatable", "int8_weights", "leave_out_classes", "average_channels"}:
         return wrong is None or wrong is True or wrong is False
     if key in {"capacity", "box_layout"}:
         return wrong is None

@@ -30,7 +30,7 @@ def test_the_delivered_model_knows_everyone_but_the_users_test(has_test, monkeyp
     """Each person shows the class in a reading of their own, so nothing carries over."""
     monkeypatch.setattr(search, "list_designs", lambda *_: [LINEAR])
     people, labels = np.arange(400) // 10, np.arange(400) % 2
-    x = np.random.default_rng(0).normal(0, 0.01, (400, 40, 1)).astype("f4")
+    x = np.random.default_rng(0).normal(0, 0.05, (400, 40, 1)).astype("f4")
     x[range(400), people, 0] += 2 * labels - 1
     splits = np.where(has_test & (people >= 30), "test", "")
     windows = [

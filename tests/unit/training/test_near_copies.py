@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 from scipy.ndimage import gaussian_filter1d
 
+from tests.unit.training.example_reports import make_report
 from tests.unit.training.recordings import make_recording, make_request
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
@@ -17,6 +18,7 @@ from tinymlaas.samples.readers.training_sets.copies import ignore_split
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
 from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.streams.recordings import split_for_stream
+from tinymlaas.training.verdict import add_verdict
 
 
 def make_signal(random, length=120, axes=3, smoothness=2.0):
@@ -148,6 +150,19 @@ def test_a_test_split_of_copied_rows_stops_a_training_unless_they_can_be_dropped
     with pytest.raises(UsageError, match="--ignore-split") if leaks else nullcontext():
         split_recordings(request)
     assert len(ignore_split(request.data).recordings) == rows + 10 - copied
+
+
+@pytest.mark.parametrize("has_test", [False, True])
+def test_one_waveform_with_new_noise_is_only_a_doubt(has_test):
+    random = np.random.default_rng(0)
+    takes = []
+    for number in range(24):
+        readings = random.normal(0, 0.01, (150, 2))
+        readings[50:100] += np.sin(np.arange(50) ** 2 / (40 + 20 * (number % 2)))[:, None]
+        split = "test" if has_test and number >= 18 else ""
+        takes.append(make_recording(readings, number % 2, f"{number}", split=split))
+    notes = split_recordings(make_request(takes)).notes
+    assert "so alike that they may be copies" in add_verdict(make_report(None), notes).doubt
 
 
 def test_a_detector_of_events_is_not_tested_on_copies():

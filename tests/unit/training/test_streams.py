@@ -196,7 +196,7 @@ def test_validation_and_test_play_a_limited_number_of_hops(monkeypatch):
     monkeypatch.setattr("tinymlaas.training.streams.search._MAX_PLAYED_HOPS", 400)
     log = replace(make_log(), split="train")
     logs = [replace(log, readings=log.readings * (1 + at / 9), file=f"{at}") for at in range(4)]
-    logs[0] = replace(logs[0], split="test")
+    logs[0] = replace(logs[0], readings=log.readings[:, ::-1], split="test")
     report = train_detector(make_request(logs, stream=1, effort=0.1)).report
     assert max(hops) <= 400
     assert report.stream.recorded_seconds == hops[-1] / 50

@@ -226,9 +226,9 @@ class TrainingReport(Model):
         """Return the report of an untested model. The search's scores rest on the same data."""
         stream = self.stream and self.stream.model_copy(update=_NO_STREAM_FIGURES)
         candidates = (x.model_copy(update={"score": None}) for x in self.candidates if x.chosen)
-        kept = {name: getattr(self, name) for name in _ABOUT_MODEL}
+        model_fields = {name: getattr(self, name) for name in _ABOUT_MODEL}
         return TrainingReport(
-            **kept,
+            **model_fields,
             candidates=tuple(candidates),
             stream=stream,
             test_windows=0,

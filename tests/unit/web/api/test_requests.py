@@ -218,6 +218,8 @@ def test_http_and_python_clients_send_the_same_order() -> None:
         "data": b"table",
         "label_column": "größe",
         "group_column": 2,
+        "leave_out_classes": True,
+        "average_channels": True,
         "file_pattern": "{group}/{label}_*",
         "index": b"file,class",
     }

@@ -45,6 +45,8 @@ VALUES = {
     "box_layout": ["yolov5", ["xyxy", "pixels"]],
     **{"updatable": [True], "capacity": ["64k", 30_001]},
     "int8_weights": [True],
+    "leave_out_classes": [True],
+    "average_channels": [True],
     **{"label_column": [1, "Activity (id)"], "group_column": ["who"]},
     "file_pattern": ["{group}/{label}_*.csv"],
     **{"fastest": [True], "student": ["m.onnx"]},

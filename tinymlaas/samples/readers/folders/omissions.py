@@ -37,10 +37,10 @@ def is_noise(name: str) -> bool:
     return _NOISE.fullmatch(name) is not None
 
 
-def refuse_empty_classes(empty: Iterable[str], others: Iterable[str], *notes: str) -> UsageError:
-    """Return the error for classes that are `empty`, beside `others` that have samples."""
+def refuse_empty_classes(empty: Iterable[str], usable: Iterable[str], *notes: str) -> UsageError:
+    """Return the error for classes that are `empty`, beside `usable` ones."""
     reason = Code.CLASS_WITHOUT_FILES(
-        classes=name_list(sorted(empty)), others=name_list(sorted(others))
+        classes=name_list(sorted(empty)), others=name_list(sorted(usable))
     )
     return UsageError(reason, *notes)
 

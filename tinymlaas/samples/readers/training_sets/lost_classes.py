@@ -61,11 +61,13 @@ def settle_lost_classes(
         raise _refuse(lost, trained - lost or trained, data.notes)
     lost -= trained
     lost_numbers = {number for number, name in enumerate(data.classes) if name in lost}
-    kept = [x for x in data.recordings if not set() < list_classes(x) <= lost_numbers]
+    recordings = [x for x in data.recordings if not set() < list_classes(x) <= lost_numbers]
     # Files that are too short have been counted already.
-    lost_files = {x.file for x in data.recordings if data.is_usable(x)} - {x.file for x in kept}
+    lost_files = {x.file for x in data.recordings if data.is_usable(x)} - {
+        x.file for x in recordings
+    }
     left_out = data.left_out.add(files=len(lost_files), classes=lost)
-    return replace(with_recordings(data, kept), left_out=left_out)
+    return replace(with_recordings(data, recordings), left_out=left_out)
 
 
 def _list_lasting_classes(recording: Recording, min_readings: int) -> set[int]:
@@ -80,7 +82,7 @@ def _list_lasting_classes(recording: Recording, min_readings: int) -> set[int]:
     return set(labels[edges[:-1][np.diff(edges) >= min_readings]].tolist()) - {UNLABELLED}
 
 
-def _refuse(lost: set[str], others: set[str], notes: Sequence[str]) -> UsageError:
+def _refuse(lost: set[str], usable_classes: set[str], notes: Sequence[str]) -> UsageError:
     """Return the error for the `lost` classes, with the `notes` that may have its cause."""
     hints = (Code.LOOKS_LIKE_TABLE, Code.LOOKS_LIKE_VALUES, Code.COPIES_LEFT_OUT)
     causes = [
@@ -88,4 +90,4 @@ def _refuse(lost: set[str], others: set[str], notes: Sequence[str]) -> UsageErro
         for note in notes
         if any(code.matches(note) for code in hints) or any(f"{name}/" in note for name in lost)
     ]
-    return refuse_empty_classes(lost, others, *causes[:2])
+    return refuse_empty_classes(lost, usable_classes, *causes[:2])

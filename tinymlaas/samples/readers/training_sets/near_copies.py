@@ -6,6 +6,9 @@ Correlation cannot tell copies from real repeats: heartbeats and practised gestu
 each real take has noise of its own, which no other take predicts. So a take is a copy if another
 one predicts each of its readings at least as well as the readings around it do.
 
+A sharp waveform that repeats exactly, as in simulated data, passes that test too. A copy is only
+*certain* if the two takes also agree where there is nothing but noise.
+
 Only likely pairs are compared: those with a similar window around one of their largest readings.
 Such a window is a landmark. Landmarks are projected to unit vectors, and each one's nearest
 neighbour votes for a pair of takes and the shift between them.
@@ -59,6 +62,9 @@ _MAX_RATIO_WITHOUT_MARGIN = 1.1
 # have recorded both.
 _CLEAN_NOISE_SHARE = 0.35
 _MIN_VALUES_FOR_CLEAN = 60
+# Certain copies agree in this share of their spectra's bins. Independent noise agrees in half.
+_MIN_AGREEMENT = 0.8
+_SHORT_FRAME = 16
 
 
 @dataclass(frozen=True)
@@ -76,7 +82,7 @@ class _Landmarks:
     positions: Array
 
 
-def find_copy_families(signals: Sequence[Array]) -> list[int]:
+def find_copy_families(signals: Sequence[Array], *, only_certain: bool = False) -> list[int]:
     """Return each signal's family: the index of the first one that near copies link it to.
 
     That is its own if there is none. Signals have the shape [readings, axes]. Those that
@@ -97,7 +103,11 @@ def find_copy_families(signals: Sequence[Array]) -> list[int]:
     def link_if_copies(take: int, partner: int, shift: int, *, needs_proof: bool) -> None:
         roots = find_root(take), find_root(partner)
         if roots[0] != roots[1] and _is_near_copy(
-            signals[take], signals[partner], shift, needs_proof=needs_proof
+            signals[take],
+            signals[partner],
+            shift,
+            needs_proof=needs_proof,
+            only_certain=only_certain,
         ):
             parents[max(roots)] = min(roots)
             linked.update((take, partner))
@@ -204,7 +214,9 @@ def _grow_tree(vectors: Array, random: np.random.Generator) -> Array:
     return nodes
 
 
-def _is_near_copy(first: Array, second: Array, shift: int, *, needs_proof: bool) -> bool:
+def _is_near_copy(
+    first: Array, second: Array, shift: int, *, needs_proof: bool, only_certain: bool
+) -> bool:
     """Return whether one signal is a near copy of the other; `second` is later by `shift`.
 
     With `needs_proof`, short signals must be so close that chance cannot explain it.
@@ -238,10 +250,17 @@ def _is_near_copy(first: Array, second: Array, shift: int, *, needs_proof: bool)
     )
     contexts = (contexts - means[..., None]) / spreads[..., None]
     is_shared = correlations >= _MIN_AXIS_CORRELATION  # added noise may drown a quiet axis
-    return _differ_within_noise(pair[:, is_shared], contexts[:, is_shared], needs_proof=needs_proof)
+    return _differ_within_noise(
+        pair[:, is_shared],
+        contexts[:, is_shared],
+        needs_proof=needs_proof,
+        only_certain=only_certain,
+    )
 
 
-def _differ_within_noise(pair: Array, contexts: Array, *, needs_proof: bool) -> bool:
+def _differ_within_noise(
+    pair: Array, contexts: Array, *, needs_proof: bool, only_certain: bool
+) -> bool:
     """Return whether two standardised signals are closer than independent recordings can be.
 
     `pair` is [2, axes, rows]. `contexts` has each row's neighbours, the previous reading first.
@@ -250,15 +269,35 @@ def _differ_within_noise(pair: Array, contexts: Array, *, needs_proof: bool) -> 
     if (count := np.count_nonzero(is_moving)) < _MIN_COMPARED_VALUES:
         return False
     noises = _estimate_noise(pair, contexts)
+    if only_certain:  # a rare peak moves the mean away from all other readings, which is no noise
+        noises -= np.median(noises, axis=-1, keepdims=True)
     low_noise, high_noise = sorted(_measure_size(noise[is_moving]) for noise in noises)
     if high_noise < _MIN_NOISE:
         return False
     # The margin shrinks with the root of the count, as the error of an estimate of noise does.
     max_ratio = _MAX_NOISE_RATIO * np.exp(-_CHANCE_MARGIN / np.sqrt(count))
     is_one_clean = low_noise < _CLEAN_NOISE_SHARE * high_noise and count >= _MIN_VALUES_FOR_CLEAN
+    if only_certain and not is_one_clean and _measure_agreement(pair) < _MIN_AGREEMENT:
+        return False
     if is_one_clean or not needs_proof:
         max_ratio = max(max_ratio, _MAX_RATIO_WITHOUT_MARGIN)
     return bool(_measure_size((pair[0] - pair[1])[is_moving]) < max_ratio * high_noise)
+
+
+def _measure_agreement(pair: Array) -> float:
+    """Return the share of the bins in which the spectra of two signals have similar phases.
+
+    Short frames show the noise between events, and one long frame the noise between harmonics. The
+    lower share counts. `pair` is [2, axes, rows].
+    """
+    rows = pair.shape[2]
+    shares = []
+    for length in (min(_SHORT_FRAME, rows), rows):
+        frames = pair[..., : rows // length * length].reshape(2, -1, length)
+        frames = frames - frames.mean(axis=2, keepdims=True)
+        first, second = np.fft.rfft(frames * np.hanning(length))
+        shares.append(np.mean((first * second.conj()).real >= 0))
+    return float(min(shares))
 
 
 # Least-squares interpolation: a linear prediction of each value from both of its sides.
