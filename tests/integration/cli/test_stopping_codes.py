@@ -1,0 +1,119 @@
+"""Each code that stops ends a command with an error, on this machine and on a farm."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.cli.stopping_cases import CASES, INT8_ONLY, PLUGIN, TESTED_ELSEWHERE, Case
+from tests.support.cli.runner import Cli
+from tests.support.farm import farm
+from tests.support.http_api import Http
+from tests.support.project.project import ROOT
+from tinymlaas.contract.codes import Code, Level
+from tinymlaas.contract.levels import LEVELS
+from tinymlaas.targets import catalog
+
+TOKEN = "the-token-of-tenant-acme"
+LOSSES = (Code.DOUBTFUL_LOSS, Code.LIKELY_LOSS, Code.UNPROVEN_DAMAGE)
+QUICK_CODES = (Code.DOUBTFUL_LOSS, Code.BLIND_CAMERA)
+# The options of `train` that the HTTP API takes in its field `training`.
+TRAINING_FIELDS = ("effort", "window", "untested")
+
+
+@pytest.fixture(scope="module")
+def farm_url(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Iterator[str]:
+    folder = tmp_path_factory.mktemp("farm")
+    variables = {
+        "TINYMLAAS_API_TOKENS": f"acme={TOKEN}",
+        "TINYMLAAS_KEYRING": str(folder / "keys" / "keyring.json"),
+        "XDG_CACHE_HOME": str(caches),
+    }
+    with farm(folder, ["native", "shifter"], compilers=[PLUGIN], **variables) as running:
+        yield running.schedulers[0].url
+
+
+def list_stops(answer: Any) -> list[str]:
+    """Return the codes of an answer's notes and reasons that stop."""
+    return [entry["code"] for entry in answer.get("codes", ()) if entry["level"] == "stops"]
+
+
+def assert_command_stops(cli: Cli, case: Case, code: Code) -> None:
+    stopped = cli(*case.command, "--json")
+    assert code.code in list_stops(stopped.json), stopped.json.get("reasons")
+    assert stopped.status == {"rejected": 2, "failed": 1}[case.state]
+    if case.way_on:
+        assert case.way_on[0] in " ".join(stopped.json["reasons"])
+        allowed = cli(*case.command, *case.way_on, "--json")
+        assert (allowed.status, list_stops(allowed.json)) == (0, []), allowed.out
+        assert not list_stops(allowed.json.get("quantisation") or {})
+
+
+def post_job(http: Http, home: Path, command: tuple[str, ...]) -> Any:
+    """Send the job of a command as a form, so that no client of ours can judge it."""
+    verb, model, *words = command
+    if (home / model).is_dir():
+        model = Path(shutil.make_archive(str(home / model), "zip", home / model)).name
+    fields = {"model": model}
+    for word, following in zip(words, [*words[1:], "--"], strict=True):
+        if word.startswith("--"):
+            fields[word[2:].replace("-", "_")] = "true" if following.startswith("--") else following
+    if verb == "train":
+        goal = {name: json.loads(fields.pop(name)) for name in TRAINING_FIELDS if name in fields}
+        fields["training"] = json.dumps(goal)
+    if fields["board"].endswith(".toml"):
+        fields["device"] = catalog.get(fields.pop("board")).model_dump_json()
+    paths = {name: home / value for name, value in fields.items() if len(value) < 100}
+    files = {name: (path.name, path.read_bytes()) for name, path in paths.items() if path.is_file()}
+    texts = {name: value for name, value in fields.items() if name not in files}
+    return http("POST", "/v1/jobs?wait=110", 200, data=texts, files=files).json()
+
+
+def test_each_code_that_stops_has_a_case() -> None:
+    stopping_codes = {code for code in Code if LEVELS[code.code] is Level.STOPS}
+    assert stopping_codes == CASES.keys() | TESTED_ELSEWHERE.keys()
+    for file, test in TESTED_ELSEWHERE.values():
+        assert f"def {test}(" in (ROOT / "tests" / file).read_text()
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        pytest.param(code, id=code.code, marks=() if code in QUICK_CODES else pytest.mark.slow)
+        for code in CASES
+    ],
+)
+def test_code_stops_a_command_on_this_machine(code: Code, cli: Cli) -> None:
+    cli.environment["TINYMLAAS_COMPILERS"] = str(PLUGIN)
+    assert_command_stops(cli, CASES[code](cli), code)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("code", CASES, ids=lambda code: code.code)
+def test_code_stops_a_job_on_a_farm(code: Code, cli: Cli, farm_url: str) -> None:
+    cli.environment |= {"TINYMLAAS_API_URL": farm_url, "TINYMLAAS_API_TOKEN": TOKEN}
+    case = CASES[code](cli)
+    assert_command_stops(cli, case, code)
+    if case.command[0] in ("compile", "train") and "--for" not in case.command:
+        job = post_job(Http(farm_url, TOKEN), cli.home, case.command)
+        assert (job["status"], code.code in list_stops(job)) == (case.state, True), job["reasons"]
+        assert not job.get("module")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("code", LOSSES, ids=lambda code: code.code)
+def test_a_loss_lets_the_float_module_win_and_stops_quantize(code: Code, cli: Cli) -> None:
+    CASES[code](cli)
+    result = cli(*INT8_ONLY[:-1], "--data", "test.npz", "--json").json
+    winner = result["candidates"][result["chosen"]]
+    assert (winner["quantised"], list_stops(result)) == (False, [])
+    assert code.code in [stop for report in result["candidates"] for stop in list_stops(report)]
+
+    command = ("quantize", "net.onnx", "--calibration", "fit.npz", "--data", "test.npz")
+    assert (cli(*command).status, (cli.home / "net_int8.tflite").exists()) == (2, False)
+    assert_command_stops(cli, Case(command, ("--accept-loss",)), code)
