@@ -130,7 +130,7 @@ def detect(
     from tinymlaas.reports.render import detection as render
 
     out = Output(as_json)
-    check_plot_path(plot, recordings)
+    check_plot_path(plot)
     with out.progress() as progress:
         report = with_cli_flags(evaluate_detector)(
             module,

@@ -97,7 +97,7 @@ def write(
     from tinymlaas.outputs.delivery import choose_output
 
     console = Output(as_json)
-    target = choose_output(output, Path(f"{folder.resolve().name}.npz"), [folder, features_file])
+    target = choose_output(output, Path(f"{folder.resolve().name}.npz"), [features_file])
     with console.progress() as progress:
         report = with_cli_flags(write_features)(
             features_file,

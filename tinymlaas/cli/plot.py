@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 _DOTS_PER_INCH = 120
 
 
-def check_plot_path(path: Path | None, inputs: Iterable[object]) -> None:
+def check_plot_path(path: Path | None, inputs: Iterable[object] = ()) -> None:
     """Check that the file of ``--plot`` can be written, before any long work starts.
 
     Raises:
@@ -42,7 +42,7 @@ def draw_plot(path: Path | None, result: CompileResult, title: str) -> None:
     Only candidates that were linked and run are drawn.
 
     Raises:
-        TinymlaasError: see `save_figure`.
+        Failure: the file cannot be written.
     """
     if path is not None:
         save_figure(path, lambda: _make_figure(result, title))
@@ -52,8 +52,7 @@ def save_figure(path: Path, drawn: Callable[[], Any]) -> None:
     """Write the matplotlib figure that `drawn` returns to a PNG file, atomically.
 
     Raises:
-        Failure: it cannot be drawn.
-        UsageError: the file cannot be written.
+        Failure: it cannot be drawn or written.
     """
     from tinymlaas.outputs.delivery import write_file
 
@@ -61,9 +60,11 @@ def save_figure(path: Path, drawn: Callable[[], Any]) -> None:
     try:
         # No date and no version in the file: the same results give the same bytes.
         drawn().savefig(picture, format="png", dpi=_DOTS_PER_INCH, metadata={"Software": None})
+        write_file(path, picture.getvalue())
+    except UsageError as error:  # `check_plot_path` had found no reason why
+        raise Failure(*error.reasons) from None
     except Exception as error:  # any error of matplotlib; the module is still usable
         raise Failure(f"cannot draw {path}: {type(error).__name__}: {error}") from error
-    write_file(path, picture.getvalue())
 
 
 def _make_figure(result: CompileResult, title: str) -> Any:

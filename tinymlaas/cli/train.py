@@ -139,7 +139,7 @@ def train(
     data_notes = list[str]()
     silence_logs()
     farm = open_farm_client(farm_url)
-    check_plot_path(plot, [data])
+    check_plot_path(plot)
     check_report_file(report_file, with_data=report_data)
     training_fields = {"window": window, "normal": normal, "effort": effort, "seed": seed}
     training_fields |= {

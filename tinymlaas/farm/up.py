@@ -167,7 +167,9 @@ def run(spec: FarmSpec, say: Say) -> None:
         stack.enter_context(_lock_state_folder(state))
         for line in unknown_tenant_warnings(spec.without, known_tenants(state)):
             say(line)
-        check_no_former_token(state, spec.tenants, api.from_environment(os.environ).tenants)
+        token_owners = api.from_environment(with_secrets(os.environ)).tenants
+        check_no_former_token(state, spec.tenants, token_owners)
+        new_tenants = sorted({*spec.tenants} - tenants_with_tokens(state))
         record = update_tenants(state, spec.tenants, spec.without, spec.renew)
         private = None
         if spec.private:
@@ -180,7 +182,6 @@ def run(spec: FarmSpec, say: Say) -> None:
             private = stack.enter_context(
                 run_private_servers(state, _roles(spec), salts, former_roles)
             )
-            new_tenants = sorted({*spec.tenants} - tenants_with_tokens(state))
             if new_tenants and len(spec.tenants) > 1:
                 check_new_tenant(private.variables[settings.AMQP_VARIABLE], new_tenants[-1])
             if warning := private.store.durability_warning:

@@ -133,13 +133,15 @@ def check_quality_limits(report: QuantisationReport, criteria: Criteria) -> Find
 
 
 def write_quantised_model(quantised: Quantised, path: Path) -> QuantisationReport:
-    """Write a quantised model to `path` atomically; return its report, with that path in it.
+    """Write a quantised model to `path` atomically; return its report, with that path and size.
 
     Raises:
         UsageError: the file cannot be written.
     """
     write_model(quantised.model, path)
-    return quantised.report.model_copy(update={"model": path_text(path)})
+    return quantised.report.model_copy(
+        update={"model": path_text(path), "quantised_bytes": path.stat().st_size}
+    )
 
 
 def write_with_integer_io(

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.outputs.own_files import refuse_foreign_file
+from tinymlaas.outputs.own_files import is_own_file, refuse_foreign_file
 from tinymlaas.signing.provenance import envelope_name
 from tinymlaas.system import files, guardian, seals
 
@@ -47,7 +47,7 @@ def check_file(path: Path, keep: Iterable[object] = ()) -> None:
     if path.exists() and not path.is_file():
         raise UsageError(f"cannot write {path}: it is a folder or a device; name a file")
     for input_file in keep:
-        if isinstance(input_file, str | os.PathLike) and _is_same_file(path, input_file):
+        if isinstance(input_file, str | os.PathLike) and _is_input(path, Path(input_file)):
             raise UsageError(f"cannot write {path}: it is an input; name another file")
 
 
@@ -157,9 +157,12 @@ def move_module(path: Path, directory: Path) -> None:
         file.unlink()
 
 
-def _is_same_file(path: Path, other: str | os.PathLike[str]) -> bool:
+def _is_input(path: Path, input_path: Path) -> bool:
+    """Return whether `path` is `input_path`, or one of the user's files in that folder."""
     try:
-        return path.samefile(other)
+        if path.is_file() and input_path.is_dir():
+            return path.resolve().is_relative_to(input_path.resolve()) and not is_own_file(path)
+        return path.samefile(input_path)
     except (OSError, ValueError):  # one is missing, or is a text that no file can be called
         return False
 

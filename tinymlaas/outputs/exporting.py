@@ -25,7 +25,7 @@ from tinymlaas.module.exports.tflm_layout import FRONT_END_KERNEL_PATH
 from tinymlaas.module.graph_scales import io_tensors_with_scales
 from tinymlaas.module.record import read_record
 from tinymlaas.outputs.delivery import check_directory, write_file
-from tinymlaas.outputs.own_files import refuse_foreign_file
+from tinymlaas.outputs.own_files import is_own_readme, refuse_foreign_file
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
@@ -220,6 +220,8 @@ def _write_folder(folder: Path, files: Mapping[str, bytes]) -> None:
         UsageError: the user has edited one of those files. Nothing is written then.
     """
     check_directory(folder)
+    if not is_own_readme(folder / "README.md"):  # then the list of files is not ours either
+        refuse_foreign_file(folder / _SUMS, "choose another folder with -o")
     old_sums = _read_sums(folder)
     new_sums = {path: sha256(content) for path, content in files.items()}
     for path in sorted(old_sums | new_sums):

@@ -59,6 +59,11 @@ def is_own_file(path: Path) -> bool:
     )
 
 
+def is_own_readme(path: Path) -> bool:
+    """Return whether the file at `path` is the README of one of our exports."""
+    return path.is_file() and _MAKER in path.read_bytes()[:_README_BYTES]
+
+
 def _can_read(read: Callable[[bytes], object], content: bytes) -> bool:
     try:
         read(content)

@@ -8,7 +8,7 @@ from tinymlaas.contract.codes import Code, code_of, fields_of
 from tinymlaas.contract.results.report import CompileResult
 
 # The fields in which a message names single recordings, or those who made them.
-_NAMING_FIELDS = frozenset({"file", "files", "other", "copies", "originals", "groups"})
+_NAMING_FIELDS = frozenset({"file", "files", "other", "copies", "originals", "groups", "example"})
 # Readers of samples word these messages freely, so any of them may name a file.
 _FREE_CODES = (None, "job-note", "data-set-note", "run-note")
 _LEFT_OUT = "…"

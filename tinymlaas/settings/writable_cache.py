@@ -17,8 +17,8 @@ def ensure_writable_folders(
     """Do as `ensure_writable_cache`, and the same for a store that the user has not named."""
     has_home = settings.cache_folder(environment) is not None
     store = settings.store_folder(environment) if has_home else None
-    if store is not None and _is_writable(store):
-        # This moves a store out of the cache folder, before a temporary cache would hide it.
+    if has_home:
+        # This moves a store out of the cache folder or says why not; a temporary one would hide it.
         settings.from_environment(environment)
     warnings = ensure_writable_cache(ending, environment)
     if environment.get(STORE_VARIABLE) or (store is not None and _is_writable(store)):

@@ -214,21 +214,20 @@ def merge_seen_keyring(folder: Path, data: bytes) -> tuple[str, ...]:
 
     The later version counts, with the revocations of both. A builder's key that is no longer
     active is retired, so that the builder gets a new one. Those keys are named in the result.
+    Of a keyring with another root key, only the revocations are taken.
 
     Raises:
         StoreError: see `add_folder_keys`.
-        VerificationError: `data` is not signed by the folder's root key.
+        VerificationError: `data` is no signed keyring.
     """
     now = datetime.now(UTC)
     done = list[str]()
     with _lock_key_folder(folder):
         restored_keyring = _merge_keys_and_save(folder, now)
-        seen_keyring = open_keyring(data, restored_keyring.root_key.fingerprint)
-        keyring, earlier_keyring = (
-            (seen_keyring, restored_keyring)
-            if seen_keyring.version > restored_keyring.version
-            else (restored_keyring, seen_keyring)
-        )
+        seen_keyring = open_keyring(data)
+        keyring, earlier_keyring = restored_keyring, seen_keyring
+        if seen_keyring.root == keyring.root and seen_keyring.version > keyring.version:
+            keyring, earlier_keyring = seen_keyring, restored_keyring
         revoked = (entry for entry in earlier_keyring.keys if entry.status is KeyStatus.REVOKED)
         if missing := [entry for entry in revoked if entry not in keyring.keys]:
             keyring = merge_entries(keyring, missing, now)

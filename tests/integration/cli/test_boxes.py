@@ -121,7 +121,7 @@ def run_manuals_example(folder, frame, count=1):
 
 def test_firmware_run_predict_and_report_give_the_same_boxes_in_the_frame(cli, frame):
     camera = ("--features", "camera.toml", "--data", "photos")
-    made = cli(*ORDER, *LABELS, *camera, "--report", "report.html", "--json")
+    made = cli(*ORDER, *LABELS, *camera, "--report", "report.html", "--report-data", "--json")
     (note,) = (note for note in made.json["notes"] if "_boxes" in note)
     assert "corners in the frame's pixels: output 'output0' has 169 boxes" in note
 

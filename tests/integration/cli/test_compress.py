@@ -123,7 +123,7 @@ def test_ctrl_c_keeps_the_best_compression_so_far(home):
     [
         (("waves.onnx",), "give --calibration"),
         ((*FILES, "-o", "small.h5"), "ends in .tflite or .onnx"),
-        ((*FILES, "-o", "waves.onnx"), "that is the model itself"),
+        ((*FILES, "-o", "waves.onnx"), "it is an input"),
         ((*FILES, "--board", "host", "--max-time", "1ms"), "--max-time needs a clock"),
         ((*FILES, "--effort", "-1"), "--effort -1: give a number"),
     ],

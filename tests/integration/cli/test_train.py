@@ -25,7 +25,7 @@ def test_the_report_counts_the_answers_of_the_module(
     cli: Cli, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write_tones(cli.home)
-    files = ("--report", "report.html", "--export", ",".join(SYSTEMS))
+    files = ("--report", "report.html", "--report-data", "--export", ",".join(SYSTEMS))
     done = cli("train", "tones.npz", *QUICK, "--json", *files)
     assert done.status == 0, done.err
     report, tones = done.json["training"], make_tones()

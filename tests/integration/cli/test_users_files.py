@@ -17,6 +17,7 @@ from ai_edge_litert.interpreter import Interpreter
 from tests.support.cli.runner import Cli
 from tests.support.marked_data import write_takes
 from tests.support.project.project import ROOT
+from tinymlaas.contract.digest import sha256
 
 DIGITS = ROOT / "examples" / "digits"
 BOARD = ("--board", "nucleo-f446re", "--compiler", "native", "--first")
@@ -62,6 +63,10 @@ def test_quantize_keeps_the_users_models(digits: Cli) -> None:
     (digits.home / "link.onnx").symlink_to("digits.onnx")
     for name in ("digits.onnx", "link.onnx", "./calibration.npz"):
         assert "it is an input" in digits(*QUANTIZE, "-o", name).err
+    (digits.home / "folder").mkdir()
+    shutil.copy(digits.home / "digits.onnx", digits.home / "folder")
+    in_folder = digits("quantize", "folder", *QUANTIZE[2:], "-o", "folder/digits.onnx")
+    assert "it is an input" in in_folder.err
     (digits.home / "named.tflite").write_text("the user's")
     assert digits(*QUANTIZE, "-o", "named.tflite").status == 0
     interpreter = Interpreter(str(digits.home / "named.tflite"))
@@ -111,6 +116,15 @@ def test_zipped_outputs_replace_only_our_own(
     with zipfile.ZipFile(digits.home / name, "w") as archive:
         archive.writestr("README.md", "My own library")
     assert "is not a file as tinymlaas wrote it" in digits(*command).err
+
+
+def test_export_deletes_nothing_that_the_users_own_checksums_list(digits: Cli) -> None:
+    folder = digits.home / "digits-cmake"
+    folder.mkdir()
+    (folder / "main.c").write_bytes(b"int main;")
+    (folder / "SHA256SUMS").write_text(f"{sha256(b'int main;')}  main.c\n")
+    assert "SHA256SUMS exists" in digits(*COMPILE, "--export", "cmake").err
+    assert (folder / "main.c").exists()
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ import numpy as np
 from tests.support.docs.pages import blocks, missing
 from tests.support.optional import needs
 from tests.support.project.project import DIGITS, ROOT
+from tinymlaas.system.seals import seal_model
 
 needs("tvm", "tvm")
 needs("tflite_micro", "tflm")
@@ -50,7 +51,7 @@ def test_the_example_s_integer_model_is_what_quantize_makes(cli, tmp_path):
     ran = cli("quantize", DIGITS / "digits.onnx", "--calibration", calibration, "-o", made)
     assert ran.status == 0, ran.err
     kept = (DIGITS / "digits_int8.tflite").read_bytes()
-    assert made.read_bytes() == kept, "run this test's command with `-o digits_int8.tflite`"
+    assert made.read_bytes() in (kept, seal_model(kept)), "run this with `-o digits_int8.tflite`"
 
 
 def test_calibration_and_held_out_digits_are_disjoint():

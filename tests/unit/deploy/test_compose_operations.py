@@ -289,3 +289,11 @@ def test_the_volumes_own_state_needs_no_withdrawal(folder):
     withdrawals = withdrawn_trust.withdraw_again(folder, words, TenantChanges())
     next_state = write_state(folder, withdrawals.changes)
     assert (withdrawals.notes, next_state) == ((), live_state)
+
+
+def test_a_farm_starts_with_a_new_root_key(folder):
+    words = {*withdrawn_trust.list_mark_words(write_state(folder))}
+    for name in ("root.key", "root.pub", "keyring.json"):
+        (state.keys_folder(folder) / name).unlink()
+    assert withdrawn_trust.withdraw_again(folder, words, TenantChanges()).notes == ()
+    assert own_keyring.read_keyring(state.keys_folder(folder)).version == 1

@@ -28,6 +28,7 @@ def test_development_key_is_made_once_and_private(tmp_path: Path) -> None:
     assert second.signer.public_key == first.signer.public_key
     assert load_public_key(first.public_path.read_bytes()) == first.signer.public_key
     assert sorted(path.name for path in (tmp_path / "keys").iterdir()) == [
+        ".gitignore",
         first.private_path.name,
         first.public_path.name,
     ]

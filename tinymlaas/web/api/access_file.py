@@ -189,7 +189,7 @@ class OidcRule(Model):
         return self
 
 
-def is_from_before(entry: TokenEntry | OidcRule, readded_at: datetime | None) -> bool:
+def predates_tenant(entry: TokenEntry | OidcRule, readded_at: datetime | None) -> bool:
     """Return whether `entry` was made for a former tenant, whose name was given out again then."""
     return readded_at is not None and (entry.created is None or entry.created < readded_at)
 

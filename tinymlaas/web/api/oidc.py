@@ -23,7 +23,7 @@ from tinymlaas.contract.errors import RetryableFailure, UsageError
 from tinymlaas.system import tls
 from tinymlaas.system.inputs import read_input
 from tinymlaas.system.routes import Route, find_route
-from tinymlaas.web.api.access_file import OidcRule, is_from_before, validate_secure_url
+from tinymlaas.web.api.access_file import OidcRule, predates_tenant, validate_secure_url
 from tinymlaas.web.api.claims import grant_for_claims
 from tinymlaas.web.api.grant import BadToken, Grant
 
@@ -75,7 +75,7 @@ class OidcVerifier:
                 reason = "the farm's rule for its issuer has no claims, and so admits nobody"
             elif (token_grant := grant_for_claims(rule, claims)) is None:
                 reason = "its claims match no tenant"
-            elif is_from_before(rule, (readded or {}).get(token_grant.tenant)):
+            elif predates_tenant(rule, (readded or {}).get(token_grant.tenant)):
                 reason = "the farm's rule for it is from before its tenant was removed"
             else:
                 return token_grant

@@ -23,7 +23,7 @@ from tinymlaas.web.api.access_file import (
     SCOPES,
     AccessFile,
     OidcRule,
-    is_from_before,
+    predates_tenant,
     read_access,
 )
 from tinymlaas.web.api.grant import BadToken, Grant
@@ -100,7 +100,7 @@ class Tokens:
         self._outdated_digests = {
             entry.sha256
             for entry in access.tokens
-            if is_from_before(entry, self.readded.get(entry.tenant))
+            if predates_tenant(entry, self.readded.get(entry.tenant))
         }
         self.oidc = rules
 

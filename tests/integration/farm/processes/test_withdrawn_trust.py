@@ -47,7 +47,7 @@ def test_an_old_broker_gets_no_new_tenant_and_alerts_for_earlier_ones(
     with farm_up(state, *BOTH, variables={}) as up:
         assert cli("doctor", "--farm-only", "--no-jobs", **up.env).status == 0
         assert not has_old_broker_fault(up)
-    with farm_up(state, *BOTH, variables=default) as up:
+    with farm_up(state, *BOTH, "--renew", "lab", variables=default) as up:
         up.until(lambda: has_old_broker_fault(up) is is_old)
         assert page(f"{up.env['TINYMLAAS_API_URL']}/readyz")[0] == 200
         diagnosis = cli("doctor", "--farm-only", "--no-jobs", **up.env)
