@@ -82,7 +82,7 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     if not report.untested:
         yield "tested on", _describe_test(report)
     if (comparison := report.comparison) is not None:
-        doubt = "; the former module may have been trained on these" * comparison.may_favour_former
+        doubt = "; the test may favour the former module" * comparison.may_favour_former
         yield (
             "compared",
             f"with the former module, on {comparison.basis}: {comparison.figures}{doubt}",

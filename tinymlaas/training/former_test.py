@@ -28,6 +28,8 @@ from tinymlaas.training.former_model import FormerModel
 from tinymlaas.training.model_files import TrainedModelFile
 from tinymlaas.training.request import TrainingRequest
 
+_MIN_NEW_SHARE = 0.9
+
 
 def run_former(
     former: FormerModel, like: TrainedModelFile, classes: Sequence[str], inputs: Array
@@ -49,8 +51,12 @@ def compare_windows(
     tests: Sequence[tuple[Array, Windows]],
     classes: Sequence[str],
     meaning: Meaning,
+    held_out_windows: int,
 ) -> FormerComparison | None:
-    """Compare two models' `tests`, whose outputs are [windows, former or new, values]."""
+    """Compare two models' `tests`, whose outputs are [windows, former or new, values].
+
+    `held_out_windows` also counts those that have trained the former model.
+    """
     if not tests:
         return None
     outputs, windows = join_tests(tests)
@@ -66,21 +72,29 @@ def compare_windows(
     )
     verdict = judge_samples([outputs[:, 0]], [outputs[:, 1]], context)
     unit = "rows" if request.data.is_table else "windows"
-    return _describe(request, verdict, f"{len(outputs):,} held-out {unit}")
+    basis = f"{len(outputs):,} held-out {unit}"
+    return _describe(request, verdict, basis, len(outputs) / held_out_windows)
 
 
 def compare_events(
-    request: TrainingRequest, former: EventResults, new: EventResults
+    request: TrainingRequest, former: EventResults, new: EventResults, held_out_events: int
 ) -> FormerComparison:
     """Compare what the `former` and the `new` detector have made of the same streams."""
-    return _describe(request, judge_events(former, new), f"{len(new.classes):,} held-out events")
+    count = len(new.classes)
+    basis = f"{count:,} held-out events"
+    return _describe(request, judge_events(former, new), basis, count / max(held_out_events, 1))
 
 
-def _describe(request: TrainingRequest, verdict: SampleVerdict, basis: str) -> FormerComparison:
+def _describe(
+    request: TrainingRequest, verdict: SampleVerdict, basis: str, new_share: float
+) -> FormerComparison:
+    """Return the comparison; `new_share` of the held-out data is new to the former model."""
     former = request.former
     assert former is not None  # noqa: S101 - there is nothing to compare without one
     if former.trained_on:
         basis += " that are new to both"
     comparison = verdict.to_comparison(basis, accepts_worse=former.accepts_worse)
-    may_favour_former = not (former.trained_on or request.has_test)
-    return comparison.model_copy(update={"may_favour_former": may_favour_former})
+    # Otherwise the former model has learnt from recordings, and so perhaps from people, that were
+    # kept from the tested one. The delivered model learns from them too.
+    is_even = request.has_test or (bool(former.trained_on) and new_share >= _MIN_NEW_SHARE)
+    return comparison.model_copy(update={"may_favour_former": not is_even})

@@ -576,7 +576,7 @@ def train_model(
         retrained=is_retrained,
         known_groups=known_group_accuracy,
         padding="zeros" if request.data.is_audio else "last",
-        comparison=compare_windows(request, compared_tests, classes, meaning),
+        comparison=compare_windows(request, compared_tests, classes, meaning, len(outputs)),
         **figures,
     )
     return TrainingResult(

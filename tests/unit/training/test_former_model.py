@@ -59,6 +59,7 @@ def test_only_recordings_that_are_new_to_the_former_model_count(first):
     again = train(recordings, first)
     report = again.facts.report
     assert report.comparison.basis == "48 held-out windows that are new to both"
+    assert report.comparison.may_favour_former  # its recordings were kept from the tested models
     assert not list_shortfalls(report, None)
     # An audit finds the module by the digest of its recordings alone.
     assert again.facts.recordings == sha256(pack_data_set(make_request(recordings).data))

@@ -17,7 +17,7 @@ class FormerComparison(Model):
     is_worse: bool = omittable(False)
     # Whether the user takes it even then.
     is_accepted: bool = omittable(False)
-    # Whether the former module may have been trained on these recordings.
+    # Whether the former module has, or may have, learnt from recordings that the test held out.
     may_favour_former: bool = omittable(False)
 
     def to_message(self) -> Message:

@@ -26,7 +26,11 @@ from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.comparison import FormerComparison
-from tinymlaas.contract.module.training_report import TrainingCandidate, TrainingReport
+from tinymlaas.contract.module.training_report import (
+    StreamReport,
+    TrainingCandidate,
+    TrainingReport,
+)
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
@@ -353,18 +357,18 @@ def _compare_with_former(
     request: TrainingRequest,
     pairs: Sequence[tuple[LabelledSignal, LabelledSignal]],
     design: Design,
-    detector: HeaderDetector,
+    figures: StreamReport,
     classes: Sequence[str],
 ) -> FormerComparison | None:
     """Compare the streams of `_score_with_both`; each model has its own detector's settings."""
     if request.former is None or not pairs:
         return None
-    detectors = request.former.detector or detector, detector
+    detectors = request.former.detector or figures.detector, figures.detector
     former, new = (
         DetectorPlayback(streams, design, request.data.rate or 1.0, classes).list_results(settings)
         for streams, settings in zip(zip(*pairs, strict=True), detectors, strict=True)
     )
-    return compare_events(request, former, new)
+    return compare_events(request, former, new, sum(counts.events for counts in figures.classes))
 
 
 def train_detector(
@@ -460,7 +464,7 @@ def train_detector(
         retrained=is_retrained,
         known_groups=known_group_recall,
         learnt=has_learnt(figures, design.window / rate),
-        comparison=_compare_with_former(request, compared_streams, design, detector, classes),
+        comparison=_compare_with_former(request, compared_streams, design, figures, classes),
         stream=figures.model_copy(update={"background": request.background}),
     )
     return TrainingResult(
