@@ -66,6 +66,12 @@ def list_time_notes(module: Archive, **options) -> list:
     return [each for each in notes if Code.TIME_LIMIT_NOW_MISSED.matches(each)]
 
 
+def test_a_new_time_limit_is_refused_for_a_module_that_records_no_time() -> None:
+    module = with_record(with_former_time(1), time_limit=None, limits=None)
+    with pytest.raises(Rejection, match="--max-time 1ms cannot be checked"):
+        list_time_notes(module, max_time="1ms")
+
+
 def test_equally_fast_weights_pass_with_a_note_if_the_limit_is_now_missed() -> None:
     (core,) = list_time_notes(with_former_time(0.5))
     (flash,) = list_time_notes(with_former_time(0.5, BOARD.model_copy(update={"timing": None})))

@@ -23,9 +23,9 @@ class FormerComparison(Model):
     def to_message(self) -> Message:
         """Return the comparison as a sentence, whose level says what follows from it."""
         if not self.is_worse:
-            code = Code.COMPARED_WITH_FORMER
-        elif self.may_favour_former:
-            code = Code.MAYBE_WORSE_THAN_FORMER
-        else:
-            code = Code.WORSE_ACCEPTED if self.is_accepted else Code.WORSE_THAN_FORMER
-        return code(basis=self.basis, figures=self.figures)
+            return Code.COMPARED_WITH_FORMER(basis=self.basis, figures=self.figures)
+        if self.may_favour_former:
+            return Code.MAYBE_WORSE_THAN_FORMER(basis=self.basis, figures=self.figures)
+        if self.is_accepted:
+            return Code.WORSE_ACCEPTED(basis=self.basis, figures=self.figures)
+        return Code.WORSE_THAN_FORMER(basis=self.basis, figures=self.figures)

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.errors import Rejection, UnknownBoard
+from tinymlaas.contract.errors import Rejection, UnknownBoard, UsageError
 from tinymlaas.contract.module.compiler import CompiledLayer
 from tinymlaas.contract.module.module_record import ModuleLimits, ModuleRecord, TimeLimit
 from tinymlaas.contract.module.timing import ModuleWork, SampleWork, Work
@@ -90,13 +90,13 @@ def _check_time(run: NewWeightsRun, max_seconds: float | None) -> list[str]:
         return _compare_time(run, record.time_limit)
     limit = _replace_time_limit(record, max_seconds)
     user_option = f"--max-time {1e3 * max_seconds:g}ms"
-    is_stated = limit is not None and limit.most_milliseconds == 1e3 * max_seconds
-    notes = _compare_time(run, limit, user_option if is_stated else "")
     if limit is None:
-        notes.append(
-            Code.LIMIT_UNCHECKED(limit=user_option, why="the module does not record its time")
+        raise UsageError(
+            f"{user_option} cannot be checked, since the module does not record its time: leave "
+            "it out, and measure the time on a device"
         )
-    return notes
+    is_stated = limit.most_milliseconds == 1e3 * max_seconds
+    return _compare_time(run, limit, user_option if is_stated else "")
 
 
 def _compare_time(run: NewWeightsRun, limit: TimeLimit | None, user_option: str = "") -> list[str]:
