@@ -21,11 +21,11 @@ import pytest
 from benchmarks.farm_figures.load import metric_total
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.cli.runner import Cli
+from tests.support.cli.tones import BOARD, QUICK, write_tones
 from tests.support.farm import RunningFarm, farm, stop
 from tests.support.farms.versions.released import released
 from tests.support.project.project import ROOT
 from tests.support.relay import Relay
-from tests.support.samples.readers.data_set_layouts import by_path, write
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas.contract.job.client_messages import JobEnded
@@ -224,18 +224,19 @@ def test_real_jobs_pass_between_a_scheduler_and_workers_of_two_releases(
         running.scheduler(PYTHONPATH=str(scheduler_sources))
         running.await_ready()
         digits = ROOT / "examples/digits"
-        samples = ("--calibration", digits / "calibration_digits.npz")
-        samples += ("--data", digits / "test_digits.npz")
-        logs = write(tmp_path / "logs", by_path("user_{n}/{c}/1.csv"))
+        job = ("compile", digits / "digits.onnx", "--board", BOARD, "--first")
+        job += ("--calibration", digits / "calibration_digits.npz")
+        job += ("--data", digits / "test_digits.npz")
+        write_tones(cli.home)
         commands = (
-            ("compile", digits / "digits.onnx", *samples, "--limit", "recall=50%", "--first"),
-            ("compile", digits / "digits.onnx", *samples, "--max-loss", "5%", "--first"),
-            ("train", logs),
+            (*job, "--limit", "recall=50%"),
+            (*job, "--max-loss", "5%"),
+            ("train", "tones.npz", *QUICK),
         )
         user = {"TINYMLAAS_API_URL": running.schedulers[0].url, "TINYMLAAS_API_TOKEN": token}
         for number, command in enumerate(commands):
             # The client is of the release that the scheduler is not.
-            options = ("--board", "nucleo-l4r5zi", "-o", str(number), "--json")
+            options = ("-o", str(number), "--json")
             process = cli(*command, *options, PYTHONPATH=str(worker_sources), **user)
             assert process.status == 0, process.err
             assert process.json["candidates"][process.json["chosen"]]["cycles"] > 0
