@@ -137,4 +137,4 @@ def test_a_farm_serves_a_releases_bucket_and_ends_its_queued_request(
         for pool in ("native", "prepare"):
             running.worker(pool)
         running.await_ready()
-        assert succeed(cli, "watch", "queued", **running.environment)["status"] == "done"
+        assert cli("watch", "queued", **running.environment).status == 0
