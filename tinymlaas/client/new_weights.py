@@ -52,6 +52,7 @@ from tinymlaas.devices import images
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.inputs.model_files import UserModelFile
 from tinymlaas.inputs.sample_files import DATA, open_job_samples
+from tinymlaas.inputs.sample_headings import find_headings
 from tinymlaas.models import class_names
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.module.archive import Archive
@@ -60,7 +61,6 @@ from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.module.updatable import linked_weights, require_updatable
 from tinymlaas.outputs.delivery import check_directory
-from tinymlaas.outputs.side_files import find_headings
 from tinymlaas.running.former_module import (
     CandidateImage,
     NotCompared,

@@ -542,8 +542,6 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     record = read_record(archive)
     if record.training is None:
         raise Failure("the module's record has no report of its training")
-    if record.holds_user_data:  # the farm's scheduler is of an earlier version
-        done = replace(done, remarks=(*done.remarks, Code.MODULE_HOLDS_DATA()))
     report = done.result.training or record.training  # only the result has the preview
     model = write_trained_files(archive, path)
     has_features = bool(report.design.get("features"))

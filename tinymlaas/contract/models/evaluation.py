@@ -44,7 +44,7 @@ class Meaning(StrEnum):
 
     @property
     def of_numbers(self) -> Meaning:
-        """What the numbers are, whatever their task. Devices and older versions know only this."""
+        """What the numbers are, whatever their task. Devices know only this."""
         if self in (Meaning.MULTI_LABEL, Meaning.HEATMAP):
             return Meaning.SCORE
         return Meaning.VALUES if self is Meaning.EMBEDDING else self
@@ -67,7 +67,7 @@ class TaskName(StrEnum):
 class OutputMeaning(Model):
     """What a model output represents, such as logits; inferred unless the user `stated` it.
 
-    Its `task` decides the metrics; older versions leave it out. It is `unclear` if nothing but the
+    Its `task` decides the metrics; old records lack it. It is `unclear` if nothing but the
     values suggests it. `axis` is that of the classes or channels of a map, where the samples are
     axis 0 and axes of length 1 are left out. `layout_doubt` says why a detector's metrics may read
     its outputs wrongly. With `split_by_labels`, the samples have shown where one linear output
@@ -220,7 +220,7 @@ class Evaluation(Model):
     If they are not `labelled`, the original's answers stand in for labels. Of an output with many
     classes or values only the worst have their metrics here; `omitted` counts the other metrics.
 
-    `task_metrics` are those whose names older versions would refuse among the `metrics`.
+    `task_metrics` are those of a particular task, such as detection, kept apart from `metrics`.
 
     `with_state` says that the quantiser has played the samples in order, each model with its own
     state fed back. `left_out` is what the user gave, and the metrics do not cover.

@@ -140,8 +140,8 @@ def pack_folder(folder: AnyFolder, *, padded: bool = True) -> UserFile:
 def _pack_sounds(folder: Folder, *, padded: bool) -> dict[str, Any]:
     """Return all recordings as the arrays that `Recordings` reads.
 
-    Older farms read only rows of one length and one rate, so the recordings are `padded` to
-    such rows where these fit. Their own lengths are kept beside them.
+    The recordings are `padded` to rows of one length and one rate where these fit, as stored
+    digests have them. Their own lengths are kept beside them.
     """
     lengths = np.array([file.frames for file in folder.files])
     rates = np.array([file.rate for file in folder.files])

@@ -239,7 +239,7 @@ def test_a_stream_gets_each_file_up_to_its_own_end(tmp_path) -> None:
     assert (two.ends, two.labels.tolist()) == ([1, 4], [1, 0])
 
 
-def test_a_folder_of_one_rate_is_packed_as_older_farms_read_it(tmp_path) -> None:
+def test_a_folder_of_one_rate_is_packed_as_rows(tmp_path) -> None:
     for length in (300, 500):
         (tmp_path / f"{length}.wav").write_bytes(by_scipy(STEPS[:length]))
     arrays = dict(np.load(io.BytesIO(open_samples(tmp_path, "data").data)))

@@ -170,7 +170,7 @@ def _to_folder(files: FileList, split: Split, choice: FolderChoice) -> Folder | 
 def to_log_folder(files: FileList) -> LogFolder:
     """Return logs for packing, with their rows."""
     logs = files.files
-    # A worker of an earlier release reads only these arrays, which can hold rows of whole files.
+    # These arrays can hold only rows of whole files.
     are_cut = any(log.is_cut for log in logs)
     rows = [log.rows[0] if log.rows and not are_cut else IndexRow("") for log in logs]
     return LogFolder(
