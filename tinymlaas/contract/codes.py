@@ -217,8 +217,7 @@ class Code(Enum):
     )
     UNUSABLE_OBJECT = _Stops("a stored object cannot be used: {why}")
     NEEDS_UNPACKING = _Stops(
-        "{file}: the farm's scheduler is too old to unpack this file: ask its operator to update "
-        "it, or give the file to the tinymlaas command"
+        "{file}: the farm has not unpacked this file: give it to the tinymlaas command"
     )
     UNTRUSTED_POOL = "in pool {pool}, {why}"
     POOL_ASLEEP = _Warns(

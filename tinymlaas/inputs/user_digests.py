@@ -14,20 +14,23 @@ from tinymlaas.samples.readers.folders.data_sets import walk
 
 # A job calibrates on a small part of a larger folder, and should not have to read the rest.
 _MAX_READ_BYTES = 1 << 30
+# Commands may write their results into the folder, and people add notes. These are no samples.
+_SKIPPED_SUFFIXES = (".html", ".intoto.jsonl", ".md", ".onnx", ".tflite", ".tmi", ".toml", ".zip")
 
 
 def digest_user_files(path: Path) -> str | None:
     """Return the SHA-256 of a file, or of a folder's listing; None for a pipe.
 
-    The listing has the line ``SHA256  PATH`` for each file that is not hidden, sorted by the
-    bytes of the path inside the folder. Above 1 GiB, each file's size replaces its SHA-256.
+    The listing has the line ``SHA256  PATH`` for each file that is not hidden or of a skipped kind,
+    sorted by the bytes of the path inside the folder. Above 1 GiB, each file's size replaces its
+    SHA-256.
     """
     if not path.is_dir():
         return _digest_file(path)
     files = {
         os.fsencode(file.relative_to(path).as_posix()): file
         for file in walk(path)
-        if file.is_file()
+        if file.is_file() and not file.name.lower().endswith(_SKIPPED_SUFFIXES)
     }
     sizes = {name: file.stat().st_size for name, file in files.items()}
     is_large = sum(sizes.values()) > _MAX_READ_BYTES

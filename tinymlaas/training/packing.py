@@ -4,8 +4,7 @@
 
 The arrays are a row for each recording, all readings, and the labels of those recordings in which
 they change. A regression has a fourth, with the value of each reading.
-Last lines may give facts on the groups, the test and what was left out; older workers would refuse
-those in the JSON.
+Last lines may give facts on the groups, the test and what was left out.
 The same data set always gives the same bytes.
 """
 

@@ -224,6 +224,8 @@ def test_a_folders_digest_is_that_of_its_sha256sum_listing(tmp_path: Path) -> No
     command = "find * -type f | LC_ALL=C sort | xargs sha256sum | sha256sum"
     listing_digest = subprocess.check_output(["sh", "-c", command], cwd=folder, text=True)
     assert digest_user_files(folder) == listing_digest.split()[0]
+    (folder / "takes-host.zip").write_text("a module that was written there")
+    assert digest_user_files(folder) == listing_digest.split()[0]
 
 
 def test_an_unsigned_module_is_written_without_a_provenance_file(tmp_path: Path) -> None:

@@ -58,7 +58,8 @@ def _order_for_resubmission(
 def with_current_compiler(order: CompileOrder, result: CompileResult | None) -> CompileOrder:
     """Return a stored `order`, with `NATIVE` in place of a vendor's name that stood for it.
 
-    Up to 0.7.0, such a name also raced our compiler. It stays only if the vendor's module won.
+    Up to 0.7.0, such a name also raced our compiler. It stays if the vendor's module won, or if the
+    job ended before any candidate, so that nothing tells what it stood for.
     """
     name, kernels = split_choice(order.compiler)
     if name not in VENDORS:

@@ -158,7 +158,7 @@ class CompilerDescription(Model):
 
     @property
     def can(self) -> Abilities:
-        """The compiler's declared `abilities`, or the defaults for one that declares none."""
+        """The compiler's declared `abilities`, which are none if it declares nothing."""
         return self.abilities or NONE
 
     def has_core(self, target: CapabilityClass) -> bool:
