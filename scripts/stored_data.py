@@ -23,6 +23,7 @@ import tarfile
 import tempfile
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 
@@ -83,7 +84,10 @@ def use_laptop(release: Release, pool: str) -> None:
 def use_farm(release: Release, pool: str, folder: Path) -> None:
     """Run a farm, and write its keys, its objects and a queued request into `folder`."""
     sources = release.cli.environment["PYTHONPATH"]
-    variables = {"TINYMLAAS_WEBHOOK_HOSTS": "localhost", "TINYMLAAS_API_TOKENS": f"default={TOKEN}"}
+    variables: dict[str, Any] = {
+        "TINYMLAAS_WEBHOOK_HOSTS": "localhost",
+        "TINYMLAAS_API_TOKENS": f"default={TOKEN}",
+    }
     farm_folder = release.cli.home / "farm"
     with farm(farm_folder, [pool], PYTHONPATH=sources, **variables) as started:
         release.cli.environment = started.environment
