@@ -25,7 +25,7 @@ from tinymlaas.broker.topology import Names, Topology, topology
 from tinymlaas.client import Client
 from tinymlaas.client.farms.remote import RemoteFarm
 from tinymlaas.contract.compiler_names import FORMER_POOLS
-from tinymlaas.contract.errors import Rejection, RetryableFailure
+from tinymlaas.contract.errors import Rejection, RetryableFailure, StoreError
 from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
@@ -403,7 +403,7 @@ class _Scheduler:
             clock,
             scheduler_store.cache_only_view(),
             self._unavailable_services,
-            self._history.read_usage,
+            self._read_usage,
             purge_pool=sender.purge,
             wake_pool=sender.wake,
         )
@@ -572,6 +572,14 @@ class _Scheduler:
     def _on_inactive(self) -> None:
         if self._service is not None:
             self._service.deactivate()
+
+    def _read_usage(self, tenant: str) -> None:
+        """Read the usage for which a request waits. `_health` does not watch the history."""
+        try:
+            self._history.read_usage(tenant)
+        except StoreError:
+            self._health.store.request_probe()
+            raise
 
     def _on_recorded(self, record: JobEnded, is_new: bool) -> None:
         self._history.add(record, is_new)

@@ -304,3 +304,9 @@ def test_a_sleeping_pool_is_woken_for_a_task_that_its_queue_has_lost(deleted_at:
 )
 def test_a_seed_that_once_failed_passes(seed: int) -> None:
     FaultyWorld(make_scenario(seed)).play()
+
+
+def test_a_scheduler_that_is_refused_a_tenants_usage_hands_over() -> None:
+    job = replace(SHORT_JOB, at=12, request_delay=1)
+    world = play([job], [Fault(11, math.inf, Kind.REFUSE, "scheduler-0", "store")])
+    assert list_leaders(world) == ["scheduler-0", "scheduler-1"]
