@@ -91,7 +91,7 @@ def test_weights_from_the_bridge_run_and_survive_a_restart(
     run = chip.start("connect", "wait 0", *orders_for(image, VERSION), *CONFIRM)
     assert run.lines("subscribe") == ["tinymlaas/pump/order"]
     assert {each.split()[0] for each in run.lines("publish")} == {"tinymlaas/pump/report"}
-    assert all(each.is_signed_by(KEY) and each.code_id for each in run.reports)
+    assert all(each.is_signed_by(KEY) and each.code for each in run.reports)
     assert [each.state.version for each in run.reports] == [LINKED_VERSION, VERSION, VERSION]
     assert (image[300:400] in chip.flash.read_bytes()) == (not flash)
 
