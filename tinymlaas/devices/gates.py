@@ -295,8 +295,9 @@ class Gatekeeper:
             self._halt_if_counters_worse(now, at_gate=True)
         if self.has_stopped():
             return None
-        if silence := self._hold_for_silent_devices(now):
-            return silence
+        # A difference also holds a gate that is approved, or that only latecomers have to pass.
+        if hold := self._hold_for_silent_devices(now) or self._hold_for_difference():
+            return hold
         if needs_verdict and (hold := self._hold_for_evidence(now, last=last)):
             return hold
         if self._order.approve and not last and not self.gates.approved:
@@ -314,12 +315,9 @@ class Gatekeeper:
     def _hold_for_evidence(self, now: float, *, last: bool) -> Held:
         """Return a hold while more counts could change the verdict.
 
-        Answers that differ beyond their limit hold every gate, also an approved one. Comparisons
-        that show no difference are waited for only up to the timeout, and not by the `last` group,
-        since they go on after the rollout is done.
+        Comparisons that show no difference are waited for only up to the timeout, and not by the
+        `last` group, since they go on after the rollout is done.
         """
-        if hold := self._hold_for_difference():
-            return hold
         if self.gates.approved:
             return None
         if reason := self._judgement.why_wait(last=last):

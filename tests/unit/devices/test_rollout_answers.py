@@ -234,6 +234,20 @@ def test_difference_that_is_seen_after_the_end_fails_a_watch_and_holds_latecomer
     assert (world.run(), explain_unsuccessful_rollout(rollout.status())) == ([1], None)
 
 
+def test_difference_among_latecomers_holds_their_next_gate() -> None:
+    world = Resting(1, [0.9, 0.1], [0.9, 0.1])
+    rollout = world.start(approve=True)
+    assert (world.run(), rollout.state) == ([1], "done")
+    world.join(99)
+    assert (sum(world.run()), held(rollout)) == (19, ("paused", "approval"))
+    world.comparison = Resting(0, [0.9, 0.1], [0.1, 0.9]).comparison
+    world.run()
+    rollout.apply_command(Command.RESUME, world.now)
+    assert (world.run(), held(rollout)) == ([], ("running", "devices"))
+    rollout.apply_command(Command.RESUME, world.now)
+    assert sum(world.run()) == 80
+
+
 def test_difference_still_holds_when_its_device_has_taken_a_newer_module() -> None:
     world = Resting(5, [0.9, 0.1], [0.1, 0.9])
     world.start()
