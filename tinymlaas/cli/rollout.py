@@ -28,7 +28,7 @@ from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.fleets.field import Signal
 from tinymlaas.contract.patterns import GROUP
 from tinymlaas.contract.quantities import parse, parse_positive_seconds, parse_seconds
-from tinymlaas.contract.requests.options import WEIGHTS_LIMITS, Options, flag
+from tinymlaas.contract.requests.options import SAMPLE_SWITCHES, WEIGHTS_LIMITS, Options, flag
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ def rollout() -> None:
 
 
 @app.command("start")
-@job_options("compiler", "objective", "calibration", "classes", *WEIGHTS_LIMITS)
+@job_options("compiler", "objective", "calibration", "classes", *WEIGHTS_LIMITS, "average_channels")
 def start(
     files: Annotated[
         list[Path] | None,
@@ -267,12 +267,11 @@ def start(
 
 
 def _find_stated_limits(options: Options, *, has_modules: bool) -> dict[str, Any]:
-    """Return the options for new weights that differ from their defaults; they need ``--for``."""
-    stated_limits = {
-        name: options[name] for name in WEIGHTS_LIMITS if options[name] != Options()[name]
-    }
-    if stated_limits and not has_modules:
-        raise UsageError(f"{flag(min(stated_limits))} is for new weights: give --for MODULE.zip")
+    """Return the given options on samples, and those for new weights, which need ``--for``."""
+    names = (*WEIGHTS_LIMITS, *SAMPLE_SWITCHES)
+    stated_limits = {name: options[name] for name in names if options[name] != Options()[name]}
+    if (for_weights := stated_limits.keys() - SAMPLE_SWITCHES) and not has_modules:
+        raise UsageError(f"{flag(min(for_weights))} is for new weights: give --for MODULE.zip")
     if options.drop_limits:
         if not has_modules:
             raise UsageError("--drop-limit is for new weights: give --for MODULE.zip")

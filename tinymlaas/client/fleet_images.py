@@ -25,7 +25,7 @@ from tinymlaas.contract.fleets.rollout_order import MAX_NAMED_CLASSES, RolloutPl
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.requests.objective import Objective
-from tinymlaas.contract.requests.options import Options, Samples
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.devices import images
 from tinymlaas.devices.management.fleet import with_class_names
@@ -213,14 +213,14 @@ class ImageMaker:
         new_images: Iterable[Image],
         devices: Iterable[DeviceFacts],
         plan: RolloutPlan,
-        data: Samples | None,
-        calibration: Samples | None = None,
+        options: Options,
     ) -> RolloutPlan:
-        """Compare new images with the running module on `data`, or else on `calibration`.
+        """Compare new images with the running module on the options' `data`, or else `calibration`.
 
         Return the plan with the names of the classes, and with what devices are to expect.
         """
-        samples = calibration if data is None else data
+        data = options.data
+        samples = options.calibration if data is None else data
         devices = list(devices)
         new_images = list(new_images)
         archives = [self._archives.get(_identify(new_image)) for new_image in new_images]
@@ -246,8 +246,14 @@ class ImageMaker:
                 (self._codes.get(x.code_id or "") for x in new_images),
             )
         ]
+        reading = Options(
+            data=samples,
+            # Samples for calibration were not given as a test, so they may have other classes.
+            leave_out_classes=options.leave_out_classes or data is None,
+            average_channels=options.average_channels,
+        )
         expectations = check_before_start(
-            fleet, candidates, devices, plan, samples, is_requested=data is not None
+            fleet, candidates, devices, plan, reading, is_requested=data is not None
         )
         return plan.model_copy(update={"expected": expectations})
 

@@ -23,6 +23,7 @@ from tinymlaas.client.weights_limits import (
     evaluate_weights,
     judge_weights,
     merge_limits,
+    needs_decision,
 )
 from tinymlaas.compiler.updatable.encoder import OtherArchitecture
 from tinymlaas.contract.codes import Code
@@ -153,6 +154,8 @@ def _compare_with_own(new: NewWeights, code: Archive, options: Options, accept_w
             candidate, former, options.checked(), classes, new_indices, accepts_worse=accept_worse
         )
     except (NotCompared, UsageError) as problem:
+        if isinstance(problem, UsageError) and needs_decision(problem):
+            raise
         return Code.NOT_COMPARED(why=str(problem))
     basis += f", against the weights that are linked into {former.name}"
     return verdict.to_comparison(basis, accepts_worse=accept_worse).to_message()
@@ -223,7 +226,11 @@ def make_weights(
     # The quantiser and the threshold have their own figures on the calibration samples.
     if order.data or (order.calibration and not (prepared.quantisation or normal_samples)):
         evaluation = evaluate_weights(
-            new_weights.module, files[-1], limits, is_test_data=bool(order.data)
+            new_weights.module,
+            files[-1],
+            limits,
+            is_test_data=bool(order.data),
+            sensor=Sensor.of(stated_options),
         )
         figures = replace(figures, evaluation=evaluation)
     notes = (
@@ -265,7 +272,8 @@ def check_ready_weights(
     if stated_options.data is not None:
         configure_sandbox()
         samples = open_job_samples(stated_options.data, DATA, True, stated_options)
-        evaluation = evaluate_weights(module, samples, limits, is_test_data=True)
+        sensor = Sensor.of(stated_options)
+        evaluation = evaluate_weights(module, samples, limits, is_test_data=True, sensor=sensor)
     label_limits = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
     notes = judge_weights(
         module, WeightsFigures(evaluation), label_limits, stated_options, is_ready_image=True

@@ -9,6 +9,7 @@ from tinymlaas.client.orders import limits_of
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Evaluation, MetricLimit, MetricName
 from tinymlaas.contract.module.module_record import ModuleLimits, ModuleRecord
 from tinymlaas.contract.requests.options import OPTIONS, Options, flag, to_arguments
@@ -112,12 +113,20 @@ def _drop_limits(limits: ModuleLimits, names: Sequence[str]) -> ModuleLimits:
 
 
 def evaluate_weights(
-    module: Archive, samples: UserFile, limits: ModuleLimits, *, is_test_data: bool
+    module: Archive,
+    samples: UserFile,
+    limits: ModuleLimits,
+    *,
+    is_test_data: bool,
+    sensor: Sensor | None = None,
 ) -> Evaluation | None:
     """Evaluate a `module` with new weights on `samples`; None if nothing can be measured.
 
+    `sensor` overrides how the module's record says to read them.
+
     Raises:
-        UsageError: a limit needs this test data, which does not suit the module.
+        UsageError: a limit needs this test data, which does not suit the module; or see
+            `needs_decision`.
     """
     try:
         return measure_archive_accuracy(
@@ -128,11 +137,18 @@ def evaluate_weights(
             runners=None,
             meanings=read_record(module).meanings,
             limits=limits.metrics or (),
+            sensor=sensor,
         ).evaluation
-    except UsageError:
-        if is_test_data and (limits.accuracy or limits.metrics):
+    except UsageError as error:
+        if is_test_data and (limits.accuracy or limits.metrics or needs_decision(error)):
             raise
         return None  # verifying the module on these samples reports what is wrong
+
+
+def needs_decision(error: UsageError) -> bool:
+    """Return whether test data was refused until the user corrects it, or gives an option."""
+    codes = (Code.UNKNOWN_CLASSES, Code.CLASS_WITHOUT_FILES, Code.MANY_CHANNELS)
+    return any(code.matches(reason) for code in codes for reason in error.reasons)
 
 
 def judge_weights(

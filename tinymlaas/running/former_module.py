@@ -19,6 +19,7 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import scores_index
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.module.scales import have_other_steps
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.requests.options import Samples as GivenSamples
@@ -149,7 +150,7 @@ def compare_images(
     tensors = candidate.tensors or ModelTensors.of(specs[: new.inputs], specs[new.inputs :])
     if tuple(classes) not in ((), tuple(tensors.classes)):
         tensors = replace(tensors, classes=classes)
-    loaded = _load_some_samples(reading, _with_columns(tensors, reading))
+    loaded = _load_some_samples(reading, _read_as_test(tensors, reading))
     real = [list(map(to_real_values, sample, specs)) for sample in loaded.samples]
     # Both images get the same real values, which each quantises by its own scales.
     before, after = (
@@ -172,7 +173,7 @@ def compare_images(
         raise NotCompared("the two modules have different outputs, and the samples have no labels")
     verdict = judge_samples(before, after, context, new_indices, accepts_worse=accepts_worse)
     remark = f" (without labels: {loaded.unlabelled})" if loaded.unlabelled else ""
-    return verdict, f"{len(loaded.samples):,} samples{remark}"
+    return verdict, f"{len(loaded.samples):,} samples{remark}{_describe_left_out(loaded)}"
 
 
 def _compare_events(
@@ -192,6 +193,7 @@ def _compare_events(
         label_column=reading["label_column"],
         group_column=reading["group_column"],
         file_pattern=reading.file_pattern,
+        average_channels=reading.average_channels,
     )
     former, new = (measure_events(module, code, request) for module in modules)
     if len(former.classes) != len(new.classes):
@@ -218,7 +220,7 @@ def _compare_in_order(
     manifest = new_module.manifest
     record = read_record(new_module)
     keeps_state = manifest.is_streaming or bool(record.limits and record.limits.sequence)
-    new_tensors = _with_columns(get_io_tensors(new_module), reading)
+    new_tensors = _read_as_test(get_io_tensors(new_module), reading)
     loaded = load_samples(manifest, _open_data(reading, new_tensors, None), new_tensors)
     if loaded.answers is None:
         raise NotCompared("the model keeps state and the samples have no labels")
@@ -248,12 +250,19 @@ def _compare_in_order(
     )
     # Modules with state may answer at other moments and be equally right, so only labels decide.
     verdict = replace(judge_evaluation(evaluation), differs="")
-    return verdict, f"{evaluation.samples:,} samples"
+    return verdict, f"{evaluation.samples:,} samples{_describe_left_out(loaded)}"
 
 
-def _with_columns(tensors: ModelTensors, reading: Options) -> ModelTensors:
-    with_columns = tensors.with_columns(reading["columns"], tensors.known_headings)
+def _read_as_test(tensors: ModelTensors, reading: Options) -> ModelTensors:
+    """Return `tensors` for a test, which leaves out no class unless `reading` allows that."""
+    test = replace(tensors, is_test=True, leaves_out_classes=False)
+    with_columns = test.with_columns(reading["columns"], tensors.known_headings)
     return with_columns.with_sensor(Sensor.of(reading))
+
+
+def _describe_left_out(loaded: Samples) -> str:
+    text = format_left_out(loaded.left_out).removeprefix("; ")
+    return f" ({text})" if text else ""
 
 
 def _check_finite(before: Sequence[Array], after: Sequence[Array]) -> None:

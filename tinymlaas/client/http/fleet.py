@@ -158,9 +158,7 @@ class HttpFleet:
         new_images = make_images(
             self._maker, model, target_devices, modules, plan, options, say, meaning
         )
-        plan = self._maker.compare_with_running(
-            self, new_images, target_devices, plan, options.data, options.calibration
-        )
+        plan = self._maker.compare_with_running(self, new_images, target_devices, plan, options)
         warn_of_uncompared_devices(self, new_images, target_devices, plan)
         if len(signers) > 1 and (count := len(new_images) * len(signers)) > _MAX_ROLLOUT_IMAGES:
             raise UsageError(
@@ -194,7 +192,7 @@ class HttpFleet:
         if data is not None:
             target_devices = select_rollout_devices(self.devices(plan.to).devices, plan)
             plan = self._maker.compare_with_running(
-                self, map(image.decode, files), target_devices, plan, options.data
+                self, map(image.decode, files), target_devices, plan, options
             )
         # The farm names what is wrong with the request, and a warning is no reason to fail.
         with contextlib.suppress(Rejection):

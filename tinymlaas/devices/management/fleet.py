@@ -114,6 +114,7 @@ class Fleet(Devices):
         an image of the model's weights. These must meet the module's limits, which the keywords
         `min_accuracy`, `limits`, `max_error`, `max_ram`, `max_time`, `max_instructions` and
         `accept_loss` replace. `drop_limits` names those of them that are not to hold.
+        `leave_out_classes` and `average_channels` are as for `compile`, also without `modules`.
 
         Raises:
             UsageError: a condition is malformed, or no device that meets them can take it.
@@ -132,9 +133,7 @@ class Fleet(Devices):
         images = make_images(
             self._maker, model, target_devices, modules, plan, options, say, meaning
         )
-        plan = self._maker.compare_with_running(
-            self, images, target_devices, plan, options.data, options.calibration
-        )
+        plan = self._maker.compare_with_running(self, images, target_devices, plan, options)
         warn_of_uncompared_devices(self, images, target_devices, plan)
         plan = with_linked_ids(plan, modules)
         name = Path(model).name if isinstance(model, str | Path) else images[0].name
@@ -159,7 +158,8 @@ class Fleet(Devices):
 
         On the samples `data` they are first compared with the module that devices run. Images of
         weights need their updatable `modules` for that, and are held to their `min_accuracy` and
-        `limits`, which these keywords replace.
+        `limits`, which these keywords replace. `leave_out_classes` and `average_channels` are as
+        for `compile`.
 
         Raises:
             Rejection: the new module is clearly worse on them, or breaks a limit.
@@ -178,9 +178,7 @@ class Fleet(Devices):
             if self._maker is None:
                 raise UsageError("only a client can run modules on samples: leave the data out")
             target_devices = select_rollout_devices(self._devices_matching_plan(plan), plan)
-            plan = self._maker.compare_with_running(
-                self, images, target_devices, plan, options.data
-            )
+            plan = self._maker.compare_with_running(self, images, target_devices, plan, options)
         matching = (device.facts for device in self._devices_matching_plan(plan))
         warn_of_uncompared_devices(self, images, matching, plan)
         plan = with_linked_ids(plan, modules)

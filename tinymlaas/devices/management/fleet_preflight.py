@@ -16,7 +16,6 @@ from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceProgress, RolloutStatus
 from tinymlaas.contract.levels import raise_stops
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.contract.requests.options import Samples as GivenSamples
 from tinymlaas.devices.management.fleet_history import find_earlier_rollout
 from tinymlaas.devices.management.fleet_room import (
     SEARCHED_ROLLOUTS,
@@ -64,12 +63,13 @@ def check_before_start(
     candidates: Sequence[CandidateImage],
     devices: Sequence[DeviceFacts],
     plan: RolloutPlan,
-    data: GivenSamples,
+    reading: Options,
     *,
     is_requested: bool,
 ) -> ExpectedChange | None:
     """Compare the new module with the one that most `devices` run, and tell the user the result.
 
+    `reading` has the samples as its `data`, and the options on how to read them.
     With labelled samples, return the changes in answers that devices should then see. Unusable
     samples are an error only if the comparison `is_requested` by the user.
 
@@ -83,7 +83,7 @@ def check_before_start(
         verdict, basis = compare_images(
             candidate,
             running.image,
-            Options(data=data),
+            reading,
             plan.classes,
             new_indices,
             accepts_worse=plan.accept_worse,

@@ -20,10 +20,10 @@ from tinymlaas.contract.fleets.rollout_order import (
 )
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import (
+    SAMPLE_SWITCHES,
     WEIGHTS_LIMITS,
     ModelSource,
     Options,
-    Samples,
     flag,
     unalias,
 )
@@ -70,8 +70,7 @@ class ImageBuilder(Protocol):
         images: Iterable[Image],
         devices: Iterable[DeviceFacts],
         plan: RolloutPlan,
-        data: Samples | None,
-        calibration: Samples | None = None,
+        options: Options,
     ) -> RolloutPlan:
         """Compare new images with the running module on samples; add the result to the plan."""
 
@@ -91,7 +90,8 @@ def with_limits(
     """Return a rollout's `options` with `limits` for new weights, such as a minimum accuracy.
 
     `modules` are the updatable modules that get the weights. If there are any, samples that come
-    from an iterator are collected, so that they can be read again.
+    from an iterator are collected, so that they can be read again. The `SAMPLE_SWITCHES` are taken
+    with and without modules.
 
     Raises:
         TypeError: a keyword is no such limit.
@@ -100,7 +100,7 @@ def with_limits(
     limits = unalias(limits)
     if "drop_limits" in limits and not modules:
         raise UsageError("--drop-limit is for new weights: give --for MODULE.zip")
-    for name in (keyword for keyword in limits if keyword != "drop_limits"):
+    for name in (keyword for keyword in limits if keyword not in ("drop_limits", *SAMPLE_SWITCHES)):
         if name not in WEIGHTS_LIMITS:
             raise TypeError(f"a rollout got an unexpected keyword argument {name!r}")
         if not modules:
@@ -156,4 +156,6 @@ def make_images(
             f"({devices[0].code_id[:12]}): give that firmware's module as --for MODULE.zip"
         )
     arguments = {name: options[name] for name in ("compiler", "objective", "calibration")}
+    if options.average_channels:
+        arguments["average_channels"] = True
     return maker.make(model, [x for x in devices if not x.code_id], arguments, say, meaning)

@@ -129,7 +129,11 @@ class ModelTensors:
         if overrides is None:
             return self
         changes = {name: value for name, value in overrides if value}
-        return replace(self, sensor=(self.sensor or overrides).model_copy(update=changes))
+        return replace(
+            self,
+            sensor=(self.sensor or overrides).model_copy(update=changes),
+            leaves_out_classes=self.leaves_out_classes or overrides.leaves_out_classes,
+        )
 
     @property
     def needs_all_classes(self) -> bool:

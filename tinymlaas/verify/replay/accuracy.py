@@ -7,6 +7,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
+from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Meaning, MetricLimit
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
@@ -67,11 +68,13 @@ def measure_archive_accuracy(
     runners: Runners | None,
     meanings: Mapping[str, Meaning] | None,
     limits: Sequence[MetricLimit],
+    sensor: Sensor | None = None,
 ) -> Accuracy:
     """Do the work of `plan_accuracy`, for a module that need not be stored."""
     manifest = archive.manifest
     # A stream must hear the samples of a class that is left out, too.
     tensors = replace(get_io_tensors(archive), is_test=True, keeps_foreign=manifest.is_streaming)
+    tensors = tensors.with_sensor(sensor)
     read = partial(load_samples, manifest, data)
     loaded = read(tensors)
     accuracy = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
