@@ -491,6 +491,11 @@ class Code(Enum):
         "{share:.0%} of the readings of {axis} are beyond the module's range of ±{limit:.4g}: give "
         "recordings in the units of its first training, or train a new module without --for"
     )
+    FAR_BEYOND_KEPT_RANGE = _Stops(
+        "{share:.0%} of the readings of {axis} are beyond the module's range of ±{limit:.4g}, too "
+        "many to train on: give recordings in the units of its first training, or train a new "
+        "module without --for"
+    )
     OTHER_MAGNITUDE = _Warns(
         "the readings of {axis} are {factor:.3g} times as large as in the module's training: if "
         "their unit differs from what devices give it, its answers there will be wrong"

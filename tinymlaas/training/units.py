@@ -91,10 +91,11 @@ def check_units(
         worst_axis = int(shares.argmax())
         share = float(shares[worst_axis])
         limit = float(ranges[worst_axis])
-        clipped = Code.BEYOND_KEPT_RANGE(share=share, axis=names[worst_axis], limit=limit)
+        name = names[worst_axis]
         if share > _REFUSED_SHARE:
-            raise UsageError(clipped)
-        notes = (clipped,) if share > _NOTED_SHARE else ()
+            raise UsageError(Code.FAR_BEYOND_KEPT_RANGE(share=share, axis=name, limit=limit))
+        if share > _NOTED_SHARE:
+            notes = (Code.BEYOND_KEPT_RANGE(share=share, axis=name, limit=limit),)
     # Sound has no units: it is always read as shares of the full scale.
     if not (data.is_audio or accepts_magnitude):
         for axes, factor in compare_sensors(rms, first):

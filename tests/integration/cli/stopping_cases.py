@@ -49,6 +49,10 @@ TESTED_ELSEWHERE = {
         "test_a_lost_module_is_built_again_a_few_times",
     ),
     Code.NEEDS_UNPACKING: ("unit/scheduler/test_unpacking.py", "test_a_file_is_unpacked_only_once"),
+    Code.FAR_BEYOND_KEPT_RANGE: (
+        "unit/training/test_units.py",
+        "test_readings_that_the_module_would_clip_are_refused",
+    ),
     Code.NO_SAMPLES_TO_JUDGE: (
         "integration/workers/compilers/plugins/test_own_arithmetic.py",
         "test_chip_beats_the_core_only_once_its_loss_is_known",

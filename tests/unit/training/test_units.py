@@ -11,6 +11,7 @@ import pytest
 from tests.unit.training.example_reports import make_data, make_report
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Readings
+from tinymlaas.contract.levels import level_of
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.reports.training import list_training_facts
 from tinymlaas.running.magnitudes import MagnitudeMeter
@@ -71,8 +72,9 @@ def test_a_run_notices_readings_unlike_the_trainings(features, factor, labels, m
 
 
 def test_readings_that_the_module_would_clip_are_refused():
-    with pytest.raises(UsageError, match="beyond the module's range of ±8"):
+    with pytest.raises(UsageError, match="beyond the module's range of ±8") as refusal:
         check_units(make_data(9.81), make_report(MOTION))
+    assert level_of(refusal.value.reasons[0]) == "stops"
 
 
 def test_a_module_that_took_sound_as_counts_is_trained_on_counts_again():
