@@ -12,6 +12,7 @@ from tests.unit.training.recordings import write_table
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Interval
+from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.reports.training import hide_detail_lines, list_training_facts
 from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
 from tinymlaas.samples.readers.tables.parsing import read_table
@@ -47,6 +48,11 @@ def test_every_doubt_is_shown_and_the_advice_is_for_the_gravest():
     assert all(cause in doubt for cause, doubt in zip(causes, doubts, strict=True))
     assert report.doubt == report.doubts[0]
     assert report.record_next.startswith("a test with")
+
+
+def test_a_record_counts_what_was_left_out_but_does_not_name_it():
+    report = make_report(None, left_out=LeftOut(files=2, classes=("anna",)))
+    assert report.without_user_data().left_out == LeftOut(files=2)
 
 
 def test_a_record_loses_the_groups_that_an_earlier_worker_has_named():

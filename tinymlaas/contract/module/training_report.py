@@ -218,9 +218,10 @@ class TrainingReport(Model):
     preview: DataPreview | None = omittable(None)
 
     def without_user_data(self) -> TrainingReport:
-        """Return the report for a module's record, with no reading, file name or group's name."""
+        """Return the report for a module's record, with no reading, and no name from the data."""
         doubt = SHARED_GROUPS_DOUBT if _NAMED_GROUPS_DOUBT.fullmatch(self.doubt) else self.doubt
-        return self.model_copy(update={"preview": None, "doubt": doubt})
+        counts = self.left_out.model_copy(update={"classes": ()}) if self.left_out else None
+        return self.model_copy(update={"preview": None, "doubt": doubt, "left_out": counts or None})
 
     def without_figures(self) -> TrainingReport:
         """Return the report of an untested model. The search's scores rest on the same data."""
