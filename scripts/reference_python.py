@@ -29,10 +29,10 @@ _OPTIONS = """\
 Where an option has two names, both work everywhere.
 
 An option that has no effect gets a warning, and so does a share that looks misread, such as `--max-error 2`, which is 200%.
-`--max-loss` and a rollout's `--stop-at` refuse a text from `0.25` up without a % sign, since `0.5` could mean 0.5% or 50%.
 The job runs all the same.
 The warning is on stderr, in Python a `UserWarning`, and over HTTP in the `notes` of the answer to the new job.
 Errors and warnings name options as your interface does; candidates' reports, RabbitMQ messages and a `JobStatus` in Python have the flags of this table.
+`--max-loss` and a rollout's `--stop-at` refuse a text from `0.25` up without a % sign, since `0.5` could mean 0.5% or 50%.
 
 | option | command line | meaning | default |
 | --- | --- | --- | --- |
