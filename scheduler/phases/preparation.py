@@ -18,6 +18,7 @@ from tinymlaas.contract.job.task_adapter import decode_result
 from tinymlaas.contract.job.task_kinds import TRAIN, UNPACK, TrainTask
 from tinymlaas.contract.job.training import TrainedModel
 from tinymlaas.contract.job.unpacking import FileRole
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.effects import ReadOrderFacts
@@ -102,16 +103,16 @@ class TrainModel(JobPhase):
         plan = self.plan
         # Our own client packs its recordings itself, so its jobs unpack nothing. It wants the
         # module in any case, and rejects it by itself.
-        min_accuracy = (
-            plan.order.prepared.min_accuracy if plan.unpacks and plan.order.prepared else None
-        )
+        prepared = plan.order.prepared or Prepared()
+        farm_judges = plan.unpacks or prepared.farm_judges
+        min_accuracy = prepared.min_accuracy if farm_judges else None
         shortfalls = list_shortfalls(trained.report, min_accuracy)
         if trained.report.untested and shortfalls:
             self.end_job(JobState.REJECTED, shortfalls)
         elif min_accuracy is not None and not (trained.report.accuracy or trained.report.stream):
             reason = "these recordings give no classifier, so there is no --min-accuracy to meet"
             self.end_job(JobState.REJECTED, (reason,))
-        elif shortfalls and plan.unpacks:
+        elif shortfalls and farm_judges:
             self.end_job(JobState.REJECTED, shortfalls)
         else:
             plan.model = PreparedModel(trained=trained)

@@ -28,6 +28,7 @@ class Prepared(Model):
     - `address`: where the client downloaded the model.
     - `trained_windows`: how its training cut recordings, if the model is from a trained module.
     - `user_files`: the SHA-256 of each file or folder of samples that the client has packed.
+    - `farm_judges`: no client will reject a poor training of packed recordings, so the farm does.
     """
 
     converted_from: Sha256 | None = omittable(None)
@@ -36,3 +37,4 @@ class Prepared(Model):
     address: ModelAddress | None = omittable(None)
     trained_windows: TrainedWindows | None = omittable(None)
     user_files: dict[SampleRole, Sha256] = omittable({})
+    farm_judges: bool = omittable(False)

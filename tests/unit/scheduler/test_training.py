@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.support.scheduler.training_farm import TRAINED, TrainingFarm, trains
 from tests.support.scheduler.world import ended, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.training import TrainingOutcome
 
 
 def test_the_trained_model_is_compiled_and_the_record_keeps_the_order_as_given() -> None:
@@ -58,3 +61,15 @@ def test_recordings_that_a_worker_refuses_are_rejected() -> None:
     farm.submit(request("a", "1", training={}))
     rejected, _ = ended(farm)
     assert (rejected.state, rejected.reasons) == ("rejected", refusal["reasons"])
+
+
+@pytest.mark.parametrize(("farm_judges", "state"), [(False, "done"), (True, "rejected")])
+def test_a_useless_model_is_delivered_only_to_a_client_that_judges_it(
+    farm_judges: bool, state: str
+) -> None:
+    report = TRAINED.report.model_copy(update={"learnt": False})
+    outcome = TrainingOutcome(trained=TRAINED.model_copy(update={"report": report}))
+    farm = TrainingFarm(answer={"training": outcome})
+    farm.submit(request("a", "1", training={}, prepared={"farm_judges": farm_judges}))
+    end, _ = ended(farm)
+    assert (end.state, "has learnt nothing" in end.reasons[0]) == (state, True)

@@ -15,6 +15,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder, Payload
 from tinymlaas.contract.job.training import PACKED_RECORDINGS
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.requests.options import READING, flag
 from tinymlaas.reports.reproduction import write_form_fields
 from tinymlaas.storage import keys
@@ -76,10 +77,12 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
     with contextlib.ExitStack() as stack:
         stack.callback(_copying.release)
         copies = {field: _copy_file(call, field, files[field], stack) for field in set(order.keep)}
-        if "model" in copies and _is_packed(copies["model"]):
+        is_packed = "model" in copies and _is_packed(copies["model"])
+        if is_packed:
             _check_same_reading(order, earlier)
         changes: dict[str, object] = {str(field): file for field, file in copies.items()}
-        if earlier.prepared and not order.prepared and "model" in order.keep:
+        prepared = order.prepared
+        if earlier.prepared and not prepared and "model" in order.keep:
             # The form has the minimum accuracy, and the headings describe the earlier samples.
             headings = earlier.prepared.headings if files.keys() == set(order.keep) else ()
             user_files = {
@@ -87,9 +90,12 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
                 for role, digest in earlier.prepared.user_files.items()
                 if role in ("recordings", *order.keep)
             }
-            changes["prepared"] = earlier.prepared.model_copy(
+            prepared = earlier.prepared.model_copy(
                 update={"min_accuracy": None, "headings": headings, "user_files": user_files}
             )
+        if is_packed:
+            prepared = (prepared or Prepared()).model_copy(update={"farm_judges": True})
+        changes["prepared"] = prepared
         return submit_without_waiting(call, order.model_copy(update=changes))
 
 
