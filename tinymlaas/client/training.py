@@ -255,7 +255,7 @@ def prepare_training(
         options, training_fields, board = _follow_module(
             earlier_module, Path(earlier), options, training_fields, board
         )
-    min_accuracy = OPTIONS["min_accuracy"].parse(options.min_accuracy)
+    min_accuracy = OPTIONS["min_accuracy"].parse(options.min_accuracy) or None  # 0 is no limit
     options = replace(options, min_accuracy=None).checked(flag)
     check_directory(directory)
     if not isinstance(board, str | PathLike | None):

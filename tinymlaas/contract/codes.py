@@ -537,7 +537,8 @@ class Code(Enum):
         "made from one take, the figures may be far too good; give only the original takes"
     )
     NO_ACCURACY_TO_MEET = _Stops(
-        "with --untested there is no accuracy, so --min-accuracy cannot be met: leave one out"
+        "with --untested there is no accuracy, so --min-accuracy cannot be met: leave one out, "
+        "or give --min-accuracy 0 to lift the limit of the module in --for"
     )
     TEST_COPIES_LEFT_OUT = (
         "the test split shares readings with {files}: these readings were left out of training"

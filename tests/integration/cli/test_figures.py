@@ -89,6 +89,18 @@ def test_near_copies_give_a_module_only_without_a_figure(cli: Cli, tmp_path: Pat
     assert [candidate.score for candidate in training.candidates] == [None]
 
 
+@pytest.mark.slow
+def test_a_limit_of_zero_lets_a_limited_module_be_retrained_untested(
+    cli: Cli, tmp_path: Path
+) -> None:
+    data = write_tones(tmp_path / "data", {"slow": 3, "fast": 6})
+    module = cli("train", data, *QUICKLY, "--min-accuracy", "50%", "--json").json["module"]
+    command = ("train", data, "--for", module, "--untested")
+    assert "give --min-accuracy 0" in cli(*command).err
+    done = cli(*command, "--min-accuracy", "0")
+    assert done.status == 0, done.err
+
+
 def test_one_class_gives_an_anomaly_detector_and_says_so_first(cli: Cli, tmp_path: Path) -> None:
     done = cli("train", write_tones(tmp_path / "data", {"good": 3}), *QUICKLY, "--window", "32")
     for output in (done.out, done.err):
