@@ -351,8 +351,8 @@ class Code(Enum):
     )
     WORSE_ACCEPTED = _Warns("the new module is worse on {basis}, as you have accepted: {figures}")
     MAYBE_WORSE_THAN_FORMER = _Warns(
-        "the new module seems worse on {basis}: {figures}; but the former module may have "
-        "learnt from held-out recordings, so put new ones into a test split to settle it"
+        "the new module seems worse on {basis}: {figures}; but this test may favour the former "
+        "module, so put new recordings into a test split to settle it"
     )
     NOT_COMPARED = _Warns("the new module was not compared with the former one here: {why}")
     LIMITS_NOT_RECORDED = _Warns(

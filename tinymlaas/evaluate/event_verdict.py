@@ -38,7 +38,8 @@ def judge_events(former: EventResults, new: EventResults) -> SampleVerdict:
     faults = [_describe_lost_class(former, new), _describe_further_delay(former, new)]
     if new.f1 < former.f1:
         faults = [_describe_further_mistakes(former, new), *faults]
-    return SampleVerdict(figures, worse=next(filter(None, faults), ""))
+    least_loss = _find_least_loss(former, new) if len(new.classes) else 0.0
+    return SampleVerdict(figures, next(filter(None, faults), ""), least_loss=least_loss)
 
 
 def _find_least_loss(former: EventResults, new: EventResults, name: str | None = None) -> float:

@@ -40,6 +40,8 @@ _MAX_SCORE_NOISE = 2.0  # in units of the former scores' spread
 _BINS = 16
 _ROWS = 4
 _MIN_OF_A_CLASS = 8  # samples that show whether a module finds a class
+# A former model that knew more of the data has led by up to this share, though it was no better.
+_MAX_HEAD_START = 0.2
 
 
 @dataclass(frozen=True)
@@ -48,20 +50,28 @@ class SampleVerdict:
 
     `figures`, `worse` and `differs` are texts for the user; the last two are empty if they do not
     apply. `expected` is the change that devices should see, or None without labels.
+    `least_loss` is the low end of the lost accuracy, or of the share of events no longer found.
     """
 
     figures: str
     worse: str = ""
     differs: str = ""
     expected: ExpectedChange | None = None
+    least_loss: float = 0.0
 
-    def to_comparison(self, basis: str, *, accepts_worse: bool) -> FormerComparison:
-        """Return what the user is told of this verdict; `basis` says what it was reached on."""
+    def to_comparison(
+        self, basis: str, *, accepts_worse: bool, has_head_start: bool = False
+    ) -> FormerComparison:
+        """Return what the user is told of this verdict; `basis` says what it was reached on.
+
+        `has_head_start` says that the former model knew more of the data, which excuses some loss.
+        """
         return FormerComparison(
             basis=basis,
             figures="; ".join(filter(None, dict.fromkeys((self.figures, self.worse)))),
             is_worse=bool(self.worse),
             is_accepted=accepts_worse and bool(self.worse),
+            may_favour_former=has_head_start and self.least_loss <= _MAX_HEAD_START,
         )
 
 
@@ -123,6 +133,9 @@ def judge_evaluation(evaluation: Evaluation) -> SampleVerdict:
         if not (metric.original or (_is_better(main) and metric.output == main[0].output))
         and _differs(metric, evaluation)
     ]
+    accuracy_losses = [
+        metric.loss.low for metric in main if metric.loss and metric.name is MetricName.ACCURACY
+    ]
     headline_metrics = main or differs or main_metrics(evaluation) or metrics
     return SampleVerdict(
         _describe(headline_metrics[0], evaluation)
@@ -130,6 +143,7 @@ def judge_evaluation(evaluation: Evaluation) -> SampleVerdict:
         else "there is nothing to measure",
         _describe(worse[0], evaluation) if worse else "",
         _describe(differs[0], evaluation) if differs else "",
+        least_loss=max(accuracy_losses, default=0.0),
     )
 
 

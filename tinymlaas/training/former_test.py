@@ -91,10 +91,14 @@ def _describe(
     """Return the comparison; `new_share` of the held-out data is new to the former model."""
     former = request.former
     assert former is not None  # noqa: S101 - there is nothing to compare without one
-    if former.trained_on:
-        basis += " that are new to both"
-    comparison = verdict.to_comparison(basis, accepts_worse=former.accepts_worse)
-    # Otherwise the former model has learnt from recordings, and so perhaps from people, that were
-    # kept from the tested one. The delivered model learns from them too.
-    is_even = request.has_test or (bool(former.trained_on) and new_share >= _MIN_NEW_SHARE)
-    return comparison.model_copy(update={"may_favour_former": not is_even})
+    if not former.trained_on:  # it may have learnt the very recordings of the test
+        comparison = verdict.to_comparison(basis, accepts_worse=former.accepts_worse)
+        return comparison.model_copy(update={"may_favour_former": not request.has_test})
+    # The former model has learnt from recordings, and so perhaps from people, that were kept from
+    # the tested one. The delivered model learns from them too.
+    has_head_start = not request.has_test and new_share < _MIN_NEW_SHARE
+    return verdict.to_comparison(
+        f"{basis} that are new to both",
+        accepts_worse=former.accepts_worse,
+        has_head_start=has_head_start,
+    )

@@ -92,6 +92,17 @@ def test_a_model_from_poor_recordings_is_worse(first, changes, has_test, code):
     assert is_rejected == (code == "worse-than-former")
 
 
+def test_a_large_loss_on_new_recordings_stops_although_old_ones_were_given(first):
+    # The former model is right on the new recordings, but most old ones now have the other label.
+    old = make_levels(400, seed=0)
+    mislabelled = [
+        replace(take, readings=old[index ^ 1].readings) for index, take in enumerate(old)
+    ]
+    report = train(mislabelled + make_levels(80, seed=1), first).facts.report
+    assert report.comparison.basis == "80 held-out windows that are new to both"
+    assert "worse-than-former" in [reason.code for reason in list_shortfalls(report, None)]
+
+
 def test_classes_are_matched_by_their_names(first):
     swapped = {"classes": first.facts.report.classes[::-1]}
     plain, crossed = (
