@@ -233,6 +233,7 @@ class ImageMaker:
         # A device's version is 0 until it has installed an image.
         if samples is None or (data is None and not any(device.version for device in devices)):
             return plan
+        from tinymlaas.client.known_recordings import has_trained_on
         from tinymlaas.devices.management.fleet_preflight import check_before_start
         from tinymlaas.running.former_module import CandidateImage
         from tinymlaas.verify.replay.archive_run import get_io_tensors
@@ -253,7 +254,13 @@ class ImageMaker:
             average_channels=options.average_channels,
         )
         expectations = check_before_start(
-            fleet, candidates, devices, plan, reading, is_requested=data is not None
+            fleet,
+            candidates,
+            devices,
+            plan,
+            reading,
+            is_requested=data is not None,
+            has_trained_on=has_trained_on,
         )
         return plan.model_copy(update={"expected": expectations})
 

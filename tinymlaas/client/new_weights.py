@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from tinymlaas.client.known_recordings import has_trained_on
 from tinymlaas.client.orders import (
     Source,
     collect_samples_for,
@@ -158,7 +159,10 @@ def _compare_with_own(new: NewWeights, code: Archive, options: Options, accept_w
             raise
         return Code.NOT_COMPARED(why=str(problem))
     basis += f", against the weights that are linked into {former.name}"
-    return verdict.to_comparison(basis, accepts_worse=accept_worse).to_message()
+    has_head_start = bool(verdict.worse) and has_trained_on(read_record(code), options)
+    return verdict.to_comparison(
+        basis, accepts_worse=accept_worse, has_head_start=has_head_start
+    ).to_message()
 
 
 def make_weights(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from typing import Protocol
 
@@ -15,6 +15,7 @@ from tinymlaas.contract.fleets.field import ExpectedChange
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceProgress, RolloutStatus
 from tinymlaas.contract.levels import raise_stops
+from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.devices.management.fleet_history import find_earlier_rollout
 from tinymlaas.devices.management.fleet_room import (
@@ -25,6 +26,7 @@ from tinymlaas.devices.management.fleet_room import (
 )
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
+from tinymlaas.module.record import read_record
 from tinymlaas.module.updatable import linked_weights
 from tinymlaas.module.weights_image import decode_weights
 from tinymlaas.running.former_module import (
@@ -66,10 +68,12 @@ def check_before_start(
     reading: Options,
     *,
     is_requested: bool,
+    has_trained_on: Callable[[ModuleRecord, Options], bool] = lambda _record, _reading: False,
 ) -> ExpectedChange | None:
     """Compare the new module with the one that most `devices` run, and tell the user the result.
 
     `reading` has the samples as its `data`, and the options on how to read them.
+    `has_trained_on` tells whether they have trained a module's own weights.
     With labelled samples, return the changes in answers that devices should then see. Unusable
     samples are an error only if the comparison `is_requested` by the user.
 
@@ -96,7 +100,12 @@ def check_before_start(
     basis += f", against {running.origin}"
     if new_indices and not (plan.classes and running.classes):
         basis += " (classes are matched by number, since not both rollouts have --labels)"
-    note = verdict.to_comparison(basis, accepts_worse=plan.accept_worse).to_message()
+    # Only for linked weights is it known which recordings have trained them.
+    code = candidate.code if running.image.version == LINKED_VERSION else None
+    has_head_start = bool(verdict.worse and code and has_trained_on(read_record(code), reading))
+    note = verdict.to_comparison(
+        basis, accepts_worse=plan.accept_worse, has_head_start=has_head_start
+    ).to_message()
     raise_stops([note])
     differs = verdict.differs or _describe_moved_class(new_indices, running.classes, plan.classes)
     is_meant = plan.change_answers or plan.change_interface or plan.accept_worse
