@@ -15,16 +15,17 @@ from tinymlaas.client.known_recordings import has_trained_on
 from tinymlaas.client.orders import (
     Source,
     collect_samples_for,
-    limits_of,
     load_job_model,
     make_order,
 )
 from tinymlaas.client.weights_limits import (
     WeightsFigures,
     evaluate_weights,
+    find_max_seconds,
     judge_weights,
     merge_limits,
     needs_decision,
+    require_checked_time,
 )
 from tinymlaas.compiler.updatable.encoder import OtherArchitecture
 from tinymlaas.contract.codes import Code
@@ -221,8 +222,10 @@ def make_weights(
     samples = list({file.digest: file for file in reversed(files[1:])}.values())
     normal_samples = files[1] if record.anomaly_threshold else None
     new_weights = make_new_weights(
-        module, job, tools, samples, normal_samples, limits_of(stated_options).seconds
+        module, job, tools, samples, normal_samples, find_max_seconds(stated_options)
     )
+    if not is_tested:  # a training's own job has held its model to that time
+        require_checked_time(new_weights.notes, limits)
     # Measure the weights, and hold them to the limits. The None is the evaluation, made below.
     figures = WeightsFigures(
         None, prepared.quantisation, new_weights.error, new_weights.ran.instructions

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
@@ -34,7 +35,7 @@ from tinymlaas.verify.replay.evaluating import get_accuracy_metric
 _NO_SAMPLES = "no labelled samples measure it; give some as --data"
 _NO_COMPARISON = "it compares them with their float model; give that, with --calibration"
 _NO_FIGURE = "nothing here measures it"
-_NUMBER_OPTIONS = ("min_accuracy", "max_error", "max_ram", "max_instructions")
+_NUMBER_OPTIONS = ("min_accuracy", "max_error", "max_ram", "max_instructions", "max_time")
 
 
 @dataclass(frozen=True)
@@ -84,6 +85,20 @@ def merge_limits(record: ModuleRecord, options: Options) -> ModuleLimits:
     return recorded.model_copy(
         update=changes | {"metrics": (*metrics.values(),) or None, "loss": None}
     )
+
+
+def find_max_seconds(options: Options) -> float | None:
+    """Return the time that replaces a module's ``--max-time``: infinite if that is dropped."""
+    is_dropped = _name_limit("max_time") in _list_dropped(options)
+    return limits_of(options).seconds or (math.inf if is_dropped else None)
+
+
+def require_checked_time(notes: Sequence[str], limits: Limits) -> None:
+    """Raise Rejection if the `notes` on new weights say that their ``--max-time`` is unchecked."""
+    if limits.seconds is not None and any(map(Code.TIME_LIMIT_UNCHECKED.matches, notes)):
+        written = " ".join(to_arguments({"max_time": limits.seconds}))
+        reason = "nothing here counts their instructions"
+        raise Rejection(Code.LIMIT_UNCHECKED(limit=written, why=reason, name="max-time"))
 
 
 def _list_dropped(options: Options) -> list[str]:

@@ -9,6 +9,7 @@ recorded time in `milliseconds`, and the longest allowed one in `most_millisecon
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -56,7 +57,7 @@ class NewWeightsRun:
 def check_cost(run: NewWeightsRun, max_seconds: float | None = None) -> tuple[str, ...]:
     """Return notes if a module takes more time or stack with new weights.
 
-    `max_seconds` replaces the ``--max-time`` that the module was compiled with.
+    `max_seconds` replaces the ``--max-time`` that the module was compiled with; infinity lifts it.
 
     Raises:
         Rejection: it no longer meets its limit on time.
@@ -88,6 +89,8 @@ def _check_time(run: NewWeightsRun, max_seconds: float | None) -> list[str]:
     record = read_record(run.stored)
     if max_seconds is None:
         return _compare_time(run, record.time_limit)
+    if math.isinf(max_seconds):  # a stream must still keep up with its rate
+        return _compare_time(run, record.limits.pace if record.limits else None)
     limit = _replace_time_limit(record, max_seconds)
     user_option = f"--max-time {1e3 * max_seconds:g}ms"
     if limit is None:
