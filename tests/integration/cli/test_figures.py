@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import numpy as np
@@ -83,7 +84,7 @@ def test_near_copies_give_a_module_only_without_a_figure(cli: Cli, tmp_path: Pat
     done = cli(*command, "--untested", "--details", "--report", "page.html", "--plot", "plot.png")
     assert done.status == 0, done.err
     assert find_line(done.out, "accuracy").startswith("accuracy not measured")
-    assert "%" not in done.out
+    assert not re.search(r"\d\.\d%|recall", done.out)
     training = read_training(cli)
     assert (training.untested, training.accuracy, training.confusion) == (True, None, ())
     assert [candidate.score for candidate in training.candidates] == [None]
