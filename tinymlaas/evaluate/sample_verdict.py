@@ -42,8 +42,6 @@ _ROWS = 4
 _MIN_OF_A_CLASS = 8  # samples that show whether a module finds a class
 # A former model that knew more of the data has led by up to this share, though it was no better.
 _MAX_HEAD_START = 0.2
-# A former model that knew more of the data has led by up to this share, though it was no better.
-_MAX_HEAD_START = 0.2
 
 
 @dataclass(frozen=True)
@@ -52,7 +50,6 @@ class SampleVerdict:
 
     `figures`, `worse` and `differs` are texts for the user; the last two are empty if they do not
     apply. `expected` is the change that devices should see, or None without labels.
-    `least_loss` is the low end of the lost accuracy, or of the share of events no longer found.
     `least_loss` is the low end of the lost accuracy, or of the share of events no longer found.
     """
 
