@@ -24,6 +24,7 @@ SECRETS = (AMQP_VARIABLE, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", *TOKENS)
 _FILLED = {
     AMQP_VARIABLE: "amqp://user:secret@rabbitmq:5672/%2F",
     "TINYMLAAS_API_TOKENS": "acme=what-is-in-the-secret",
+    "TINYMLAAS_READDED_TENANTS": "acme=2027-01-31T09:30:00Z",
 }
 POLICY_KEY = "policy.toml"
 
