@@ -19,7 +19,7 @@ from tinymlaas.client import compilation
 from tinymlaas.client.compilation import CompileOutcome
 from tinymlaas.client.compiled_model import CompiledModel, JobRecord, load_compiled_model
 from tinymlaas.client.keywords import Keywords
-from tinymlaas.contract.codes import Code, Level
+from tinymlaas.contract.codes import Code, CodeLevel
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import Training, TrainingGoal
@@ -571,7 +571,7 @@ def _warn_of_comparison(report: TrainingReport) -> list[str]:
     """Return a warning if a retrained model was not compared, or is delivered though worse."""
     if report.comparison is not None:
         message = report.comparison.to_message()
-        return [message] if level_of(message) is Level.WARNS else []
+        return [message] if level_of(message) is CodeLevel.WARNS else []
     if report.untested:
         return [Code.NOT_COMPARED(why="it is untested")]
     if report.trained_on:

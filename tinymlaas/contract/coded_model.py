@@ -14,7 +14,7 @@ from typing import Annotated, Any, ClassVar, Self
 from pydantic import Field, WrapValidator
 
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.codes import FieldValue, Level, Message, with_default_code
+from tinymlaas.contract.codes import CodeLevel, FieldValue, Message, with_default_code
 from tinymlaas.contract.levels import level_of
 
 
@@ -38,7 +38,7 @@ class CodeEntry(Model):
     text: str
     fields: dict[str, FieldValue] = {}
     # Records of 0.7 and earlier lack it.
-    level: Level = Level.INFORMS
+    level: CodeLevel = CodeLevel.INFORMS
 
     def __hash__(self) -> int:
         return hash(self.text)

@@ -16,7 +16,7 @@ from tinymlaas.contract.quoting import format_message
 FieldValue = str | int | float
 
 
-class Level(StrEnum):
+class CodeLevel(StrEnum):
     """What follows from a message.
 
     stops: the result is wrong for its purpose, so another is delivered, or none.
@@ -40,9 +40,9 @@ class _Warns(str):
     __slots__ = ()
 
 
-def declared_level(text: str) -> Level:
+def declared_level(text: str) -> CodeLevel:
     """Return the level with which the text of a `Code` or of `GENERAL_CODES` is declared."""
-    return {_Stops: Level.STOPS, _Warns: Level.WARNS}.get(type(text), Level.INFORMS)
+    return {_Stops: CodeLevel.STOPS, _Warns: CodeLevel.WARNS}.get(type(text), CodeLevel.INFORMS)
 
 
 class Message(str):
@@ -53,7 +53,7 @@ class Message(str):
 
     code: str
     fields: Mapping[str, FieldValue]
-    sent_level: Level = Level.INFORMS
+    sent_level: CodeLevel = CodeLevel.INFORMS
 
     def __new__(
         cls, text: str, code: str = "", fields: Mapping[str, FieldValue] | None = None

@@ -5,7 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from tinymlaas.contract import errors
-from tinymlaas.contract.codes import GENERAL_CODES, Code, Level, Message, code_of, declared_level
+from tinymlaas.contract.codes import (
+    GENERAL_CODES,
+    Code,
+    CodeLevel,
+    Message,
+    code_of,
+    declared_level,
+)
 
 ERRORS = tuple(
     error
@@ -14,26 +21,26 @@ ERRORS = tuple(
 )
 """The errors that have a code."""
 
-LEVELS: Mapping[str, Level] = {
-    **{error.code: Level.STOPS for error in ERRORS},
+LEVELS: Mapping[str, CodeLevel] = {
+    **{error.code: CodeLevel.STOPS for error in ERRORS},
     **{code: declared_level(meaning) for code, meaning in GENERAL_CODES.items()},
     **{kind.code: declared_level(kind.value) for kind in Code},
 }
 """The level of each code that this version knows."""
 
 
-def level_of(message: str) -> Level:
+def level_of(message: str) -> CodeLevel:
     """Return the level of a note, reason or hint: ``stops``, ``warns`` or ``informs``.
 
     A sentence without a code informs.
     """
-    sent_level = message.sent_level if isinstance(message, Message) else Level.INFORMS
+    sent_level = message.sent_level if isinstance(message, Message) else CodeLevel.INFORMS
     return LEVELS.get(code_of(message) or "", sent_level)
 
 
 def find_stops(messages: Iterable[str]) -> tuple[str, ...]:
     """Return those of the `messages` that stop."""
-    return tuple(message for message in messages if level_of(message) is Level.STOPS)
+    return tuple(message for message in messages if level_of(message) is CodeLevel.STOPS)
 
 
 def raise_stops(messages: Iterable[str]) -> None:
@@ -48,4 +55,4 @@ def raise_stops(messages: Iterable[str]) -> None:
 
 def put_warnings_first(notes: Iterable[str]) -> list[str]:
     """Return `notes` by their level, so that a warning is not lost among routine remarks."""
-    return sorted(notes, key=lambda note: list(Level).index(level_of(note)))
+    return sorted(notes, key=lambda note: list(CodeLevel).index(level_of(note)))

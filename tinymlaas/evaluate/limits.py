@@ -22,7 +22,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from tinymlaas.contract.codes import Code, Level, fields_of
+from tinymlaas.contract.codes import Code, CodeLevel, fields_of
 from tinymlaas.contract.levels import find_stops, level_of
 from tinymlaas.contract.models.evaluation import (
     Evaluation,
@@ -168,7 +168,7 @@ def check_measured_losses(evaluation: Evaluation) -> Findings:
 
 def as_warning(message: str) -> str:
     """Return a quantiser's `message`; one that stops becomes a warning of the same loss."""
-    if level_of(message) is not Level.STOPS:
+    if level_of(message) is not CodeLevel.STOPS:
         return message
     return Code.POSSIBLE_LOSS(change=fields_of(message).get("change", "its answers change"))
 
@@ -180,7 +180,7 @@ def warnings_beside_verdict(warnings: Iterable[str], *, allows_loss: bool) -> tu
     """
     if allows_loss:
         return tuple(map(as_warning, warnings))
-    return tuple(warning for warning in warnings if level_of(warning) is not Level.STOPS)
+    return tuple(warning for warning in warnings if level_of(warning) is not CodeLevel.STOPS)
 
 
 def _describe_excess(evaluation: Evaluation) -> str | None:

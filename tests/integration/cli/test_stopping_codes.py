@@ -15,7 +15,7 @@ from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tests.support.http_api import Http
 from tests.support.project.project import ROOT
-from tinymlaas.contract.codes import Code, Level
+from tinymlaas.contract.codes import Code, CodeLevel
 from tinymlaas.contract.levels import LEVELS
 from tinymlaas.targets import catalog
 
@@ -75,7 +75,7 @@ def post_job(http: Http, home: Path, command: tuple[str, ...]) -> Any:
 
 
 def test_each_code_that_stops_has_a_case() -> None:
-    stopping_codes = {code for code in Code if LEVELS[code.code] is Level.STOPS}
+    stopping_codes = {code for code in Code if LEVELS[code.code] is CodeLevel.STOPS}
     assert stopping_codes == CASES.keys() | TESTED_ELSEWHERE.keys()
     for file, test in TESTED_ELSEWHERE.values():
         assert f"def {test}(" in (ROOT / "tests" / file).read_text()
