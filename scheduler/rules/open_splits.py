@@ -16,7 +16,9 @@ from tinymlaas.scheduler.rules.plan import Plan
 
 def find_splits(plan: Plan) -> dict[str, Meaning]:
     """Return the meanings that the samples have shown so far, by the name of the output."""
-    sources = (plan.model.quantisation, *plan.table)
+    # With --max-loss, only the measurement of a module's loss sees the samples of --data.
+    losses = (row.report.loss for row in plan.table if row.report is not None)
+    sources = (plan.model.quantisation, *plan.table, *losses)
     return {
         output.output: output.meaning
         for source in sources
