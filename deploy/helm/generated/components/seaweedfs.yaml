@@ -272,6 +272,8 @@ objects:
       #   is in no listing. Its path is taken from the log, and its folder is created after the restart.
       # - If a volume ends with an unfinished write, the server opens it read-only and cannot delete from
       #   it. Such a volume is also taken from the log, and is made writable.
+      # - The log quotes clients' text, line breaks included, so a line proves nothing. A restart also
+      #   needs a full disk or a failed write of our own, and a folder is created only if it has objects.
 
       set -u
       export LC_ALL=C
@@ -283,6 +285,11 @@ objects:
       readonly BALLAST_FROM_MIB=8192 # with more free room, the server cannot fill it between two polls
       readonly MAX_ROOT_MIB=2048
       readonly READ_ONLY_SECONDS=80 # for which volumes may stay read-only after room has been made
+      readonly PROBE_FOLDERS=32 # their hashes fall into all eight shards of the LevelDB
+      readonly LOG_PREFIX='[IWEF][0-9][0-9][0-9][0-9] ??:??:??.?????? ' # the source file follows
+      # Tenants choose the names of objects, so only plain ones may reach `weed shell`.
+      readonly PLAIN='[A-Za-z0-9._+=@:-]'
+      readonly PLAIN_PATH="^(/buckets(/$PLAIN+){2,})/($PLAIN*)[^/]*\$"
 
       weed=$1
       shift
@@ -299,6 +306,7 @@ objects:
       # Each line is the path of a hidden object, or the number of a volume to make writable. Zeros fill
       # the rest of the file, so that adding a line needs no free room.
       repairs=$folder/repairs
+      alarm=$folder/alarm # exists if the log has told of a full disk, although there was room
 
       say() { echo "keeper: $*" >&2; }
       min() { echo $(($1 < $2 ? $1 : $2)); }
@@ -344,35 +352,62 @@ objects:
         exec 3<>"$repairs"
         printf '%s\n' "$(read_repairs)" >&3
         while IFS= read -r line; do
-          case $line in
-            *'create parent directories of /buckets/'*)
-              path=${line#*create parent directories of }
+          # shellcheck disable=SC2295 # the prefix is a pattern
+          message=${line#$LOG_PREFIX}
+          [ "$message" != "$line" ] || message=
+          case $message in
+            filer.go:*' create parent directories of /buckets/'*)
+              path=${message#*create parent directories of }
               printf '%s\n' "${path%%: *}" >&3
               ;;
-            *'volumeDataIntegrityChecking failed '*'.dat actual '*' bytes expected '*)
-              path=${line%.dat actual *}
+            volume_loading.go:*' volumeDataIntegrityChecking failed '*'.dat actual '*' bytes expected '*)
+              path=${message%.dat actual *}
               printf '%s\n' "${path##*[_/]}" >&3
               ;;
           esac
-          case $line in
-            *': no space left on device'* | *': disk quota exceeded'*) kill -USR1 $$ ;;
+          case $message in
+            auth_*) ;; # these source files write nothing, and quote strangers
+            *': no space left on device'* | *': disk quota exceeded'*)
+              if [ "$(free_mib)" -lt "$ballast_mib" ] || ! touch "$alarm" 2>/dev/null; then
+                kill -USR1 $$
+              fi
+              ;;
           esac
           printf '%s\n' "$line" 2>/dev/null
         done
       }
 
-      # Tenants choose the names of objects, so only plain ones may reach `weed shell`. Its fs.mkdir
-      # creates all missing folders of a path, and leaves an object of that name alone.
+      # For each path that it reads, these commands create a folder, or end in an error.
+      # fs.mkdir itself reports no failed write (weed/shell/command_fs_mkdir.go), and leaves objects alone.
+      print_mkdir_commands() { sed -n 's|^/.*|fs.mkdir &; fs.meta.cat &|p'; }
+
+      # If the disk was full only briefly, a shard that has met it still refuses to write.
+      check_alarm() {
+        [ -e "$alarm" ] || return 0
+        rm -f "$alarm"
+        output=$({
+          seq $PROBE_FOLDERS | sed "s|.*|/keeper/&/$(date +%s)|" | print_mkdir_commands
+          echo 'fs.rm -r /keeper'
+        } | weed_shell)
+        case $output in *'no entry is found'*) kill -USR1 $$ ;; esac
+      }
+
+      # fs.ls finds a hidden object by its path, and prints that path.
       repair() {
         entries=$(read_repairs)
         [ -n "$entries" ] || return 0
-        errors=$({
+        listing=$(printf '%s\n' "$entries" |
+          sed -n -E -e '\,/\.\.?(/|$),d' -e "s#$PLAIN_PATH#fs.ls -la \1/\3#p" | weed_shell)
+        output=$({
           echo lock
-          printf '%s\n' "$entries" | sed -n -E \
-            -e 's|^(/buckets(/[A-Za-z0-9._+=@:-]+){2,})/[^/]+$|fs.mkdir \1|p' \
-            -e "s|^[0-9]+\$|volume.mark -writable -node=127.0.0.1:$volume_port -volumeId=&|p"
+          printf '%s\n' "$listing" | sed -n 's|^[-d][^/]* /|/|p' |
+            sed -n -E -e :parent -e "s#$PLAIN_PATH#\1#p" -e 't parent' | sort -u | print_mkdir_commands
+          printf '%s\n' "$entries" |
+            sed -n -E "s|^[0-9]+\$|volume.mark -writable -node=127.0.0.1:$volume_port -volumeId=&|p"
           echo unlock
-        } | weed_shell | grep '^error' | grep -v -E 'is a file|volume [0-9]+ not found')
+        } | weed_shell)
+        errors=$(printf '%s\n' "$listing" "$output" | grep '^error' |
+          grep -v -E 'volume [0-9]+ not found' | sort -u)
         if [ -n "$errors" ]; then
           say "cannot repair the store yet: $errors"
         elif [ "$entries" = "$(read_repairs)" ]; then
@@ -409,6 +444,7 @@ objects:
         rest $START_SECONDS
         compact_until=0
         while :; do
+          check_alarm
           repair
           if [ "$(free_mib)" -le "$reserve_mib" ]; then
             compact_until=$(($(date +%s) + READ_ONLY_SECONDS))

@@ -7,14 +7,18 @@ import os
 import shutil
 import signal
 import time
+import urllib.error
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
+from urllib.parse import urlencode
 
 import pika
 import pika.exceptions
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
+from tests.support import processes
 from tests.support.disks import fill_disk, mount_new_disk
 from tests.support.seaweedfs import connect, find_weed
 from tests.support.waiting import eventually, until
@@ -84,13 +88,69 @@ def test_after_another_program_has_filled_the_disk_all_confirmed_objects_are_lis
     with SeaweedFS(disk / "s3") as server:
         bucket, first_weed = Bucket(server), find_weed(server)
         hide_objects(bucket, disk)
-        time.sleep(3)
+        time.sleep(7)  # the keeper tries a repair, which fails and must not be forgotten
         assert find_weed(server) == first_weed, "it could not start again yet"
         assert bucket.get("jobs/a/before-0/result.json") == b"done"
         (disk / "filler").unlink()
         until(lambda: not bucket.find_unlisted())
         assert all(bucket.put(f"jobs/a/after-{number}/result.json", b"x") for number in range(40))
         assert not bucket.find_unlisted()
+
+
+def test_a_disk_that_was_full_only_while_the_keeper_did_not_look_is_recovered(disk: Path) -> None:
+    with SeaweedFS(disk / "s3") as server:
+        bucket, weed = Bucket(server), find_weed(server)
+        keepers_children = {
+            pid for pid in processes.pids() if processes.stat(pid)[1:2] == [str(server.pid)]
+        } - {weed}
+        for number in range(20):
+            assert bucket.put(f"jobs/a/before-{number}/result.json", b"done")
+        for pid in keepers_children:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(pid, signal.SIGSTOP)
+        try:
+            fill_disk(disk / "filler")
+            for number in range(30):  # the log's pipe must hold their errors
+                bucket.put(f"jobs/a/during-{number}/result.json")
+            assert bucket.find_unlisted()
+            (disk / "filler").unlink()
+        finally:
+            for pid in keepers_children:
+                with contextlib.suppress(ProcessLookupError):
+                    os.kill(pid, signal.SIGCONT)
+        until(lambda: not bucket.find_unlisted())
+        assert find_weed(server) != weed
+        assert all(bucket.put(f"jobs/a/after-{number}/result.json", b"x") for number in range(40))
+
+
+def test_an_access_key_that_reads_like_the_log_changes_nothing(tmp_path: Path) -> None:
+    """SeaweedFS logs an unknown key as it is (weed/s3api/auth_signature_v2.go)."""
+    result = "jobs/a/b/result.json"
+    paths = (f"{BUCKET}/{result}/x/y", f"{BUCKET}/../made/x/y", "made/x/y", f"{BUCKET}/made/x")
+    texts = [f"create parent directories of /buckets/{path}: " for path in paths]
+    texts.append("x: no space left on device")
+    log = tmp_path / "seaweedfs.log"
+    with SeaweedFS(tmp_path) as server:
+        bucket, weed = Bucket(server), find_weed(server)
+        assert bucket.put(result, b"done")
+        for text in texts:
+            for key in (text, f"\nE0105 12:00:00.000000 filer.go:287 {text}\n"):
+                query = urlencode({"AWSAccessKeyId": key, "Expires": 1 << 32, "Signature": "x"})
+                opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+                with pytest.raises(urllib.error.HTTPError, match="403") as refusal:
+                    opener.open(f"{server.endpoint}/{BUCKET}/x?{query}")
+                refusal.value.close()
+        until(lambda: "has repaired" in log.read_text())
+        until(lambda: not (tmp_path / "data" / "alarm").exists())
+        time.sleep(2)
+        assert "\nE0105 12:00:00.000000 filer.go:287 x: no space" in log.read_text()
+        assert "keeper: the disk was full" not in log.read_text()
+        assert find_weed(server) == weed
+        assert bucket.get(result) == b"done"
+        assert [entry["Name"] for entry in bucket.client.list_buckets()["Buckets"]] == [BUCKET]
+        for prefix, folders in (("", ["jobs/"]), ("jobs/a/b/", [])):
+            page = bucket.client.list_objects_v2(Bucket=BUCKET, Prefix=prefix, Delimiter="/")
+            assert [entry["Prefix"] for entry in page.get("CommonPrefixes", ())] == folders
 
 
 def test_hidden_objects_are_listed_after_a_crash_on_the_full_disk(disk: Path) -> None:
