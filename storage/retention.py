@@ -418,29 +418,38 @@ class _ContentRemover:
         self._late_references = _ReferenceCollector(inventory)
         self._record_count = sum(key.path.startswith(layout.JOBS) for key in inventory.objects)
         self._has_listed_records = False
+        self._unfollowed_records: set[Key] = set()  # a look that fails leaves them to the next
 
     def remove(self, batches: Iterable[list[Key]]) -> None:
-        """Delete the `batches`, and look for new records in between and afterwards."""
+        """Delete the `batches`; look for new records in between and afterwards, also on errors."""
         unchecked_count = 0  # of the objects that were deleted since the last look
-        for batch in batches:
-            is_due = unchecked_count * _LISTED_PER_DELETED > self._record_count
-            if is_due or not self._has_listed_records:
+        try:
+            for batch in batches:
+                is_due = unchecked_count * _LISTED_PER_DELETED > self._record_count
+                if is_due or not self._has_listed_records:
+                    self._follow_new_records()
+                    unchecked_count = 0
+                module_files = list(filter(module_of, batch))
+                pinned = find_pinned_now(self._store, module_files, self._inventory.images)
+                self._late_references.follow_pinned(pinned)
+                unneeded = [key for key in batch if key not in self._late_references.needed]
+                # A deletion that fails may have removed any of them.
+                self._gone.update(unneeded)
+                unchecked_count += len(unneeded)
+                _delete(self._store, unneeded)
+                self._inventory.work.report("removed", len(self._gone), self._total)
+            if unchecked_count:
                 self._follow_new_records()
                 unchecked_count = 0
-            module_files = list(filter(module_of, batch))
-            pinned = find_pinned_now(self._store, module_files, self._inventory.images)
-            self._late_references.follow_pinned(pinned)
-            unneeded = [key for key in batch if key not in self._late_references.needed]
-            self._gone.update(_delete(self._store, unneeded))
-            unchecked_count += len(unneeded)
-            self._inventory.work.report("removed", len(self._gone), self._total)
-        if unchecked_count:
-            self._follow_new_records()
+        finally:
+            if unchecked_count:  # after an error or Ctrl-C, be it during a look
+                self._follow_new_records()
 
     def _follow_new_records(self) -> None:
         """Keep what the jobs need that have just ended, and put their deleted modules back."""
         self._has_listed_records = True
-        records = self._inventory.list_new_records()
+        records = self._unfollowed_records
+        records |= self._inventory.list_new_records()
         for record, digests in self._inventory.read_digests(records).items():
             named_keys = (
                 key for digest in digests for key in self._late_references.under.get(digest, ())
@@ -452,6 +461,7 @@ class _ContentRemover:
                 if layout.tenant_of(key) == tenant:
                     self._restore_copy(key)
         self._late_references.follow(records)
+        self._unfollowed_records = set()
 
     def _restore_copy(self, key: Key) -> None:
         shared_key = Key(key.path.removeprefix(f"{TENANTS}{layout.tenant_of(key)}/"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import threading
 from collections.abc import Callable, Iterator
@@ -21,7 +22,7 @@ from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.pins import PinStore
-from tinymlaas.storage.port import ObjectInfo
+from tinymlaas.storage.port import ObjectInfo, StoreUnavailable
 from tinymlaas.storage.retention import sweep
 
 ARCHIVE = keys.module_archive(keys.blob_of(b"zip").sha256 or "")
@@ -285,6 +286,42 @@ def test_a_job_that_is_done_has_its_module_whenever_a_sweep_runs(
             done_count += 1
             assert copy <= keys_in(store), f"before request {moment}"
     assert done_count > 0
+
+
+@pytest.mark.parametrize("error", [KeyboardInterrupt(), StoreUnavailable("no answer")])
+def test_a_sweep_that_fails_puts_back_the_module_of_a_job_that_has_just_ended(
+    error: BaseException,
+) -> None:
+    class Racing(Interrupted):
+        """A job ends just before its copy is deleted; the request `delay` after that one fails."""
+
+        delay = 0
+
+        def delete(self, key: Key) -> bool:
+            if key in copy and self.moment < 0:
+                self.put_if_absent(keys.job_result("a", "new"), record)
+                self.moment = next(self.requests) + 2 + self.delay
+            return super().delete(key)
+
+    def fail() -> None:
+        raise error
+
+    template = MemoryStore()
+    module = store_module(template, "net", "a")
+    copy = {key for key in module.evidence if keys.tenant_of(key) == "a" and keys.module_of(key)}
+    record = b'{"module": "%s"}' % module.digest.encode()
+    for delay in itertools.count():
+        store = Racing()
+        store._objects = template._objects.copy()
+        store._written = dict.fromkeys(store._objects, datetime.now(UTC) - timedelta(days=40))
+        store.delay, store.interruption = delay, fail
+        with contextlib.suppress(type(error)):
+            sweep(store, timedelta(days=30), datetime.now(UTC))
+        if next(store.requests) <= store.moment:
+            break
+        store.moment = -1
+        assert copy <= keys_in(store), f"request {delay} failed"
+    assert delay > len(copy)
 
 
 def test_sweep_reads_documents_at_once_and_each_only_once() -> None:
