@@ -135,11 +135,13 @@ configMaps:
       readonly BALLAST_FROM_MIB=8192 # with more free room, the server cannot fill it between two polls
       readonly MAX_ROOT_MIB=2048
       readonly READ_ONLY_SECONDS=80 # for which volumes may stay read-only after room has been made
+      readonly REPAIRS_BYTES=524288
       readonly PROBE_FOLDERS=32 # their hashes fall into all eight shards of the LevelDB
       readonly LOG_PREFIX='[IWEF][0-9][0-9][0-9][0-9] ??:??:??.?????? ' # the source file follows
       # Tenants choose the names of objects, so only plain ones may reach `weed shell`.
       readonly PLAIN='[A-Za-z0-9._+=@:-]'
       readonly PLAIN_PATH="^(/buckets(/$PLAIN+){2,})/($PLAIN*)[^/]*\$"
+      readonly DOTS='/[.][.]?(/|$)'
 
       weed=$1
       shift
@@ -158,13 +160,16 @@ configMaps:
       repairs=$folder/repairs
       alarm=$folder/alarm # exists if the log has told of a full disk, although there was room
 
-      say() { echo "keeper: $*" >&2; }
+      say() { printf 'keeper: %s\n' "$*" >&2; }
       min() { echo $(($1 < $2 ? $1 : $2)); }
       max() { echo $(($1 > $2 ? $1 : $2)); }
       free_mib() { echo $(($(stat -f -c '%a * %S' "$folder") / 1048576)); }
       is_running() { kill -0 "$server" 2>/dev/null; }
       # Without -debug, each call would leave a log file in /tmp.
-      weed_shell() { "$weed" -logtostderr=true shell -debug "-master=127.0.0.1:$master_port" 2>&1; }
+      weed_shell() {
+        "$weed" -logtostderr=true shell -debug "-master=127.0.0.1:$master_port" 2>&1 ||
+          printf '\nerror: weed shell has ended with status %s\n' $?
+      }
 
       # A signal ends `wait` at once, but is handled only after a plain `sleep`.
       rest() {
@@ -191,9 +196,16 @@ configMaps:
       }
 
       read_repairs() { tr -d '\000' <"$repairs" | sort -u; }
+
+      # Zeroes the file if it holds just these entries. A line that is added meanwhile must stay: the log's
+      # watcher is paused, and others append beyond the size that was taken.
       clear_repairs() {
-        blocks=$(max 8 $((($(wc -c <"$repairs") + 65535) / 65536)))
-        dd if=/dev/zero of="$repairs" bs=65536 count="$blocks" conv=notrunc 2>/dev/null
+        kill -STOP "$log_watcher"
+        size=$(wc -c <"$repairs")
+        [ "$1" = "$(read_repairs)" ] && head -c "$size" /dev/zero 1<>"$repairs"
+        result=$?
+        kill -CONT "$log_watcher"
+        return $result
       }
 
       # Copies the server's log, notes what needs repair, and reports write errors to the main process.
@@ -247,7 +259,7 @@ configMaps:
         entries=$(read_repairs)
         [ -n "$entries" ] || return 0
         listing=$(printf '%s\n' "$entries" |
-          sed -n -E -e '\,/\.\.?(/|$),d' -e "s#$PLAIN_PATH#fs.ls -la \1/\3#p" | weed_shell)
+          sed -n -E -e "\\#$DOTS#d" -e "s#$PLAIN_PATH#fs.ls -la \1/\3#p" | weed_shell)
         output=$({
           echo lock
           printf '%s\n' "$listing" | sed -n 's|^[-d][^/]* /|/|p' |
@@ -260,9 +272,10 @@ configMaps:
           grep -v -E 'volume [0-9]+ not found' | sort -u)
         if [ -n "$errors" ]; then
           say "cannot repair the store yet: $errors"
-        elif [ "$entries" = "$(read_repairs)" ]; then
-          clear_repairs
-          say "has repaired all that was in $repairs"
+        elif clear_repairs "$entries"; then
+          printf '%s\n' "$entries" | sed -n -E -e "\\#$DOTS#!{" -e "\\#$PLAIN_PATH|^[0-9]*\$#d" -e '}' \
+            -e 's/^/keeper: has left out this path, which is not plain: /p' >&2
+          say "has repaired the objects and volumes in $repairs"
         fi
       }
 
@@ -287,7 +300,7 @@ configMaps:
 
       # Runs beside the server.
       maintain() {
-        trap exit TERM
+        trap 'kill -CONT "$log_watcher" 2>/dev/null; exit' TERM
         if [ -n "${S3_BUCKET:-}" ]; then
           until create_bucket; do rest 1; done
         fi
@@ -322,7 +335,8 @@ configMaps:
         [ "$(free_mib)" -ge "$ballast_mib" ] || rm -f "$ballast"
         add_ballast
         trim_indexes
-        [ -s "$repairs" ] || { touch "$repairs" && clear_repairs; }
+        touch "$repairs"
+        [ "$(wc -c <"$repairs")" -ge $REPAIRS_BYTES ] || head -c $REPAIRS_BYTES /dev/zero >>"$repairs"
         has_write_error=false
         started_at=$(date +%s)
         pipe=$(mktemp -u)
