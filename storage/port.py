@@ -49,6 +49,10 @@ class StoreFull(StoreUnavailable, StoreFault):
     """The store has no room for a write; the same call succeeds once the operator has made some."""
 
 
+# What the ``/readyz`` page of a process begins with while `StoreFull` keeps it from being ready.
+WAITING_FOR_ROOM = "waiting for room"
+
+
 class ReplaceRefused(StoreFault):
     """The store keeps refusing to replace an object that has not changed; do not try for ever."""
 

@@ -52,7 +52,9 @@ class Pins:
                 ) from None
             raise
         if not self._has_module(digest):
-            raise NoModule(f"the module of job {target} is no longer in the store: submit it again")
+            raise NoModule(
+                f"the module of job {target} is no longer in the store: submit it with a new id"
+            )
         return self._store.add(digest, target, note)
 
     def list(self) -> PinList:

@@ -56,7 +56,7 @@ from tinymlaas.devices.update import DeviceSideFailure, Failed, UntrustedImage, 
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics import DeviceMetrics
 from tinymlaas.storage.fleet_store import FleetStore, parse_number
-from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StoreFull
+from tinymlaas.storage.port import WAITING_FOR_ROOM, ObjectDamaged, ObjectNotFound, StoreFull
 
 _TURN_SECONDS = 0.25
 _LONG_TURN_SECONDS = 2.0
@@ -167,11 +167,11 @@ class DeviceService:
                     await self._run_loop_iteration()
                     self.problem = ""
                 except StoreError as error:
-                    if str(error) != self.problem:
+                    if _describe_problem(error) != self.problem:
                         _log.warning(
                             "the store is unavailable; no update starts", reasons=error.reasons
                         )
-                    self.problem = str(error)
+                    self.problem = _describe_problem(error)
                     await asyncio.sleep(_RETRY_SECONDS)
                 await asyncio.sleep(_loop_pause_seconds(len(self.registry.devices)))
         except asyncio.CancelledError:
@@ -223,9 +223,9 @@ class DeviceService:
                 await self._write_device_list(self._unlisted)
                 return
             except StoreFull as error:
-                if str(error) != self.problem:
+                if _describe_problem(error) != self.problem:
                     _log.warning("the store is full; no update starts", reasons=error.reasons)
-                self.problem = str(error)
+                self.problem = _describe_problem(error)
                 self.last_turn = time.monotonic()
                 await asyncio.sleep(_RETRY_SECONDS)
 
@@ -681,3 +681,7 @@ def _spawn(
         tasks[name].cancel()
     tasks[name] = asyncio.create_task(work)
     tasks[name].add_done_callback(ended)
+
+
+def _describe_problem(error: StoreError) -> str:
+    return f"{WAITING_FOR_ROOM}: {error}" if isinstance(error, StoreFull) else str(error)

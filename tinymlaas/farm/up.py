@@ -62,6 +62,7 @@ from tinymlaas.farm.signals import Stop
 from tinymlaas.farm.supervision import Say, SupervisedProcess, Supervisor
 from tinymlaas.settings import valid_tenant
 from tinymlaas.signing.own_keyring import KEYRING_NAME, add_folder_keys
+from tinymlaas.storage.port import WAITING_FOR_ROOM
 from tinymlaas.system import extras, files
 from tinymlaas.system.secret_variables import (
     with_secrets,
@@ -76,7 +77,6 @@ METRICS_PREFIX = "TINYMLAAS_METRICS_"
 _POLL_SECONDS = 0.1
 _PATIENCE_SECONDS = 10.0  # between two reports of the processes that are not ready yet
 _DISK_WARNING_SECONDS = 3600.0
-_FULL_STORE = re.compile(r"the store is (probably )?full")
 _MAX_WORKERS = 64
 _DEFAULT_WORKERS = {PREPARE_POOL: 2}  # so that one is left for new models while one trains
 TOKEN_FILE = "status-token"  # noqa: S105 - a file's name
@@ -532,7 +532,8 @@ class _Farm:
                         self.say(f"{member.name}: {error}")
                         reported_at = time.monotonic()
                         # It may wait for room, which the operator makes with the env files.
-                        if member in self.device_servers and _FULL_STORE.search(str(error)):
+                        needs_room = str(error).startswith(WAITING_FOR_ROOM)
+                        if member in self.device_servers and needs_room:
                             waiting.remove(member)
             time.sleep(_POLL_SECONDS)
 
