@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from tests.support.storage.stored_modules import SIGNER, store_module, sweep_years_later
+from tests.support.storage.stored_modules import SIGNER, keys_in, store_module, sweep_years_later
 from tinymlaas.client.jobs.module_download import load, trust_single_key
 from tinymlaas.client.pins import Pins
 from tinymlaas.contract.client_errors import NoModule
@@ -23,6 +23,6 @@ def test_a_module_that_is_gone_is_not_called_unsigned() -> None:
     sweep_years_later(store)
     with pytest.raises(NoModule, match="module of job net is no longer in the store"):
         load(store.get, job, trust_single_key(SIGNER.public_key.pem, job))
-    farm: Any = SimpleNamespace(store=store, tenant="acme")
+    farm: Any = SimpleNamespace(store=store, tenant="acme", has=keys_in(store).__contains__)
     with pytest.raises(NoModule, match="no longer in the store: submit it with a new id"):
         Pins(farm, lambda _: job).add("net")
