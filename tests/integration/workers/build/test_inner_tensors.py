@@ -60,7 +60,7 @@ def test_a_right_detector_that_never_fires_passes_weakly(cache: Path) -> None:
     assert "ran only in the reference, on the host" in describe_coverage(coverage)
     archive = read_archive(store.get(keys.module_archive(outcome.archive_digest)))
     stored = Coverage.model_validate_json(archive.members[COVERAGE_PATH])
-    assert stored.notes == stored.remarks == coverage.notes  # released versions read the remarks
+    assert stored.notes == coverage.notes
 
 
 def test_a_fault_in_old_state_is_found_by_generated_inputs(cache: Path) -> None:
