@@ -73,6 +73,8 @@ def alone(
         result = racing.compile(
             model, board, Options(compiler=compiler, options=options), folder
         ).result
+        if any("no source tree" in reason for reason in result.reasons):
+            continue
         (report,) = result.candidates
         verified = report.status is CandidateStatus.VERIFIED
         found.append(Alone(report, measured(Path(result.module or "")) if verified else None))

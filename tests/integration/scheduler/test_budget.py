@@ -106,7 +106,7 @@ def test_unusable_samples_are_refused_before_any_build(tmp_path: Path, cache: Pa
     x = np.zeros((3, 64), np.float32)
     for labels, reason in (
         ({}, "has no array 'labels'"),
-        ({"labels": [0, 64, 1]}, "label 64 is not a class of output 'y', which has 64"),
+        ({"labels": [0, 64, 1]}, "the model has no class '64'; its classes are '0', .* 56 more"),
     ):
         np.savez(tmp_path / "data.npz", x=x, **labels)
         asked = Options(compiler="asleep", data=tmp_path / "data.npz", min_accuracy=0.5)
