@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import hashlib
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -88,7 +89,7 @@ class FarmJob:
     Attributes:
         order: The order as JSON, with references to its files. It lacks the reply queue, so the
             same order from two senders compares equal.
-        order_digest: The first 16 bytes of the order's digest, as `CompileOrder.mark` gives them.
+        order_mark: The `order_digest`, or None if that follows from `order`, which saves memory.
         key: The tenant and the job id; all queues and tables share this tuple.
         is_admitted: Whether the job counts towards its tenant's limits. A job that does not has
             been refused, or only repeats its stored end.
@@ -101,7 +102,7 @@ class FarmJob:
     tenant: str
     job_id: str
     order: bytes
-    order_digest: bytes
+    order_mark: bytes | None
     priority: int
     request: JobRequest
     times: JobTimes
@@ -126,6 +127,11 @@ class FarmJob:
 
     def __post_init__(self) -> None:
         self.key = self.tenant, self.job_id
+
+    @property
+    def order_digest(self) -> bytes:
+        """The first 16 bytes of the order's digest, as `CompileOrder.mark` gives them."""
+        return self.order_mark or hashlib.sha256(self.order).digest()[:16]
 
     def may_catch_up(self, now: float) -> bool:
         """Return whether this job lets its tenant make up a share that it missed in a takeover."""

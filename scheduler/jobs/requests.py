@@ -10,7 +10,6 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.job.client_messages import (
     CompileRequested,
@@ -96,7 +95,6 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     # An order's digest may omit these. Without them it is that of `encoded`, which is quicker.
     omitted = (order.deadline, order.device, order.labels, order.prepared)
     is_fully_encoded = all(order_field is None for order_field in omitted)
-    order_digest = sha256(encoded)[:32] if is_fully_encoded else order.mark()
     now = clock.seconds()
     deadline = None
     reply = find_reply_queue(delivery, order.reply)
@@ -119,7 +117,7 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
         tenant=order.tenant,
         job_id=message.id,
         order=encoded,
-        order_digest=bytes.fromhex(order_digest),
+        order_mark=None if is_fully_encoded else bytes.fromhex(order.mark()),
         priority=order.priority,
         request=request,
         times=JobTimes(received_at=now, deadline=deadline),

@@ -26,7 +26,7 @@ BUILDING = tuple(
         *("targets.address_ranges", "targets.linker_map"),
         *("compression", "evaluate", "graph", "quantise", "training", "targets.pipelines"),
         *("targets.simulator_choice", "targets.xtensa_instructions"),
-        "system.template_cache",
+        *("system.seals", "system.template_cache"),
         *("targets.pie_instructions", "targets.p4_pie_instructions", "targets.esp32_p4"),
         "workers.tasks.execution",
         "workers.tasks.handlers",

@@ -74,8 +74,8 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     if report.is_anomaly_detector and report.normal is None:
         yield "task", ONE_CLASS
     figures = list(_list_stream_figures(report.stream) if report.stream else _list_figures(report))
-    label, first_figure = ("accuracy", UNTESTED) if report.untested else figures[0]
-    yield label, first_figure + format_left_out(report.left_out)
+    for label, first_figure in [("accuracy", UNTESTED)] if report.untested else figures[:1]:
+        yield label, first_figure + format_left_out(report.left_out)
     has_windows = not (report.stream or report.is_table or report.is_regression)
     is_classifier = has_windows and not report.is_anomaly_detector
     lacks_background = is_classifier and not any(map(is_background_name, report.classes))

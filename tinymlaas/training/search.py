@@ -515,18 +515,19 @@ def train_model(
         design = winner.design
         # Test the whole search again in each fold, or else the trained model on the held-out part.
         tested_models = []
+        tests = []
         for fold_index, fold in enumerate(folds):
             done = share + (1 - share) * fold_index / len(folds)
             report_progress = partial(
                 progress, f"testing on fold {fold_index + 1} of {len(folds)}", done
             )
-            tested_models.append(
-                (fold, *_train_fold(request, fold, search, design, report_progress))
-            )
+            fold_design, fold_file = _train_fold(request, fold, search, design, report_progress)
+            tested_models.append((fold, fold_design, fold_file))
+            tests.append(_run_test(request, fold, fold_design, fold_file))
         if not folds:
             progress("testing", 0.95)
             tested_models.append((parts, design, file))
-        tests = [_run_test(request, *tested_model) for tested_model in tested_models]
+            tests.append(_run_test(request, parts, design, file))
         compared_tests = [
             compared_test
             for tested_model in tested_models

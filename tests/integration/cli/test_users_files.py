@@ -10,7 +10,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
-import onnxruntime
 import pytest
 from ai_edge_litert.interpreter import Interpreter
 
@@ -30,9 +29,7 @@ FEATURES = 'kind = "motion"\nsample_rate = 50\naxes = 2\nwindow = 32\nhop = 32\n
 @pytest.fixture
 def digits(cli: Cli) -> Cli:
     shutil.copy(DIGITS / "digits.onnx", cli.home)
-    (model_input,) = onnxruntime.InferenceSession(cli.home / "digits.onnx").get_inputs()
-    samples = np.random.default_rng(0).random((60, *model_input.shape[1:]), np.float32)
-    np.savez(cli.home / "calibration.npz", x=samples)
+    np.savez(cli.home / "calibration.npz", x=np.load(DIGITS / "calibration_digits.npz")["x"][:60])
     return cli
 
 

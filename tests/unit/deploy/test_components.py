@@ -90,7 +90,7 @@ def test_secrets_support_an_external_store_and_the_operator(rendered, tmp_path):
     assert stored == {name: each["stringData"] for name, each in made.items() if name != "keyring"}
     assert set(stored) == {"tenant-acme", *map(name_of, rendered["eks"].of("ExternalSecret"))}
     tokens = f"acme={stored['tenant-acme']['api-token']}"
-    assert stored["api-tokens"] == {"tokens": tokens, "removed": "lab"}
+    assert stored["api-tokens"] == {"tokens": tokens, "removed": "lab", "readded": ""}
     # From 1.20 the Messaging Topology Operator refuses other Secrets: its docs/examples/users.
     for name in ("tenant-acme", *map(name_of, rendered["production"].of("User"))):
         assert made[name]["metadata"]["labels"] == {"rabbitmq.com/topology-operator": "true"}

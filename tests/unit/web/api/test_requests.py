@@ -224,7 +224,8 @@ def test_http_and_python_clients_send_the_same_order() -> None:
         "index": b"file,class",
     }
     grouped = {"board": "host", "data": (np.eye(4), np.arange(4)), "groups": ["a", "a", "b", "b"]}
-    assert {*chip, *flags, *streaming, *compressed, *logged, *grouped} == set(vars(Options()))
+    job_options = set(vars(Options())) - {"drop_limits"}  # which only an image of weights takes
+    assert {*chip, *flags, *streaming, *compressed, *logged, *grouped} == job_options
     seen = []
 
     def submit(model: Any, job_id: str, traceparent: str | None, **given: Any) -> Any:
