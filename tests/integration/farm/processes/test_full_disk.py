@@ -16,6 +16,8 @@ from botocore.exceptions import BotoCoreError, ClientError
 from tests.integration.farm.processes.running_up import Up, farm_up, page
 from tests.support.disks import fill_disk, mount_new_disk
 from tests.support.project.project import ROOT
+from tinymlaas.broker.server_version import read_version
+from tinymlaas.contract.errors import TinymlaasError
 
 pytestmark = pytest.mark.slow
 
@@ -41,6 +43,14 @@ def submit(farm: Up, job: str, *options: str) -> None:
     model = ROOT / "examples" / "digits" / "digits.onnx"
     target = ("--board", "host", "--compiler", "native", "--name", job)
     run(farm, "env", "submit", model, *target, "--job-id", job, *options)
+
+
+def is_broker_up(farm: Up) -> bool:
+    try:
+        read_version(farm.env["TINYMLAAS_AMQP_URL"])
+    except TinymlaasError:
+        return False
+    return True
 
 
 def upload_until_refused(farm: Up, tenant: str) -> None:
@@ -69,6 +79,7 @@ def test_jobs_go_on_after_another_program_has_filled_the_disk(tmp_path: Path) ->
             fill_disk(disk.path / "filler")
             time.sleep(0.1)
         (disk.path / "filler").unlink()
+        farm.until(lambda: is_broker_up(farm))  # it exits on a write error, and is started again
         submit(farm, "during", "--wait")
         submit(farm, "after", "--wait")
         run(farm, "operator.env", "store", "backup", tmp_path / "backup")
