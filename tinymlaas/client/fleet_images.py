@@ -351,6 +351,7 @@ class ImageMaker:
         read = self._reader(job, trust)
         loaded = module_download.load(read, job, trust)
         module = loaded.verified
+        images.refuse_rejected_training(module.archive)
         new_image = None
         digest = module.statement.image_digest
         if digest is not None:

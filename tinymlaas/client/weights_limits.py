@@ -32,7 +32,7 @@ from tinymlaas.settings import from_environment
 from tinymlaas.verify.replay.accuracy import measure_archive_accuracy
 from tinymlaas.verify.replay.evaluating import get_accuracy_metric
 
-_NO_SAMPLES = "no labelled samples measure it; give some as --data"
+_NO_SAMPLES = "no labelled samples measure it; give some that no training has seen as --data"
 _NO_COMPARISON = "it compares them with their float model; give that, with --calibration"
 _NO_FIGURE = "nothing here measures it"
 _NUMBER_OPTIONS = ("min_accuracy", "max_error", "max_ram", "max_instructions", "max_time")

@@ -25,6 +25,7 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.outputs.delivery import check_directory, write_file
+from tinymlaas.running.modules import list_training_shortfalls
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, has_job_runner
 from tinymlaas.signing import image_signature
@@ -49,6 +50,16 @@ def link_image(archive: Archive, address: int | None = None) -> UnsignedImage:
     from tinymlaas.workers.build.delivery.device_image import make_image
 
     return make_image(archive, from_environment().toolchain_cache, address)
+
+
+def refuse_rejected_training(archive: Archive) -> None:
+    """Keep a module that `train` has rejected, and written only to be looked at, off devices.
+
+    Raises:
+        Rejection: it is such a module.
+    """
+    if shortfalls := list_training_shortfalls(archive):
+        raise Rejection(*shortfalls, "its training was rejected, so it gets no image: train again")
 
 
 def describe_image(module_image: Image, archive: Archive, output_task: OutputTask | None) -> Image:
@@ -160,6 +171,7 @@ def write_image(
     check_directory(target.parent)
     stated_meaning = parse_stated_meaning(meaning)
     archive = checked.archive
+    refuse_rejected_training(archive)
     record = read_record(archive, module)
     if record.updatable is None:
         linked = link_image(archive, address)

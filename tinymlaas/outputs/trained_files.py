@@ -31,7 +31,7 @@ def check_training_outputs(module: Path) -> None:
     copies = _list_files(read_archive(module.read_bytes())) if module.is_file() else {}
     for suffix in (".tflite", ".onnx", _FEATURES_SUFFIX, ".tmi"):
         path = module.with_suffix(suffix)
-        if path.is_file() and (suffix not in copies or path.read_bytes() != copies[suffix]):
+        if path.is_file() and not _has_lines_of(path, copies.get(suffix)):
             refuse_foreign_file(path, OTHER_MODULE_NAME)
 
 
@@ -47,6 +47,13 @@ def write_trained_files(archive: Archive, module: Path) -> Path:
     suffix, model = contents.popitem()
     write_file(module.with_suffix(suffix), model)  # the training has sealed it
     return module.with_suffix(suffix)
+
+
+def _has_lines_of(path: Path, content: bytes | None) -> bool:
+    """Return whether the file at `path` has `content`; a record may order the features' keys."""
+    if content is None:
+        return False
+    return sorted(path.read_bytes().split(b"\n")) == sorted(content.split(b"\n"))
 
 
 def _list_files(archive: Archive) -> dict[str, bytes]:

@@ -12,7 +12,7 @@ _NAMING_FIELDS = frozenset({"file", "files", "other", "copies", "originals", "gr
 # Readers of samples word these messages freely, so any of them may name a file.
 _FREE_CODES = (None, "job-note", "data-set-note", "run-note")
 _LEFT_OUT = "…"
-_MESSAGE_LEFT_OUT = "a message that may name your files is left out here"
+_MESSAGE_LEFT_OUT = "a message that may name your files is left out here; --report-data shows it"
 _KINDS = {kind.code: kind for kind in Code}
 
 

@@ -188,7 +188,9 @@ def test_with_shuffled_labels_it_says_that_it_has_learnt_nothing(cli: Cli) -> No
     assert (done.status, "has learnt nothing" in done.lines[0]) == (2, True)
     assert "guessing gives 33.3%" in " ".join(done.out.split())
     assert not (cli.home / "tones-cmake").exists()
-    assert "has learnt nothing" in cli("image", MODULE).err
+    refusal = cli("image", MODULE)
+    assert (refusal.status, "has learnt nothing" in refusal.err) == (2, True)
+    assert not list(cli.home.glob("*.tmi"))
 
 
 @pytest.mark.slow

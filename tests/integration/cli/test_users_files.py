@@ -139,6 +139,9 @@ def test_train_knows_its_files_without_their_module(cli: Cli) -> None:
     model = Path(cli(*command).json["model"])
     features = cli.home / model.with_suffix(".features.toml")
     assert tomllib.loads(features.read_text())["sample_rate"] == 8000
+    *lines, _seal = features.read_text().splitlines(keepends=True)
+    features.write_text("".join(reversed(lines)))  # as 0.7.0 wrote it
+    assert cli(*command).status == 0
     (cli.home / "net-nucleo-f446re.zip").unlink()
     check_only_own_file_is_replaced(cli, model.name, *command)
     features.write_text(features.read_text().replace("8000", "16000"))
