@@ -37,9 +37,13 @@ def list_files_to_pass_on(cli: Cli, folder: str, *evidence_options: str | Path) 
     module = cli.home / folder / MODULE
     run(cli, "evidence", module, *evidence_options)
     run(cli, "export", module, "--as", "arduino,cmake")
-    run(cli, "image", module)
+    image = cli("image", module)
+    is_rejected = "its training was rejected" in image.err
+    assert image.status == 0 or is_rejected, image.err
     files = [path for path in module.parent.rglob("*") if path.is_file()]
-    assert {".zip", ".jsonl", ".tmi", ".h"} <= {path.suffix for path in files}
+    suffixes = {path.suffix for path in files}
+    assert {".zip", ".jsonl", ".h"} <= suffixes
+    assert (".tmi" in suffixes) is not is_rejected
     return files
 
 
