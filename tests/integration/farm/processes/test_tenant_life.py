@@ -172,7 +172,10 @@ def routes_of(tenant: Tenant) -> Iterator[tuple[str, str, dict[str, Any]]]:
         path = route.path_format.format(
             id=ids.get(area), name=name, target=ids["jobs"], system="cmake", digest="0" * 64
         )
-        yield method, path, {"json": bodies[route.name]} if route.name in bodies else {}
+        if route.name == "measure_on_new_recordings":
+            yield method, path, {"files": {"data": ("data.csv", b"x,label\n1,a\n")}}
+        else:
+            yield method, path, {"json": bodies[route.name]} if route.name in bodies else {}
 
 
 def request(place: Place, token: str, method: str, path: str, **body: Any) -> requests.Response:
