@@ -63,6 +63,8 @@ def post_job(http: Http, home: Path, command: tuple[str, ...]) -> Any:
     for word, following in zip(words, [*words[1:], "--"], strict=True):
         if word.startswith("--"):
             fields[word[2:].replace("-", "_")] = "true" if following.startswith("--") else following
+    if "labels" in fields:  # the form keeps that name for a job's tags
+        fields["classes"] = fields.pop("labels")
     if verb == "train":
         goal = {name: json.loads(fields.pop(name)) for name in TRAINING_FIELDS if name in fields}
         fields["training"] = json.dumps(goal)

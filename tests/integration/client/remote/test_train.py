@@ -60,7 +60,7 @@ def test_a_module_that_was_trained_over_http_holds_nothing_of_the_data(
     url: str, tmp_path: Path
 ) -> None:
     folder, signals = write_takes(tmp_path)
-    zipped = Path(shutil.make_archive(str(folder), "zip", folder))
+    zipped = Path(shutil.make_archive(str(folder), "zip", folder / "train"))
     fields = {"board": BOARD, "compiler": "native", "name": "net", "rate": "50"}
     fields |= {"file_pattern": "{label}/{group}_*", "training": '{"effort": 0.1}'}
     http = Http(url, TOKEN)
