@@ -66,7 +66,7 @@ def test_a_module_that_was_trained_over_http_holds_nothing_of_the_data(
     http = Http(url, TOKEN)
     files = {"model": (zipped.name, zipped.read_bytes())}
     job_id = http("POST", "/v1/jobs", 202, files=files, data=fields).json()["job_id"]
-    assert MARKER in HttpClient(url, TOKEN).result(job_id, 300).training.model_dump_json()
+    assert MARKER in HttpClient(url, TOKEN).result(job_id, 300).model_dump_json()
     parts = ("module", "provenance", "exports/cmake")
     downloads = [tmp_path / Path(part).name for part in parts]
     for part, path in zip(parts, downloads, strict=True):
