@@ -10,6 +10,7 @@ from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
 from tinymlaas.contract.job.training import TrainedModel, Training, TrainingGoal
 from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT
+from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.requests.race import Limits
@@ -74,6 +75,13 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
         changes["rate"] = trained.report.rate
         changes["detector"] = stream.detector
     return order.model_copy(update=changes)
+
+
+def list_recorded_shortfalls(record: ModuleRecord) -> tuple[str, ...]:
+    """Return the reasons for which the training of a module was rejected, if it was."""
+    if record.training is None:
+        return ()
+    return list_shortfalls(record.training, record.limits.accuracy if record.limits else None)
 
 
 def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, ...]:

@@ -25,7 +25,6 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.outputs.delivery import check_directory, write_file
-from tinymlaas.running.modules import list_training_shortfalls
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, has_job_runner
 from tinymlaas.signing import image_signature
@@ -58,7 +57,9 @@ def refuse_rejected_training(archive: Archive) -> None:
     Raises:
         Rejection: it is such a module.
     """
-    if shortfalls := list_training_shortfalls(archive):
+    from tinymlaas.scheduler.rules.training import list_recorded_shortfalls
+
+    if shortfalls := list_recorded_shortfalls(read_record(archive)):
         raise Rejection(*shortfalls, "its training was rejected, so it gets no image: train again")
 
 

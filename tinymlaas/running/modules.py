@@ -212,9 +212,9 @@ def list_training_shortfalls(archive: Archive) -> tuple[str, ...]:
     record = read_record(archive)
     if record.training is None:
         return ()
-    from tinymlaas.scheduler.rules.training import list_shortfalls
+    from tinymlaas.scheduler.rules.training import list_recorded_shortfalls
 
-    return list_shortfalls(record.training, record.limits.accuracy if record.limits else None)
+    return list_recorded_shortfalls(record)
 
 
 def _weak_verification_notes(archive: Archive) -> tuple[str, ...]:
