@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import struct
 
 import numpy as np
@@ -229,13 +228,5 @@ def test_real_agents_keep_a_better_model_and_return_from_a_worse_one(seed: int) 
 
 
 @pytest.mark.slow
-def test_rollouts_with_labelled_samples_meet_their_targets_in_the_simulation(
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    status = labelled_rollouts.main([])
-    printed = capsys.readouterr().out
-    better, worse, hidden = map(int, re.findall(r"(\d+) of", printed.rpartition("\nall ")[2]))
-    assert (better >= 57, worse + hidden >= 54) == (True, True), printed
-    assert "called no worse: 0" in printed
-    if status:
-        pytest.xfail("three worse models hold their rollout, and so stay on its first devices")
+def test_rollouts_with_labelled_samples_meet_their_targets_in_the_simulation() -> None:
+    assert labelled_rollouts.main([]) == 0
