@@ -22,7 +22,7 @@ from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.limits import check_default_limits, main_metrics
 from tinymlaas.evaluate.meanings import Context
 from tinymlaas.frameworks.libraries import import_tensorflow
-from tinymlaas.samples.readers import encode_npz
+from tinymlaas.samples import encode_npz
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 Array = np.ndarray

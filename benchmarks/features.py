@@ -26,9 +26,9 @@ from tinymlaas.compiler.kernels.common.code import Constant, define_c_array
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.features import tables
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.features import tables
 from tinymlaas.sandbox import job_files
 from tinymlaas.settings import from_environment
 from tinymlaas.targets import catalog, speed

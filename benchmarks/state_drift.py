@@ -25,7 +25,7 @@ from tinymlaas.contract.models.evaluation import Criteria, Meaning
 from tinymlaas.contract.results.quantisation import Quantised
 from tinymlaas.evaluate.limits import DAMAGING_NOISE, check_default_limits
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.samples.readers import encode_npz
+from tinymlaas.samples import encode_npz
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 Array = np.ndarray

@@ -28,8 +28,8 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, read_data_set
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.training_sets.whole_data_set import DataSet, read_data_set
 from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.request import TrainingRequest

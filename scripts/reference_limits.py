@@ -22,20 +22,20 @@ from tinymlaas.contract.webhooks import WebhookOrder
 from tinymlaas.devices import lwm2m
 from tinymlaas.devices.management import fleet_devices
 from tinymlaas.farm import http_server
-from tinymlaas.features import extraction
+from tinymlaas.inputs import feature_files
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 from tinymlaas.models.tflite import tensor_lists
 from tinymlaas.module import archive, stored_zip
-from tinymlaas.samples.readers import loading
-from tinymlaas.samples.readers.folders import sample_folders
-from tinymlaas.samples.readers.formats import file_formats, picture_files
-from tinymlaas.samples.readers.tables import table_text
-from tinymlaas.samples.user_files import excerpts, unzipping
+from tinymlaas.samples import loading
+from tinymlaas.samples.folders import sample_folders
+from tinymlaas.samples.formats import file_formats, picture_files
+from tinymlaas.samples.tables import table_text
 from tinymlaas.scheduler.jobs import saved_cancellations
 from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.storage import s3_download
 from tinymlaas.targets import check
+from tinymlaas.user_files import excerpts, unzipping
 from tinymlaas.web.api import application, bodies, body_limits, export_routes, form_folders
 from tinymlaas.web.status import http
 from tinymlaas.webhooks import registry
@@ -109,7 +109,7 @@ def _texts() -> Rows:
             "separators, quotes and brackets"
         ),
         "features; board profile; `tinymlaas.toml`": (
-            f"{_size(extraction.MAX_TOML_BYTES)}; {_size(check._MAX_FILE_BYTES)}; "
+            f"{_size(feature_files.MAX_TOML_BYTES)}; {_size(check._MAX_FILE_BYTES)}; "
             f"{_size(config._MAX_FILE_BYTES)}. A dotted key has {MAX_KEY_PARTS} parts"
         ),
         "shapes": (

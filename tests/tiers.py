@@ -44,6 +44,7 @@ COSTLY_UNIT_FILES = {
     ),
     "docs": "*",
     "evaluate": "dependence detection evaluation task_metrics",
+    "features": "diagnosis libraries motion_axes variants",
     "graph": "accumulators other_format quantised_conversion",
     "graph/from_onnx": (
         "classical decompositions dynamic exported_forms int8_operators quantised_onnx selection "
@@ -58,9 +59,7 @@ COSTLY_UNIT_FILES = {
     "observability/metrics": "*",
     "project": "browser_lookup docs extras layers packages parallel_runs setup skips test_run",
     "reports": "render_catalog",
-    "samples/features": "diagnosis libraries motion_axes variants",
-    "samples/readers": "array_layout copies logs role_rules tables whole_data_set",
-    "samples/user_files": "excerpts",
+    "samples": "array_layout copies logs role_rules tables whole_data_set",
     "system": "routes tls",
     "targets": "find parts profiles",
     "toolchain": "anomaly c_readings elf_image image_math kernel_objects",
@@ -68,6 +67,7 @@ COSTLY_UNIT_FILES = {
     "training": (
         "capacity near_copies packing previews search tables time_order verdict whole_takes"
     ),
+    "user_files": "excerpts",
     "verify": "clocks float64 plugins rare_classes search_limits tree_leaves",
     "verify/board": "lines",
     "verify/cycles": "xtensa_instructions",
@@ -137,7 +137,10 @@ AREAS = {
     "clients": "client journeys portable web",
     "modules": "module stored_data stored_modules",
     "builds": "targets toolchain verify workers/boards workers/build",
-    "training": "accuracy compression evaluate frameworks models quantise samples training",
+    "training": (
+        "accuracy compression evaluate features frameworks models quantise samples training "
+        "user_files"
+    ),
     "devices": "devices",
     "vendors": "workers/compilers",
     "project": "docs examples project",

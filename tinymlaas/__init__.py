@@ -73,11 +73,11 @@ if TYPE_CHECKING:
         RunReport,
     )
     from tinymlaas.devices.management.fleet import Fleet
-    from tinymlaas.features.comparison import check_features
-    from tinymlaas.features.extraction import compute_features, read_features, read_wav
-    from tinymlaas.features.training_files import write_features
     from tinymlaas.inputs.data_set_summary import inspect_data
+    from tinymlaas.inputs.feature_files import compute_features, read_features, read_wav
     from tinymlaas.outputs.exporting import Export
+    from tinymlaas.running.features.comparison import check_features
+    from tinymlaas.running.features.training_files import write_features
     from tinymlaas.running.modules import run_samples
     from tinymlaas.storage.port import StoreUnavailable
 
@@ -142,9 +142,9 @@ _FEATURE_NAMES = (
     *("inspect_data", "DataSetSummary"),
 )
 _FEATURE_MODULES = (
-    "tinymlaas.features.extraction",
-    "tinymlaas.features.comparison",
-    "tinymlaas.features.training_files",
+    "tinymlaas.inputs.feature_files",
+    "tinymlaas.running.features.comparison",
+    "tinymlaas.running.features.training_files",
     "tinymlaas.inputs.data_set_summary",
 )
 

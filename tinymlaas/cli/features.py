@@ -59,7 +59,7 @@ def check(
     If they differ, it looks for the settings that make them match, and the exit status is 2.
     """
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.features.comparison import check_features
+    from tinymlaas.running.features.comparison import check_features
 
     console = Output(as_json)
     report = with_cli_flags(check_features)(features_file, clip, expected, columns=columns)
@@ -93,8 +93,8 @@ def write(
 ) -> None:
     """Write the features of a folder of recordings to an .npz file, for training."""
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.features.training_files import write_features
     from tinymlaas.outputs.delivery import choose_output
+    from tinymlaas.running.features.training_files import write_features
 
     console = Output(as_json)
     target = choose_output(output, Path(f"{folder.resolve().name}.npz"), [features_file])

@@ -68,7 +68,7 @@ def submit(
 ) -> None:
     """Submit a model to a farm; print the job's id without waiting."""
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
 
     options = options.checked(flag)
     if options.data is not None and not (options.index or is_folder_or_zipped(options.data)):
@@ -106,7 +106,7 @@ def _check_data(data: Path, model: Path, *, need_labels: bool) -> None:
     """Check the ``--data`` file before submitting; the farm would reject it only after a build."""
     from tinymlaas.contract.job.order import MAX_FILE_BYTES
     from tinymlaas.models.classical_libraries import is_model_file
-    from tinymlaas.samples.readers import check_file
+    from tinymlaas.samples import check_file
 
     content = read_input(data, "data", MAX_FILE_BYTES)
     try:

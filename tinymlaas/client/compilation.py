@@ -46,7 +46,6 @@ from tinymlaas.outputs.delivery import check_directory, check_module_path
 from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
 from tinymlaas.system import extras, sandbox_choice
@@ -55,6 +54,7 @@ from tinymlaas.targets import catalog, external_memory
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.external_memory import find_lacking_memory
 from tinymlaas.targets.overrides import Overrides
+from tinymlaas.user_files.excerpts import UserFile
 
 if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient

@@ -45,13 +45,13 @@ from tinymlaas.inputs.class_files import classes_of
 from tinymlaas.inputs.model_files import UserModelFile, load_model
 from tinymlaas.inputs.sample_files import DATA, collect_job_samples, open_job_samples
 from tinymlaas.inputs.uploads import Upload
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.addresses import is_address
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.targets.plausibility import fill_defaults
 from tinymlaas.targets.profile_files import file_of
+from tinymlaas.user_files.excerpts import UserFile
 
 _MAX_FILE_NAME_CHARS = 80
 _MODEL = "model"
@@ -209,7 +209,7 @@ def _samples_for_conversion(options: Options) -> UserSamples:
 
     A pipe can be read only once, and the job itself needs it.
     """
-    from tinymlaas.samples.readers.formats.python_objects import take_first_sample
+    from tinymlaas.samples.formats.python_objects import take_first_sample
 
     options = options.checked()
     files = []
@@ -222,7 +222,7 @@ def _samples_for_conversion(options: Options) -> UserSamples:
             first = take_first_sample(source)
     features = None
     if options.features is not None:
-        from tinymlaas.features.extraction import read_features
+        from tinymlaas.inputs.feature_files import read_features
 
         features = read_features(options.features)
     stream = StreamRequest.of(options["stream"], options["time_axis"], None, features)
@@ -290,7 +290,7 @@ def _build_order(
     if isinstance(model, UserModelFile) and model.meanings and samples and not options.meanings:
         fields["meanings"] = dict(model.meanings)
     if options.features is not None:
-        from tinymlaas.features.extraction import read_features
+        from tinymlaas.inputs.feature_files import read_features
 
         fields["features"] = read_features(options.features)
     if options.classes is not None:
@@ -327,7 +327,7 @@ def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
     first = options.data if options.calibration is None else options.calibration
     if first is None or isinstance(first, _FILES) or options.columns:
         return model.prepared
-    from tinymlaas.samples.readers.formats.python_objects import list_lost_headings
+    from tinymlaas.samples.formats.python_objects import list_lost_headings
 
     headings = list_lost_headings(first)
     if len(headings) < 2 or names_json_bytes(headings) > MAX_HEADINGS_BYTES:
@@ -345,7 +345,7 @@ def _add_user_files(prepared: Prepared | None, options: Options) -> Prepared | N
     if not paths:
         return prepared
     from tinymlaas.inputs.user_digests import digest_user_files
-    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
 
     digest_once = functools.cache(digest_user_files)  # one folder may serve twice
     digests = {
@@ -436,8 +436,8 @@ def _pack_samples_for_farm(
     if isinstance(source, bytes | bytearray | memoryview):
         return _load_input_file(bytes(source), file_role)
     from tinymlaas.models.input_columns import read_embedded
-    from tinymlaas.samples.readers import check_file
-    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples import check_file
+    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
 
     is_indexed = file_role == DATA and options.index is not None
     if isinstance(source, str | Path) and (is_indexed or is_folder_or_zipped(Path(source))):

@@ -56,19 +56,19 @@ from tinymlaas.outputs.trained_files import (
 )
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.nearest_miss import needs_smaller_model
 from tinymlaas.scheduler.rules.training import list_shortfalls, make_training_goal
 from tinymlaas.settings.sandbox import is_disabled
 from tinymlaas.system import guardian, sandbox_choice
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
+from tinymlaas.user_files.excerpts import UserFile
 
 if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.module.exports.systems import BuildSystem
     from tinymlaas.running.modules import CheckedModule
-    from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
+    from tinymlaas.samples.training_sets.whole_data_set import DataSet
 
 # A training searches for a network whose estimated needs meet the limits. If the compiled module
 # misses one, each retry aims at the next of these shares of every limit.
@@ -238,11 +238,11 @@ def prepare_training(
         UsageError: the recordings or an argument are not acceptable.
     """
     from tinymlaas.inputs.user_digests import digest_user_files
-    from tinymlaas.samples.readers.training_sets.given_recordings import (
+    from tinymlaas.samples.training_sets.given_recordings import (
         name_classes,
         read_for_training,
     )
-    from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
+    from tinymlaas.samples.training_sets.summary import summarise_recordings
     from tinymlaas.training.units import check_units, restore_counts
 
     _refuse_other_options(options)

@@ -25,10 +25,10 @@ from tinymlaas.evaluate.limits import Findings, is_measured
 from tinymlaas.evaluate.text import describe_alarms, describe_main_figures, name_list
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.quality import AGAINST_ORIGINAL, QualityChecks
 from tinymlaas.scheduler.rules.race_rules import broken_limits, tag_quantised
 from tinymlaas.settings import from_environment
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.accuracy import measure_archive_accuracy
 from tinymlaas.verify.replay.evaluating import get_accuracy_metric
 

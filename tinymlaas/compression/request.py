@@ -14,7 +14,7 @@ from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compression import Form, Goal
-from tinymlaas.samples.user_files.excerpts import Excerpt
+from tinymlaas.user_files.excerpts import Excerpt
 
 
 @dataclass(frozen=True)

@@ -41,15 +41,15 @@ from tinymlaas.quantise.source_model import (
     is_quantised,
     reject_non_finite_outputs,
 )
-from tinymlaas.samples.readers import LoadResult, ModelTensors
-from tinymlaas.samples.readers.feature_samples import load_as_features
-from tinymlaas.samples.readers.network_inputs import (
+from tinymlaas.samples import LoadResult, ModelTensors
+from tinymlaas.samples.feature_samples import load_as_features
+from tinymlaas.samples.network_inputs import (
     CollectedInputs,
     Run,
     collect_inputs,
     real_values,
 )
-from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 Span = tuple[float, float]
 _MAX_PROBE_SAMPLES = 8
@@ -101,7 +101,7 @@ class SourceModel:
         """Return all samples of `file` in real numbers; a sensor's samples become `features`.
 
         Raises:
-            UsageError: see `samples.readers.load`.
+            UsageError: see `samples.load`.
         """
         boundary = self.model.boundary if self.integer is None else self.integer[1]
         tensors = ModelTensors.of(
@@ -131,7 +131,7 @@ class SourceModel:
         State is computed by `run`, or else by this model.
 
         Raises:
-            UsageError: see `samples.readers.network_inputs.collect_inputs`.
+            UsageError: see `samples.network_inputs.collect_inputs`.
         """
         return collect_inputs(
             _as_excerpt(file),

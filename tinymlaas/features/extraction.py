@@ -1,253 +1,187 @@
-"""Reads feature settings and recordings, and computes features exactly as a module would."""
+"""Computes features in NumPy, both for users' clips and as the reference for a module's C.
+
+A module is the C code that is generated for a model. Its front end turns a signal into features,
+and `feeds` is the network input that takes them. Sensor counts are the sensor's 16-bit integers.
+Raw features are those before scaling and quantisation. A `continuous` front end treats the signals
+of successive calls as one stream.
+"""
 
 from __future__ import annotations
 
-import codecs
 import warnings
-from collections.abc import Mapping, Sequence
-from difflib import get_close_matches
-from os import PathLike
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from collections.abc import Sequence
+from functools import lru_cache
 
-from pydantic import ValidationError
+import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.front_ends.feature_keys import Definition, Features, known_keys
-from tinymlaas.contract.front_ends.features import parse_features
+from tinymlaas.contract.front_ends.feature_keys import Definition
+from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
-from tinymlaas.contract.front_ends.image_keys import ImageFeatures
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.contract.toml_text import NotToml, load_toml
-from tinymlaas.contract.wire import format_error
-from tinymlaas.system.inputs import read_input
+from tinymlaas.features.conversion import for_frames
+from tinymlaas.features.image import ImageExtractor
+from tinymlaas.features.mel import MelPlan
+from tinymlaas.features.micro import MicroPlan
+from tinymlaas.features.motion import MotionPlan, clipping_text
+from tinymlaas.models.arrays import Array
 
-if TYPE_CHECKING:
-    from numpy.typing import ArrayLike
+# A plan holds the tables and constants of one kind of features, and computes them. Its `found` is
+# the `Definition` that it was made from.
+Plan = MelPlan | MicroPlan | MotionPlan
 
-    from tinymlaas.models.arrays import Array
+_SAMPLES_PER_BATCH = 1 << 20
+# A last axis up to this long is more likely the channels of a recording than its time.
+_MAX_CHANNELS = 8
+# Mixing and gain take a signal a little beyond the sensor's range; a wrong unit takes it far.
+# A signal is refused if more than this share of its samples lies beyond this sensor count.
+_MAX_PLAUSIBLE_COUNT = 8 * 32768
+_MAX_IMPLAUSIBLE_SHARE = 0.01
 
-MAX_TOML_BYTES = 1 << 16
+
+@lru_cache(maxsize=8)
+def make_plan(definition: Definition) -> Plan:
+    """Return the tables and constants of a front end."""
+    if definition.kind == "micro":
+        return MicroPlan(definition)
+    return MotionPlan(definition) if definition.kind == "motion" else MelPlan(definition)
 
 
-def read_features(
-    source: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str] | bytes,
-) -> Features | ImageFeatures:
-    """Parse feature-extraction settings from a TOML file, its bytes, or a mapping.
+def history_samples(definition: Definition) -> int:
+    """Return how many samples a streaming feature extractor must keep from the previous call."""
+    # A negative `start` puts the first frame before the call's signal. Pre-emphasis reads one more.
+    return max(bool(definition.preemphasis) - definition.start, 0) if definition.continuous else 0
+
+
+def extract_features(definition: Definition, signal: Array) -> Array:
+    """Compute float32 features [..., frames, width] of a signal [..., samples(, axes)].
 
     Raises:
-        UsageError: the file cannot be read, or a key is wrong; says which.
+        UsageError: the signal has the wrong shape, type or range, or is too short.
     """
-    if isinstance(source, Features | ImageFeatures):
-        return source
-    name = "features"
-    if isinstance(source, str | PathLike):
-        name = Path(source).name
-        source = read_input(Path(source), "features", MAX_TOML_BYTES)
-    try:
-        keys = _parse_toml(source) if isinstance(source, bytes) else source
-        return parse_features(dict(keys) if isinstance(keys, Mapping) else keys)
-    except NotToml as error:
-        raise UsageError(f"{name} is not TOML: {error}") from None
-    except ValidationError as error:
-        raise UsageError(f"{name}: {_describe_unknown_key(error) or format_error(error)}") from None
-
-
-def signal_features(source: Features | Mapping[str, Any] | str | PathLike[str] | bytes) -> Features:
-    """Read feature settings with `read_features`, accepting only audio and motion features.
-
-    Raises:
-        UsageError: see `read_features`; or they are the features of an image.
-    """
-    features = read_features(source)
-    if isinstance(features, ImageFeatures):
+    # The shape after the time axis: motion has the sensor's axes there, and audio has nothing.
+    trailing = (definition.axes,) if definition.kind == "motion" else ()
+    time_axis = signal.ndim - 1 - len(trailing)
+    if time_axis < 0 or signal.shape[time_axis + 1 :] != trailing:
+        expected_shape = f"[..., samples{f', {definition.axes}' * len(trailing)}]"
         raise UsageError(
-            "features: this is for audio and motion; for an image, call tinymlaas.compute_features"
+            f"features: give samples of shape {expected_shape}, not {list(signal.shape)}"
         )
-    return features
-
-
-def _describe_unknown_key(error: ValidationError) -> str | None:
-    """Return a message on the first unknown key, with the nearest known one; None if all are."""
-    for fault in error.errors():
-        if fault["type"] == "extra_forbidden":
-            key = str(fault["loc"][0])[:80]
-            image = error.title == ImageFeatures.__name__
-            near = get_close_matches(
-                key, ImageFeatures.model_fields if image else known_keys(), n=1
-            )
-            page = "docs/reference/front-ends.md"
-            hint = f'did you mean "{near[0]}"?' if near else f"{page} lists the keys"
-            return f"unknown key {key!a}; {hint}"
-    return None
-
-
-def _parse_toml(data: bytes) -> Any:
-    if len(data) > MAX_TOML_BYTES:
-        raise UsageError(
-            f"the features are larger than {MAX_TOML_BYTES:,} bytes, the limit for their TOML file"
-        )
-    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's
-    keys = load_toml(data.decode("utf-16" if wide else "utf-8-sig", "replace"))
-    # The keys may stand at the top of the file, or in a single table [features].
-    return keys["features"] if [*keys] == ["features"] else keys
-
-
-def compute_features(
-    features: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str],
-    signal: ArrayLike | str | PathLike[str],
-    *,
-    columns: Sequence[str | int] | str | None = None,
-) -> Array:
-    """Return the features of clips as a module computes them: float32 [..., frames, width].
-
-    Audio is [..., samples], as int16 or as floats from −1 to 1. Motion is [..., samples, axes], as
-    the sensor's int16 or in real units; a `UserWarning` names the axes that had to be clipped.
-
-    `signal` may also be the path of a WAV file or of a sensor's log, or a DataFrame with a log.
-    These are read as by `run`, whose notes, such as which `columns` were used, become warnings.
-
-    For an image, `signal` has the bytes of frames, or is the path of a PNG or JPEG file, and the
-    result is the model's input. If `features` is the path of a module with a camera, the result is
-    quantised as in that module, byte for byte.
-
-    Raises:
-        UsageError: the features are malformed, or `signal` is not such samples.
-    """
-    import numpy as np
-
-    from tinymlaas.samples.features.extraction import extract_features
-
-    # `feeds` is the model's input tensor, whose quantisation is known only from a module.
-    feeds = None
-    if isinstance(features, str | PathLike) and Path(features).suffix.lower() == ".zip":
-        camera = _read_image_front_end(Path(features))
-        features = camera.features
-        feeds = camera.feeds
-    features = read_features(features)
-    if isinstance(features, ImageFeatures):
-        if columns is not None:
-            raise UsageError("columns do not apply to an image: they select from a sensor's log")
-        return _compute_image_features(features, signal, feeds)
-    definition = features.definition
-    if isinstance(signal, str | PathLike) or is_log(signal, definition):
-        signal, remarks = read_recording(signal, definition, columns)
-        for remark in remarks:
-            warnings.warn(remark, stacklevel=2)
-    elif columns is not None:
-        raise UsageError(
-            "columns are those of a file, and cannot be chosen from an array: give the file's "
-            "path, or index the array"
-        )
-    return extract_features(definition, np.asarray(signal))
-
-
-def _read_image_front_end(module: Path) -> ImageFrontEnd:
-    from tinymlaas.module.archive import read_archive
-    from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
-
-    data = read_input(module, "module", MAX_ARCHIVE_BYTES)
-    front_end = read_archive(data).manifest.front_end
-    if not isinstance(front_end, ImageFrontEnd):
-        raise UsageError(f"{module} takes no camera's frames: give the file of the features")
-    return front_end
-
-
-def _compute_image_features(
-    features: ImageFeatures, signal: ArrayLike | str | PathLike[str], feeds: TensorSpec | None
-) -> Array:
-    import numpy as np
-
-    from tinymlaas.samples.features.image import preprocess
-
-    if isinstance(signal, str | PathLike):
-        from tinymlaas.samples.readers.folders.sample_folders import MAX_PICTURE_BYTES
-        from tinymlaas.samples.readers.formats.picture_files import FrameConverter
-
-        data = read_input(Path(signal), "picture", MAX_PICTURE_BYTES)
-        signal = FrameConverter(features).convert_file(data, str(signal))
-    elif isinstance(signal, bytes):
-        signal = np.frombuffer(signal, np.uint8)
-    return preprocess(features, np.asarray(signal), feeds)
-
-
-def is_log(signal: object, features: Definition) -> bool:
-    """Return whether `signal` is a DataFrame with a sensor's log, which is read by its headings."""
-    from tinymlaas.samples.readers.formats.python_objects import has_headings
-
-    return features.kind == "motion" and has_headings(signal)
-
-
-def read_recording(
-    source: Any,
-    features: Definition,
-    columns: Sequence[str | int] | str | None,
-    max_samples: int | None = None,
-) -> tuple[Array, Sequence[str]]:
-    """Return up to `max_samples` of a WAV file or a sensor's log, and notes for the user.
-
-    `source` is a path, or a DataFrame for which `is_log` holds.
-    The samples are at the rate of the `features`: [samples] for audio, [samples, axes] for motion.
-
-    Raises:
-        UsageError: it cannot be read, or is no recording for these features.
-    """
-    from tinymlaas.contract.requests.options import Options, flag
-    from tinymlaas.samples.readers.formats.python_objects import pack_samples
-    from tinymlaas.samples.readers.formats.wav import is_wav_file, resampled_note
-    from tinymlaas.samples.readers.recordings import read_log
-    from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
-    from tinymlaas.samples.readers.tables.table_text import MAX_TEXT_BYTES
-
-    frame = None if isinstance(source, str | PathLike) else pack_samples(source, "signal")
-    path = Path(frame.name if frame else source)
-    if frame is None and is_wav_file(path):
-        if features.kind == "motion":
-            raise UsageError(f"{path}: features of motion need a log or an array, not a WAV file")
-        samples, rate = _read_wav(path, features.sample_rate, max_samples)
-        if rate != features.sample_rate:
-            return samples, [f"{path}: {resampled_note(rate, features.sample_rate)}"]
-        return samples, []
-    data = (frame and frame.data) or read_input(path, "recording", MAX_TEXT_BYTES)
-    selected_columns = Options(columns=columns).checked(flag)["columns"]
-    readings, remarks = read_log(
-        data, path.name, ColumnSelection(features.axes, features.sample_rate, selected_columns)
+    samples = signal.shape[time_axis]
+    frames = definition.frames(samples)
+    looks_like_channels = (
+        time_axis > 0 and not trailing and samples <= _MAX_CHANNELS and samples < definition.span
     )
-    # Audio has one channel, so its axis is dropped.
-    return readings[:max_samples] if features.kind == "motion" else readings[
-        :max_samples, 0
-    ], remarks
-
-
-def read_wav(
-    path: str | PathLike[str], sample_rate: float | None = None, *, resample: bool = False
-) -> tuple[Array, int]:
-    """Return a WAV file's samples, as float32 from −1 to 1, and their rate. Channels are averaged.
-
-    With `resample`, a file at another rate than `sample_rate` is converted as `tinymlaas run` does.
-
-    Raises:
-        UsageError: it cannot be read; or it has another rate than `sample_rate`, if that is given,
-            and may not be resampled.
-    """
-    if resample and (sample_rate is None or sample_rate % 1):
-        raise UsageError("read_wav: resample=True needs a sample_rate in whole Hz")
-    samples, rate = _read_wav(Path(path), sample_rate if resample else None)
-    if sample_rate is not None and sample_rate != rate and not resample:
+    if (
+        not frames or not samples or looks_like_channels
+    ):  # padding would make a frame of [samples, channels]
         raise UsageError(
-            f"{path}: is recorded at {rate:,} Hz, but the features are for {sample_rate:,g} Hz: "
-            "give resample=True"
+            f"features: {samples:,} samples are too few for a frame (the signal has the shape "
+            f"{list(signal.shape)}, and time is its {'last but one' if trailing else 'last'} axis)"
         )
-    return samples, int(sample_rate or rate)
+    if frames < definition.fewest_frames:
+        raise UsageError(
+            f"features: {samples:,} samples give {frames} frames, and librosa's deltas need "
+            f"delta_window, {definition.delta_window}, frames or more: give a longer clip"
+        )
+    # Compute the clips in batches to bound the memory. Each clip's history is silence.
+    clips = signal.reshape(-1, samples, *trailing)
+    history_length = history_samples(definition)
+    padding = ((0, 0), (history_length, 0), *[(0, 0)] * len(trailing))
+    features = np.empty((len(clips), frames, definition.width), np.float32)
+    plan = make_plan(definition)
+    clips_per_batch = max(_SAMPLES_PER_BATCH // (samples * definition.axes), 1)
+    for first in range(0, len(clips), clips_per_batch):
+        counts = np.pad(
+            _to_sensor_counts(definition, clips[first : first + clips_per_batch]), padding
+        )
+        raw = plan.unscaled(counts, definition.start + history_length, frames)
+        features[first : first + clips_per_batch] = _convert_raw_features(plan, raw, None)
+    if (
+        definition.kind == "motion"
+        and signal.dtype != np.int16
+        and (clipping := clipping_text(definition, signal))
+    ):
+        warnings.warn(f"the signal {clipping}", stacklevel=3)
+    return features.reshape(*signal.shape[:time_axis], frames, definition.width)
 
 
-def _read_wav(
-    path: Path, target_rate: float | None, max_samples: int | None = None
-) -> tuple[Array, int]:
-    """Return a file's samples at `target_rate`, and the rate that it was recorded at."""
-    import numpy as np
+def pad_or_trim(signal: Array, samples: int) -> Array:
+    """Return `signal` [samples, …] cut to that length, or filled with silence at its end."""
+    missing = max(samples - len(signal), 0)
+    return np.pad(signal[:samples], [(0, missing), *[(0, 0)] * (signal.ndim - 1)])
 
-    from tinymlaas.samples.readers.formats.wav import open_wav
 
-    with open_wav(path) as wav:
-        return np.concatenate(list(wav.mono_blocks(target_rate, max_samples))), wav.rate
+def _to_sensor_counts(definition: Definition, signal: Array) -> Array:
+    """Convert a signal to raw sensor counts. Only audio in float arithmetic keeps fractions."""
+    if signal.dtype.kind == "i" and (signal.dtype == np.int16 or definition.kind != "motion"):
+        if signal.min() < -32768 or signal.max() > 32767:
+            raise UsageError("features: integer audio must be 16-bit; or give floats from -1 to 1")
+        return signal.astype(np.int16)
+    if signal.dtype.kind not in ("fiu" if definition.kind == "motion" else "f"):
+        raise UsageError(f"features: give samples as int16 or as floats, not as {signal.dtype}")
+    if not np.isfinite(signal).all():
+        raise UsageError("features: the samples hold NaN or infinity")
+    # A resolution is the real value of one count.
+    counts = signal.astype(np.float64) / np.array(definition.resolutions)
+    if (np.abs(counts) > _MAX_PLAUSIBLE_COUNT).mean() > _MAX_IMPLAUSIBLE_SHARE:
+        farthest = int(np.abs(counts).argmax())
+        step = definition.resolutions[farthest % definition.axes]
+        or_else = ", or else change resolution" if definition.kind == "motion" else ""
+        raise UsageError(
+            f"features: the samples reach {abs(counts.flat[farthest]) * step:,g}, but the sensor's "
+            f"range ends at ±{32768 * step:,g}: if they are raw sensor counts, give them as "
+            f"int16{or_else}"
+        )
+    if definition.arithmetic == "float" and definition.kind != "motion":
+        return np.asarray(counts, np.float32)
+    return np.asarray(np.round(counts).clip(-32768, 32767), np.int16)
+
+
+def _convert_raw_features(plan: Plan, raw: Array, feeds: TensorSpec | None) -> Array:
+    return for_frames(plan.found, tuple(plan.units.tolist()), feeds)(raw)
+
+
+def make_extractor(front_end: AnyFrontEnd) -> Extractor | ImageExtractor:
+    """Return the NumPy equivalent of a module's audio, motion or image preprocessing."""
+    if isinstance(front_end, ImageFrontEnd):
+        return ImageExtractor(front_end)
+    return Extractor(front_end)
+
+
+class Extractor:
+    """The NumPy equivalent of a module's feature extraction, with its state between calls."""
+
+    def __init__(self, front_end: FrontEnd) -> None:
+        """Start the feature extractor in the state that it has after silence."""
+        self._front_end = front_end
+        self._definition = front_end.features.definition
+        self.reset()
+
+    def reset(self) -> None:
+        """Clear the sample history and the noise estimate that earlier calls left."""
+        # The input is [batch, samples] for audio, and [batch, samples, axes] for motion.
+        sample_shape = self._front_end.input.shape[2:]
+        self._before: Array = np.zeros(
+            (1, history_samples(self._definition), *sample_shape), np.int16
+        )
+        # Only TensorFlow Lite Micro's front end (`MicroPlan`) keeps a noise estimate for each band.
+        self._noise = np.zeros((1, self._definition.bands), np.int64)
+
+    def __call__(self, inputs: Sequence[Array]) -> list[Array]:
+        """Compute the network's input features from the raw signal of one call of the module."""
+        front_end = self._front_end
+        plan = make_plan(self._definition)
+        history_length = self._before.shape[1]
+        signal = np.concatenate([self._before, inputs[0]], axis=1)
+        self._before = signal[:, signal.shape[1] - history_length :]
+        start = self._definition.start + history_length
+        if isinstance(plan, MicroPlan) and front_end.continuous:
+            raw = plan.unscaled(signal, start, front_end.frames, self._noise)
+        else:
+            raw = plan.unscaled(signal, start, front_end.frames)
+        values = _convert_raw_features(plan, raw[0], front_end.feeds)
+        values = values.reshape(front_end.frames, 1 + self._definition.deltas, -1)
+        # Put frames, orders of deltas and features in the input's order: the largest stride first.
+        values = values.transpose(np.argsort(front_end.strides)[::-1])
+        return [np.ascontiguousarray(values).reshape(front_end.feeds.shape), *inputs[1:]]

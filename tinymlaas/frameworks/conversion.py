@@ -9,7 +9,7 @@ from typing import Any
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.user_files.excerpts import UserFile
 
 _MAX_COMPARED_BYTES = 64 << 20  # of a file of samples
 

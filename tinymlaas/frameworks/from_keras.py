@@ -32,7 +32,7 @@ from tinymlaas.models.state_pairs import declare_state
 from tinymlaas.models.static_shapes import Shapes, match_shapes
 from tinymlaas.models.user_names import pair_names
 from tinymlaas.quantise.source_model import HDF5_MAGIC, NEAR, ModelInterface
-from tinymlaas.samples.user_files.zip_files import ZipLimits, open_zip
+from tinymlaas.user_files.zip_files import ZipLimits, open_zip
 
 # The files that every ``.keras`` archive holds.
 _MEMBERS = {"metadata.json", "config.json", WEIGHTS}

@@ -19,7 +19,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.static_shapes import Shapes, match_shapes
 from tinymlaas.quantise.source_model import NEAR, ModelInterface
-from tinymlaas.samples.user_files.zip_files import BadZip, ZipLimits, open_zip
+from tinymlaas.user_files.zip_files import BadZip, ZipLimits, open_zip
 
 GRAPH = "saved_model.pb"
 _MEMBER = re.compile(r"saved_model\.pb|variables/variables\.(index|data-\d{5}-of-\d{5})")

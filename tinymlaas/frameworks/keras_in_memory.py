@@ -41,7 +41,7 @@ from tinymlaas.models.export_mark import add_mark
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.quantise.source_model import NEAR, is_quantised
-from tinymlaas.samples.readers import naming
+from tinymlaas.samples import naming
 
 _NAME = "the Keras model"
 _LIBRARIES = ("keras", "tf_keras")

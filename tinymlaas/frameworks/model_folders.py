@@ -9,8 +9,8 @@ from pathlib import Path
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.other_files import EON_EXPORT
-from tinymlaas.samples.user_files.unzipping import FARM_LIMITS
 from tinymlaas.system.inputs import read_input
+from tinymlaas.user_files.unzipping import FARM_LIMITS
 
 MAX_MLMODEL_BYTES = 1 << 20
 # Where an export of Edge Impulse's EON compiler has its generated C++. It holds no model to read.

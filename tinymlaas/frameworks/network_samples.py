@@ -12,10 +12,10 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.frameworks.conversion import SampleFile, UserSamples
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers import LoadResult, ModelTensors, load
-from tinymlaas.samples.readers.feature_samples import load_as_features
-from tinymlaas.samples.readers.formats.python_objects import take_first_sample
-from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.samples import LoadResult, ModelTensors, load
+from tinymlaas.samples.feature_samples import load_as_features
+from tinymlaas.samples.formats.python_objects import take_first_sample
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_USER_SAMPLES = 256
 """At most so many samples of each file are compared."""

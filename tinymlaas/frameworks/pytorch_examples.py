@@ -16,7 +16,7 @@ from tinymlaas.frameworks.pytorch_calls import Arguments, call_module
 from tinymlaas.frameworks.pytorch_state import preserve_state
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
-from tinymlaas.samples.readers import naming
+from tinymlaas.samples import naming
 
 _GIVE_EXAMPLE = "tinymlaas.compile(model, board, example=torch.randn(1, 1, 28, 28))"
 

@@ -19,8 +19,8 @@ from tinymlaas.samples import file_types
 from tinymlaas.system import files
 
 if TYPE_CHECKING:
-    from tinymlaas.samples.readers.folders.index_files import IndexFile
-    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+    from tinymlaas.samples.folders.index_files import IndexFile
+    from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 
 _DATA_SUFFIXES = file_types.ARRAY_SUFFIXES + file_types.list_suffixes(
     file_types.TABLE, file_types.TEXT, file_types.OTHER_TEXT, file_types.WAV
@@ -84,7 +84,7 @@ def to_read_options(options: Options, axes: int | str | None = None) -> ReadOpti
     Raises:
         UsageError: one is malformed.
     """
-    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+    from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 
     checked = options.checked(flag)
     count = None if axes is None else parse(lambda x: parse_count(x, 1 << 16), axes, "--axes")
@@ -106,7 +106,7 @@ def load_index(path: str | PathLike[str] | None) -> IndexFile | None:
     Raises:
         UsageError: it cannot be read, or is too large.
     """
-    from tinymlaas.samples.readers.folders.index_files import MAX_INDEX_BYTES, IndexFile
+    from tinymlaas.samples.folders.index_files import MAX_INDEX_BYTES, IndexFile
     from tinymlaas.system.inputs import read_input
 
     if path is None:
@@ -159,13 +159,13 @@ def inspect_data(
         UsageError: it cannot be read, or could be read in several ways.
     """
     from tinymlaas.inputs.class_files import classes_of
-    from tinymlaas.samples.readers.folders.omissions import refuse_empty_classes
-    from tinymlaas.samples.readers.training_sets.copies import remove_copies
-    from tinymlaas.samples.readers.training_sets.file_listing import HasPictures
-    from tinymlaas.samples.readers.training_sets.given_recordings import name_classes
-    from tinymlaas.samples.readers.training_sets.summary import summarise_recordings
-    from tinymlaas.samples.readers.training_sets.whole_data_set import read_data_set
-    from tinymlaas.samples.readers.training_sets.written_index import write_index
+    from tinymlaas.samples.folders.omissions import refuse_empty_classes
+    from tinymlaas.samples.training_sets.copies import remove_copies
+    from tinymlaas.samples.training_sets.file_listing import HasPictures
+    from tinymlaas.samples.training_sets.given_recordings import name_classes
+    from tinymlaas.samples.training_sets.summary import summarise_recordings
+    from tinymlaas.samples.training_sets.whole_data_set import read_data_set
+    from tinymlaas.samples.training_sets.written_index import write_index
 
     job_options = Options(
         columns=columns,
@@ -205,10 +205,10 @@ def inspect_data(
 
 def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
     """Count the pictures of a data set by split (such as train or test), class and group."""
-    from tinymlaas.samples.readers.folders.sample_folders import PictureFolder
-    from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
-    from tinymlaas.samples.readers.training_sets.file_listing import open_splits
-    from tinymlaas.samples.readers.training_sets.summary import Share, sum_shares
+    from tinymlaas.samples.folders.sample_folders import PictureFolder
+    from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
+    from tinymlaas.samples.training_sets.file_listing import open_splits
+    from tinymlaas.samples.training_sets.summary import Share, sum_shares
 
     notes = list[str]()
     shares = list[Share]()

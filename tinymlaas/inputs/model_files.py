@@ -19,12 +19,12 @@ from tinymlaas.frameworks.model_folders import find_model
 from tinymlaas.frameworks.plain_models import read_plain_model
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.zip_formats import is_zipped_folder
-from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.samples.user_files.unzipping import LOCAL_LIMITS, unzip
 from tinymlaas.system import guardian
 from tinymlaas.system.addresses import find_address
 from tinymlaas.system.broken_imports import report_broken_imports
 from tinymlaas.system.inputs import read_input
+from tinymlaas.user_files.excerpts import UserFile
+from tinymlaas.user_files.unzipping import LOCAL_LIMITS, unzip
 
 _Samples = Callable[[], UserSamples]
 

@@ -11,10 +11,10 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.inputs.class_files import classes_of
 from tinymlaas.inputs.data_set_summary import load_index
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.user_files.excerpts import UserFile
 
 if TYPE_CHECKING:
-    from tinymlaas.samples.readers.formats.iterables import InputShapes
+    from tinymlaas.samples.formats.iterables import InputShapes
 
 DATA = "data"
 
@@ -35,8 +35,8 @@ def read_samples_each_way(
     Raises:
         UsageError: they cannot be read in any way.
     """
-    from tinymlaas.samples.readers.folder_samples import open_job_path
-    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.folder_samples import open_job_path
+    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
 
     pattern = Options(file_pattern=pattern).checked().file_pattern
     # Each packing says whether all samples are taken, and has the class names.
@@ -79,7 +79,7 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
         source = options[name]
         if isinstance(source, str | Path | bytes | UserFile | None):  # which need no NumPy
             continue
-        from tinymlaas.samples.readers.formats.iterables import collect_samples, is_iterable_source
+        from tinymlaas.samples.formats.iterables import collect_samples, is_iterable_source
 
         if id(source) not in collected and is_iterable_source(source):
             collected[id(source)], source_notes = collect_samples(
@@ -97,7 +97,7 @@ def _attach_groups(options: Options) -> Options:
     Raises:
         UsageError: it is not one value per sample, or fits neither, or fits two different sets.
     """
-    from tinymlaas.samples.readers.formats.python_objects import add_groups, count_samples, to_array
+    from tinymlaas.samples.formats.python_objects import add_groups, count_samples, to_array
 
     groups = to_array(options.groups, "groups")
     if not groups.ndim or groups.size != len(groups):
@@ -134,8 +134,8 @@ def open_job_samples(
     Raises:
         UsageError: they cannot be read.
     """
-    from tinymlaas.samples.readers.folder_samples import CALIBRATION_SAMPLES, open_job_path
-    from tinymlaas.samples.readers.formats.python_objects import pack_samples
+    from tinymlaas.samples.folder_samples import CALIBRATION_SAMPLES, open_job_path
+    from tinymlaas.samples.formats.python_objects import pack_samples
 
     if isinstance(source, str | Path):
         class_source = options.classes

@@ -20,8 +20,8 @@ def find_headings(options: Options) -> tuple[str, ...]:
 
 
 def _read_headings(samples: object) -> tuple[str, ...]:
-    from tinymlaas.samples.readers.formats.python_objects import list_headings
-    from tinymlaas.samples.readers.tables.table_headings import (
+    from tinymlaas.samples.formats.python_objects import list_headings
+    from tinymlaas.samples.tables.table_headings import (
         HEAD_BYTES,
         may_be_table,
         read_headings,

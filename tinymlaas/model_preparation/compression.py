@@ -31,7 +31,7 @@ from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.state_pairs import may_declare_state
-from tinymlaas.samples.readers.folder_samples import open_samples
+from tinymlaas.samples.folder_samples import open_samples
 from tinymlaas.settings.sandbox import configure_sandbox
 
 _FORMATS = {".tflite": ModelFormat.TFLITE, ".onnx": ModelFormat.ONNX}
@@ -81,7 +81,7 @@ def make_compression_request(
     cycles = _to_cycles(options["max_time"], board)
     features = None
     if options.features is not None:
-        from tinymlaas.features.extraction import read_features
+        from tinymlaas.inputs.feature_files import read_features
 
         features = read_features(options.features)
     content = read_model(model, DEFAULT_LIMITS.file_bytes)

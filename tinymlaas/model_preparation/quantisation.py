@@ -19,11 +19,11 @@ from tinymlaas.inputs.model_files import read_model
 from tinymlaas.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.outputs.delivery import write_model
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
+from tinymlaas.user_files.excerpts import UserFile
 
 _SILENT = Silent()
 SUFFIX = {Activations.INT8: "int8", Activations.INT16X8: "int16x8"}
@@ -55,7 +55,7 @@ def quantise_file(
         Rejection: the model is not accepted or has no integer form.
         Failure: a step of ours broke.
     """
-    from tinymlaas.features.extraction import read_features
+    from tinymlaas.inputs.feature_files import read_features
     from tinymlaas.workers.build.models.quantised_model import (
         QuantisationRequest,
         quantise_with_cache,

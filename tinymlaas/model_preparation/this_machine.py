@@ -17,12 +17,12 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.fitting import CandidateEstimate
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.registry import (
     CompilerRegistry,

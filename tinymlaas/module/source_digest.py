@@ -20,7 +20,8 @@ BUILDING = tuple(
     for name in (
         *("compiler", "contract", "models", "module", "sandbox", "toolchain", "verify"),
         *("system.tool_paths", "system.tool_versions", "system.tools", "system.zig"),
-        *("frameworks", "samples", "workers.build", "workers.compilers"),
+        *("features", "frameworks", "samples", "user_files"),
+        *("workers.build", "workers.compilers"),
         *("targets.core_record", "targets.cores", "targets.instructions", "targets.machines"),
         *("targets.counters", "targets.msp430_multiplier", "targets.xtensa"),
         *("targets.address_ranges", "targets.linker_map"),

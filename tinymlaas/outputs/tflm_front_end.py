@@ -19,7 +19,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
-from tinymlaas.features.extraction import read_features
+from tinymlaas.inputs.feature_files import read_features
 
 FeatureSource = Features | Mapping[str, Any] | str | PathLike[str]
 

@@ -19,15 +19,15 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.deviation import Outputs
 from tinymlaas.quantise.glitches import find_outlier_samples
 from tinymlaas.quantise.playback import Playback
-from tinymlaas.samples.readers import LoadResult, ModelTensors, Samples
-from tinymlaas.samples.readers.feature_samples import load_as_features
-from tinymlaas.samples.readers.formats.file_formats import open_arrays
-from tinymlaas.samples.readers.formats.subsampling import stratified_rows
-from tinymlaas.samples.readers.groups import take_groups
-from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
-from tinymlaas.samples.readers.naming import has_array
-from tinymlaas.samples.readers.network_inputs import Run
-from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.samples import LoadResult, ModelTensors, Samples
+from tinymlaas.samples.feature_samples import load_as_features
+from tinymlaas.samples.formats.file_formats import open_arrays
+from tinymlaas.samples.formats.subsampling import stratified_rows
+from tinymlaas.samples.groups import take_groups
+from tinymlaas.samples.loading import MAX_OUT_BYTES
+from tinymlaas.samples.naming import has_array
+from tinymlaas.samples.network_inputs import Run
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 1000
 """More samples hardly change the ranges, but each one costs two inferences."""
@@ -114,7 +114,7 @@ def load_calibration(
     With `features` they may be a sensor's samples, and for a `stream` a recording.
 
     Raises:
-        UsageError: see `samples.readers.load`.
+        UsageError: see `samples.load`.
     """
     opened = ExcerptReader(Excerpt.whole(file)) if isinstance(file, bytes) else file
     tensors = ModelTensors.of(inputs, outputs, classes, sensor=sensor, columns=columns)

@@ -36,12 +36,12 @@ from tinymlaas.models.quantising import quantised, to_real_values
 from tinymlaas.quantise.deviation import run_each
 from tinymlaas.quantise.playback import Playback
 from tinymlaas.quantise.source_model import FloatModel, ModelInterface
-from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.feature_samples import load_as_features
-from tinymlaas.samples.readers.groups import take_groups
-from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
-from tinymlaas.samples.readers.network_inputs import Run
-from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.samples import ModelTensors, Samples
+from tinymlaas.samples.feature_samples import load_as_features
+from tinymlaas.samples.groups import take_groups
+from tinymlaas.samples.loading import MAX_OUT_BYTES
+from tinymlaas.samples.network_inputs import Run
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 100_000
 """With so many, the interval of an accuracy is narrower than a third of a point."""
@@ -206,7 +206,7 @@ def load_data(
     """Read the evaluation samples of ``--data``, labelled or not, up to the limit on their number.
 
     Raises:
-        UsageError: see `samples.readers.load`.
+        UsageError: see `samples.load`.
     """
     size = max(sum(spec.nbytes for spec in boundary.inputs), 1)
     max_samples = max(min(MAX_SAMPLES, MAX_OUT_BYTES // size), 1)

@@ -28,10 +28,10 @@ from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.deviation import Outputs
 from tinymlaas.quantise.source_model import RunWithVariables
-from tinymlaas.samples.readers import Samples
-from tinymlaas.samples.readers.groups import take_groups
-from tinymlaas.samples.readers.network_inputs import Run, compute_hops, play_hops, read_calls
-from tinymlaas.samples.user_files.excerpts import Excerpt
+from tinymlaas.samples import Samples
+from tinymlaas.samples.groups import take_groups
+from tinymlaas.samples.network_inputs import Run, compute_hops, play_hops, read_calls
+from tinymlaas.user_files.excerpts import Excerpt
 
 MIN_CALLS = 2_000
 """So many calls of a recording are played, however slow the model is."""

@@ -26,11 +26,11 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import MODEL_PATH, TRAINED_MODEL_PATH
 from tinymlaas.module.record import has_record, read_record
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.port import ObjectNotFound
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.models.quantised_model import SECONDS
 from tinymlaas.workers.tasks.execution import execute_task

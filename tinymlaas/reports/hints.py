@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.job.job_status import JobStatus
     from tinymlaas.contract.models.model import ModelSummary
     from tinymlaas.contract.results.report import CandidateReport, CompileResult
-    from tinymlaas.samples.user_files.excerpts import UserFile
+    from tinymlaas.user_files.excerpts import UserFile
 
 _TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
 _FLOAT32_BYTES = 4  # a float32 tensor takes four times the bytes of an int8 tensor

@@ -22,26 +22,26 @@ from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.truth import join_truths
 from tinymlaas.models.arrays import Array
 from tinymlaas.running.folder_batches import load_class_labels, split_pictures, split_sounds
-from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.folder_samples import (
+from tinymlaas.samples import ModelTensors, Samples
+from tinymlaas.samples.folder_samples import (
     AT_ONCE,
     open_samples,
     open_sound,
     pack_folder,
 )
-from tinymlaas.samples.readers.folders.index_files import IndexFile
-from tinymlaas.samples.readers.folders.sample_folders import (
+from tinymlaas.samples.folders.index_files import IndexFile
+from tinymlaas.samples.folders.sample_folders import (
     ArrayFolder,
     Folder,
     FolderChoice,
     LogFolder,
     PictureFolder,
 )
-from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
-from tinymlaas.samples.readers.groups import number_groups
-from tinymlaas.samples.readers.recordings import Recording
-from tinymlaas.samples.readers.training_sets.file_listing import open_folder
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
+from tinymlaas.samples.groups import number_groups
+from tinymlaas.samples.recordings import Recording
+from tinymlaas.samples.training_sets.file_listing import open_folder
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import merge_runs
 from tinymlaas.verify.replay.evaluating import may_be_autoencoder
 from tinymlaas.verify.replay.long_runs import Call, PieceRunner

@@ -11,18 +11,18 @@ import numpy as np
 
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.contract.text import path_text
-from tinymlaas.samples.readers import LoadResult, ModelTensors, encode_npz, load
-from tinymlaas.samples.readers.folder_samples import AT_ONCE
-from tinymlaas.samples.readers.folders.sample_folders import (
+from tinymlaas.samples import LoadResult, ModelTensors, encode_npz, load
+from tinymlaas.samples.folder_samples import AT_ONCE
+from tinymlaas.samples.folders.sample_folders import (
     MAX_PICTURE_BYTES,
     Folder,
     PictureFolder,
     WavEntry,
 )
-from tinymlaas.samples.readers.formats.clips import RATE, CutSettings, check_one_rate
-from tinymlaas.samples.readers.formats.wav import check_channels
-from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, OMISSIONS
-from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.samples.formats.clips import RATE, CutSettings, check_one_rate
+from tinymlaas.samples.formats.wav import check_channels
+from tinymlaas.samples.naming import ANONYMOUS, LABELS, OMISSIONS
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 _SAMPLE_BYTES_AT_ONCE = 2 * AT_ONCE
 _MARGIN = 100  # samples after a clip, for the resampler and to see that the recording is longer

@@ -41,15 +41,15 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.running.detect.measurement import DetectorRequest, measure_events
-from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.folder_samples import open_samples
-from tinymlaas.samples.readers.folders.data_sets import find_splits, is_for_testing
-from tinymlaas.samples.readers.formats.clips import CutSettings
-from tinymlaas.samples.readers.formats.python_objects import pack_samples
-from tinymlaas.samples.readers.network_inputs import real_values
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples import ModelTensors, Samples
+from tinymlaas.samples.folder_samples import open_samples
+from tinymlaas.samples.folders.data_sets import find_splits, is_for_testing
+from tinymlaas.samples.formats.clips import CutSettings
+from tinymlaas.samples.formats.python_objects import pack_samples
+from tinymlaas.samples.network_inputs import real_values
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs
 from tinymlaas.verify.replay.other_weights import with_image

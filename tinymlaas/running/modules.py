@@ -44,11 +44,11 @@ from tinymlaas.outputs.delivery import check_directory, choose_output, write_fil
 from tinymlaas.running.batches import BatchRunner, RunOutcome
 from tinymlaas.running.magnitudes import MagnitudeMeter
 from tinymlaas.running.profiles import board_of
-from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.formats.python_objects import list_lost_headings, pack_samples
-from tinymlaas.samples.readers.labels.class_labels import class_warning, predictions
-from tinymlaas.samples.readers.labels.foreign_labels import UNJUDGED
-from tinymlaas.samples.readers.tables.logs import describe_use_by_position
+from tinymlaas.samples import ModelTensors
+from tinymlaas.samples.formats.python_objects import list_lost_headings, pack_samples
+from tinymlaas.samples.labels.class_labels import class_warning, predictions
+from tinymlaas.samples.labels.foreign_labels import UNJUDGED
+from tinymlaas.samples.tables.logs import describe_use_by_position
 from tinymlaas.settings import KEYRING_VARIABLE, Settings, from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, is_disabled
 from tinymlaas.signing import key_folder, known_farms

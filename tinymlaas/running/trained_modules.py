@@ -14,13 +14,13 @@ import numpy as np
 
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.formats import python_objects as objects
-from tinymlaas.samples.readers.training_sets.given_recordings import (
+from tinymlaas.samples.formats import python_objects as objects
+from tinymlaas.samples.training_sets.given_recordings import (
     is_list_of_recordings,
     read_recordings,
     to_steps,
 )
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 
 # A module with a single score answers with its second class from this score on.
 _DETECTOR_THRESHOLD = 0.5

@@ -14,9 +14,9 @@ from itertools import compress
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.text import name_list
-from tinymlaas.samples.readers.training_sets.near_copies import find_copy_families
-from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import class_of
+from tinymlaas.samples.training_sets.near_copies import find_copy_families
+from tinymlaas.samples.training_sets.recording_reader import Recording
+from tinymlaas.samples.training_sets.whole_data_set import class_of
 
 _MAJORITY_SHARE = 0.6  # of a class's takes; a test cannot keep so many together
 

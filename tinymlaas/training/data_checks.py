@@ -25,9 +25,9 @@ from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.runs import count_overlapping_windows, find_correlated_runs
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.training_sets.copies import MIN_DISTINCT_SHARE, list_copied_test_rows
-from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import (
+from tinymlaas.samples.training_sets.copies import MIN_DISTINCT_SHARE, list_copied_test_rows
+from tinymlaas.samples.training_sets.recording_reader import Recording
+from tinymlaas.samples.training_sets.whole_data_set import (
     MIN_READINGS,
     UNLABELLED,
     DataSet,

@@ -11,8 +11,8 @@ from itertools import compress
 
 import numpy as np
 
-from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, class_of
+from tinymlaas.samples.training_sets.recording_reader import Recording
+from tinymlaas.samples.training_sets.whole_data_set import DataSet, class_of
 from tinymlaas.training.copy_families import mark_near_copies
 from tinymlaas.training.data_checks import count_dependent_windows
 

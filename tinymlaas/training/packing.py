@@ -19,8 +19,8 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
+from tinymlaas.samples.training_sets.recording_reader import Recording
+from tinymlaas.samples.training_sets.whole_data_set import DataSet
 
 _MAGIC = b"tinymlaas recordings 1\n"
 _LAST_LINES = {

@@ -60,7 +60,6 @@ from tinymlaas.module.materials import make_bill_of_materials
 from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.record import encode_record
 from tinymlaas.module.sbom import SBOM_PATH
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
@@ -71,6 +70,7 @@ from tinymlaas.toolchain.cross_compilers import (
     why_toolchain_declines,
 )
 from tinymlaas.toolchain.static_library import Library, build_library
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.run import run_module

@@ -18,11 +18,11 @@ from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.results.defects import mark_defect
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.figures import footprint_fields, report_module
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing.keys import SignerUnavailable
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectUnusable
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery.signing import ensure_signed
 from tinymlaas.workers.build.slow_layer_note import slow_layer_notes

@@ -43,9 +43,9 @@ from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationOutcome
 from tinymlaas.contract.tensors import DType
 from tinymlaas.frameworks import libraries
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import plan_build
 from tinymlaas.workers.build.delivery.signing import ensure_signed

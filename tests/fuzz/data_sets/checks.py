@@ -16,11 +16,11 @@ from tests.fuzz.data_sets.layouts import Case, write_files
 from tinymlaas.contract.codes import code_of
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
-from tinymlaas.samples.readers.folders.index_files import IndexFile
-from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions, Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, has_named_groups
-from tinymlaas.samples.readers.training_sets.written_index import write_index
+from tinymlaas.samples.folders.index_files import IndexFile
+from tinymlaas.samples.training_sets.given_recordings import read_for_training
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions, Recording
+from tinymlaas.samples.training_sets.whole_data_set import DataSet, has_named_groups
+from tinymlaas.samples.training_sets.written_index import write_index
 from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.request import TrainingRequest

@@ -17,12 +17,12 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.running.detect.log_takes import read_takes
 from tinymlaas.running.detect.sources import find_recordings
-from tinymlaas.samples.readers import ModelTensors, load
-from tinymlaas.samples.readers.folder_samples import open_samples
-from tinymlaas.samples.readers.formats.clips import CutSettings
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, read_data_set
-from tinymlaas.samples.user_files.excerpts import ExcerptReader
+from tinymlaas.samples import ModelTensors, load
+from tinymlaas.samples.folder_samples import open_samples
+from tinymlaas.samples.formats.clips import CutSettings
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.training_sets.whole_data_set import DataSet, read_data_set
+from tinymlaas.user_files.excerpts import ExcerptReader
 
 WINDOW = 32
 Takes = Counter[tuple[str, object]]

@@ -17,8 +17,8 @@ from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.module.compression import Goal
 from tinymlaas.model_preparation import compression, quantisation
-from tinymlaas.samples.user_files.excerpts import Excerpt
 from tinymlaas.targets import catalog
+from tinymlaas.user_files.excerpts import Excerpt
 from tinymlaas.workers.build.models import quantised_model
 
 BOARD = catalog.get("nucleo-l4r5zi")

@@ -18,7 +18,7 @@ from tests.support.accuracy.quantised_tasks import DAMAGED, HEALTHY, quantise_an
 from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.model_preparation.quantisation import check_quality_limits
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest
 
 WARNINGS = (Code.POSSIBLE_LOSS, Code.TOO_FEW_SAMPLES)

@@ -10,7 +10,7 @@ from scipy.io import wavfile
 
 from tests.support.cli.nearest_class_model import nearest_class
 from tests.support.cli.runner import Cli
-from tests.support.samples.readers.data_set_layouts import (
+from tests.support.samples.data_set_layouts import (
     CLASSES,
     STEPS,
     by_path,

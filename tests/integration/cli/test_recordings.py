@@ -13,7 +13,7 @@ from tests.support.compiler.onnx_networks import Net
 from tests.support.detection import FEATURES, sound, tone_model, write_wav
 from tinymlaas.contract.progress import Progress
 from tinymlaas.running import batches, folder_batches, modules
-from tinymlaas.samples.readers import folder_samples
+from tinymlaas.samples import folder_samples
 from tinymlaas.verify.replay import recordings
 
 HOP = 320

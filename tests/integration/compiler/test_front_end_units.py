@@ -10,7 +10,7 @@ import pytest
 from tests.support.compiler.signal_front_ends import computed, end_of
 from tests.support.optional import optional
 from tinymlaas.contract.front_ends.features import FrontEnd
-from tinymlaas.samples.features.extraction import Extractor
+from tinymlaas.features.extraction import Extractor
 from tinymlaas.targets import xtensa
 from tinymlaas.verify.reference.front_ends import make_signals
 

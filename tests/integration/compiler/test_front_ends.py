@@ -1,6 +1,6 @@
 """The C of front ends gives the bits of `compute_features`, on real and simulated cores.
 
-`tests/unit/samples/features/` holds these against the libraries that define the features.
+`tests/unit/features/` holds these against the libraries that define the features.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from tests.support.compiler.signal_front_ends import (
 )
 from tests.support.feature_libraries import CASES
 from tinymlaas.contract.front_ends.features import FrontEnd
-from tinymlaas.samples.features.extraction import Extractor
+from tinymlaas.features.extraction import Extractor
 from tinymlaas.verify.reference.front_ends import make_signals
 
 

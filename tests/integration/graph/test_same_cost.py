@@ -13,7 +13,7 @@ import pytest
 
 from tests.support.compiler.onnx_networks import Net, quantised, samples
 from tests.support.compiler.operators.simulate import NAME, compile_for
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.compiler.integer_io import with_integer_io
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.graph.from_onnx.reading import OnnxModel

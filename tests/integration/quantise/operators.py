@@ -12,7 +12,7 @@ from typing import Any
 import numpy as np
 
 from tests.support.quantisation_errors import signal_to_noise_db
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.frameworks import libraries

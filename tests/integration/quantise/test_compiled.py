@@ -6,7 +6,7 @@ import pytest
 from tests.integration.quantise.onnx_chains import chain, normal, step
 from tests.support.compiler.operators.running import UNOPTIMISED, compiled
 from tests.support.quantise.models import onnx_model
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.compiler.supported import tflite_operators
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelFormat

@@ -16,8 +16,8 @@ from tests.support.optional import needs
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.evaluate.limits import check_default_limits
-from tinymlaas.samples.readers import encode_npz
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples import encode_npz
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 needs("tflite_micro", "tflm")

@@ -8,7 +8,7 @@ import pytest
 from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tests.support.compiler.stream import running as streams
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.evaluation import Criteria

@@ -12,7 +12,7 @@ from ai_edge_litert.interpreter import Interpreter
 import tinymlaas
 from tests.integration.quantise import fragile_models as fragile
 from tests.integration.quantise.onnx_chains import step
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelFormat

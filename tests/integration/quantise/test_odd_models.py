@@ -8,7 +8,7 @@ from tests.support.compiler.operators.options import FullyConnectedOptions
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import needs
 from tests.support.quantise.models import onnx_model, quantised
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.tensors import DType
 

@@ -7,7 +7,7 @@ import pytest
 
 from tests.integration.quantise.onnx_chains import chain, normal, step
 from tests.support.quantise.models import onnx_model
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.tflite.model import read_tflite

@@ -8,7 +8,7 @@ import pytest
 from tests.support.optional import needs
 from tests.support.project.project import DIGITS, ROOT
 from tests.support.quantise.models import quantised, rgb_model, train
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.model import ModelFormat

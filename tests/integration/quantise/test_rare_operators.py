@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.workers.compilers.tvm.node_cases import collect
 from tests.support.quantisation_errors import signal_to_noise_db
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise

@@ -17,7 +17,7 @@ from tests.support.compiler.operators.running import (
     compiled,
 )
 from tests.support.quantise.models import onnx_model
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.pipeline import assemble, to_program, unroll_while_loops
 from tinymlaas.compiler.switches import parse

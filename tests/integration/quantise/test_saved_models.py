@@ -11,7 +11,7 @@ from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tests.support.optional import needs
 from tests.support.quantise.models import quantised, with_tensorflow
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.frameworks.saved_models import pack
 from tinymlaas.graph import from_tflite

@@ -16,8 +16,8 @@ from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.evaluate.limits import check_default_limits
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.quantise import evaluator, playback
-from tinymlaas.samples.readers import Samples
-from tinymlaas.samples.user_files.excerpts import Excerpt
+from tinymlaas.samples import Samples
+from tinymlaas.user_files.excerpts import Excerpt
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 UNITS = 16

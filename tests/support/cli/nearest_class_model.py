@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 from onnx import TensorProto, helper, numpy_helper
 
-from tests.support.samples.readers.data_set_layouts import STEPS
+from tests.support.samples.data_set_layouts import STEPS
 
 
 def nearest_class(axes: int = 3) -> bytes:

@@ -7,7 +7,7 @@ from itertools import cycle, product
 import numpy as np
 
 import tinymlaas
-from tests.support.samples.features.descriptions import FORMATS
+from tests.support.features.descriptions import FORMATS
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_front_end
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 

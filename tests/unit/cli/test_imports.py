@@ -64,7 +64,7 @@ def test_compiling_loads_nothing_that_only_some_jobs_need() -> None:
 
 def test_a_build_without_samples_loads_no_reader_of_them() -> None:
     found = loaded("import tinymlaas.workers.build.build_stages")
-    assert "tinymlaas.samples.readers" not in found
+    assert "tinymlaas.samples" not in found
 
 
 def test_the_sandbox_compiles_a_tflite_model_without_onnx() -> None:

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.samples.user_files.archives import zip_files
+from tests.support.user_files.archives import zip_files
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.frameworks import dispatch
 from tinymlaas.frameworks.model_folders import find_model

@@ -7,7 +7,7 @@ import numpy as np
 
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.user_files.excerpts import UserFile
 
 
 def keras_file() -> UserFile:

@@ -14,7 +14,7 @@ from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.evaluate.sample_verdict import SampleVerdict
 from tinymlaas.inputs.data_set_summary import to_read_options
-from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
+from tinymlaas.samples.training_sets.given_recordings import read_for_training
 from tinymlaas.training.fingerprints import encode_fingerprints
 
 

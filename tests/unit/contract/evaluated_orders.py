@@ -9,8 +9,8 @@ from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskSent
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.work_items import WorkItem, make_quantise_task
+from tinymlaas.user_files.excerpts import UserFile
 
 SAMPLES = UserFile.of(b"samples", "samples.npz")
 

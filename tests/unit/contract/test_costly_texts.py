@@ -24,7 +24,7 @@ from tinymlaas.contract.job.client_messages import CompileRequested
 from tinymlaas.contract.models.classes import MAX_CLASS_TEXT_CHARS, MAX_CLASSES, read_classes
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS, NotToml, load_toml
 from tinymlaas.devices.management.fleet_devices import Devices
-from tinymlaas.features.extraction import MAX_TOML_BYTES, read_features
+from tinymlaas.inputs.feature_files import MAX_TOML_BYTES, read_features
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 

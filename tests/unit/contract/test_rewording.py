@@ -143,7 +143,7 @@ READS_TEXT = re.compile(
 NO_WORDING = {
     "tinymlaas/client/compilation.py",  # puts the user's file name in place of the farm's
     "tinymlaas/checks/gate/checking.py",  # takes a scratch folder out of paths
-    "tinymlaas/samples/readers/folders/data_sets.py",  # groups notes without their file's name
+    "tinymlaas/samples/folders/data_sets.py",  # groups notes without their file's name
     "tinymlaas/graph/from_onnx/decompositions/table.py",  # takes the operator's name off
     "tinymlaas/sandbox/zygotes.py",  # reads what bubblewrap prints
     "tinymlaas/verify/simulators/simavr.py",  # reads what the test firmware prints

@@ -29,7 +29,7 @@ from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.quantising import quantised as to_steps
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.models.reference import open_reference
-from tinymlaas.samples.readers import encode_npz
+from tinymlaas.samples import encode_npz
 from tinymlaas.workers.build.inspection.sum_overflows import inspect_with_sums
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 

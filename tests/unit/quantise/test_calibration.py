@@ -3,7 +3,7 @@ import pickle
 import numpy as np
 import pytest
 
-from tests.support.samples.readers.files import npz
+from tests.support.samples.files import npz
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration

@@ -11,10 +11,10 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
 from tinymlaas.quantise.glitches import find_outlier_samples
 from tinymlaas.quantise.precheck import SampleCheckResult
-from tinymlaas.samples.readers import encode_npz, prefetch_sampled_rows
-from tinymlaas.samples.readers.formats import file_formats
-from tinymlaas.samples.readers.formats.subsampling import stratified_rows
-from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile, try_read
+from tinymlaas.samples import encode_npz, prefetch_sampled_rows
+from tinymlaas.samples.formats import file_formats
+from tinymlaas.samples.formats.subsampling import stratified_rows
+from tinymlaas.user_files.excerpts import ExcerptReader, UserFile, try_read
 
 
 def spec(*shape):

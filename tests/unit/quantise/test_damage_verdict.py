@@ -12,7 +12,7 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.evaluator import Evaluator
 from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model
 from tinymlaas.quantise.source_model import ModelInterface
-from tinymlaas.samples.readers import Samples
+from tinymlaas.samples import Samples
 
 INPUT = TensorSpec(name="x", shape=(1, 4), dtype=DType.FLOAT32)
 OUTPUT = TensorSpec(name="y", shape=(1, 3), dtype=DType.FLOAT32)

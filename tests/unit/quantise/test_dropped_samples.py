@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tinymlaas.quantise.calibration import CalibrationSet
-from tinymlaas.samples.readers import Samples
+from tinymlaas.samples import Samples
 
 
 @pytest.mark.parametrize("glitch", [1e4, -1e4])

@@ -24,7 +24,7 @@ from tinymlaas.models.summary import inspect
 from tinymlaas.quantise.fitted_weights import FittedWeights
 from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
-from tinymlaas.samples.readers import encode_npz
+from tinymlaas.samples import encode_npz
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 from tinymlaas.workers.compilers.native.compile_model import build, encode_model
 

@@ -23,7 +23,7 @@ from tinymlaas.models.int8_weights import change_matrices, round_rows
 from tinymlaas.models.reference import open_reference
 from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
-from tinymlaas.samples.readers import encode_npz
+from tinymlaas.samples import encode_npz
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 

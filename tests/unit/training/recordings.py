@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import number_classes_and_groups
+from tinymlaas.samples.training_sets.recording_reader import Recording
+from tinymlaas.samples.training_sets.whole_data_set import number_classes_and_groups
 from tinymlaas.targets import catalog
 from tinymlaas.training.request import TrainingRequest
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.unit.training.recordings import make_recording, make_request, make_windows
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.readers.training_sets.whole_data_set import class_of
+from tinymlaas.samples.training_sets.whole_data_set import class_of
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
 from tinymlaas.training.windows import (
     WindowPool,

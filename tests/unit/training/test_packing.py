@@ -13,11 +13,11 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.running.trained_modules import predict_recordings
-from tinymlaas.samples.readers.formats.python_objects import encode_npz
-from tinymlaas.samples.readers.loading import load_samples
-from tinymlaas.samples.readers.training_sets.given_recordings import name_classes, read_recordings
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
-from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
+from tinymlaas.samples.formats.python_objects import encode_npz
+from tinymlaas.samples.loading import load_samples
+from tinymlaas.samples.training_sets.given_recordings import name_classes, read_recordings
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.training_sets.whole_data_set import DataSet
 from tinymlaas.training.model_files import INPUT
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
 

@@ -11,8 +11,8 @@ import tinymlaas
 from tests.unit.training.recordings import make_recording, make_request, make_tone, write_table
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.reports.training import list_sketch_lines
-from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.training_sets.given_recordings import read_recordings
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.previews import make_preview
 from tinymlaas.training.request import Design
 from tinymlaas.training.search import train_model

@@ -20,7 +20,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.user_files.excerpts import UserFile
 
 ORDER: Any = SimpleNamespace(race=SimpleNamespace(limits=Limits(flash_bytes=1000)))
 

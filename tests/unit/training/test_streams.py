@@ -16,7 +16,7 @@ from tests.unit.training.recordings import (
 )
 from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector
-from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.training_sets.recording_reader import Recording
 from tinymlaas.training.request import Design
 from tinymlaas.training.streams.examples import label_windows
 from tinymlaas.training.streams.judging import DetectorPlayback, score_stream

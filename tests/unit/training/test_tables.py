@@ -9,8 +9,8 @@ from sklearn.metrics import mean_absolute_error, r2_score
 from tests.unit.training.trained_files import run_file
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.training_sets.given_recordings import read_recordings
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.packing import pack_data_set, unpack_data_set

@@ -12,8 +12,8 @@ import pytest
 from tests.unit.training.recordings import make_recording, make_request
 from tinymlaas.contract.requests.option_parsers import parse_columns
 from tinymlaas.contract.requests.options import OPTIONS
-from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.training_sets.given_recordings import read_recordings
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
 

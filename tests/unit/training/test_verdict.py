@@ -14,12 +14,12 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Interval
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.reports.training import hide_detail_lines, list_training_facts
-from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
-from tinymlaas.samples.readers.tables.parsing import read_table
-from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings
-from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
-from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.samples.tables.parsed_table import ColumnSelection
+from tinymlaas.samples.tables.parsing import read_table
+from tinymlaas.samples.training_sets.given_recordings import read_recordings
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.verdict import add_verdict
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 LOW = Interval(value=0.7, low=0.6, high=0.8)
 HIGH = Interval(value=0.95, low=0.9, high=1)

@@ -11,19 +11,19 @@ from scipy.signal import lfilter
 from tests.unit.training.recordings import make_recording, make_request
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.samples.readers import naming
-from tinymlaas.samples.readers.formats.clips import CutSettings
-from tinymlaas.samples.readers.formats.file_formats import InMemoryArrays
-from tinymlaas.samples.readers.loading import load
-from tinymlaas.samples.readers.log_samples import read_log_files
-from tinymlaas.samples.readers.model_tensors import ModelTensors
-from tinymlaas.samples.readers.training_sets import packed_logs
-from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.samples import naming
+from tinymlaas.samples.formats.clips import CutSettings
+from tinymlaas.samples.formats.file_formats import InMemoryArrays
+from tinymlaas.samples.loading import load
+from tinymlaas.samples.log_samples import read_log_files
+from tinymlaas.samples.model_tensors import ModelTensors
+from tinymlaas.samples.training_sets import packed_logs
 from tinymlaas.training import search
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.request import Design
 from tinymlaas.training.whole_takes import are_events, surround_with_rest
 from tinymlaas.training.windows import choose_padding, propose_lengths
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 
 def make_takes(name, length, strokes=(), memory=0.0):

@@ -9,11 +9,11 @@ import pytest
 from sklearn import metrics
 
 from tests.support.module.modules import manifest
-from tests.support.samples.readers.files import int8, spec
+from tests.support.samples.files import int8, spec
 from tinymlaas.contract.models.evaluation import Evaluation, Meaning
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.quantising import quantised, to_real_values
-from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples import ModelTensors, Samples
 from tinymlaas.verify.replay.evaluating import evaluate_outputs, get_accuracy_metric
 
 

@@ -14,7 +14,7 @@ from tests.support.models.builders import onnx_model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.coverage import Coverage, SampleCheck, UnseenClass
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.reference import budget, jobs
 from tinymlaas.verify.reference.decisions import find_decision_output, find_unseen_classes
 from tinymlaas.verify.reference.runners import ModelFiles

@@ -25,12 +25,12 @@ from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.makers import Maker, list_build_components, version_in_sbom
 from tinymlaas.module.record import has_record, read_record
 from tinymlaas.outputs.delivery import check_directory, write_file, write_module
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+from tinymlaas.user_files.excerpts import UserFile
 
 _READER_THREADS = 8
 _MAX_FILE_BYTES = 1 << 40
@@ -215,7 +215,7 @@ def _list_digests_of(
     from tinymlaas.frameworks.model_folders import find_model
     from tinymlaas.frameworks.plain_models import read_plain_model
     from tinymlaas.inputs.sample_files import read_samples_each_way
-    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
 
     digests = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
     if path.is_dir():
@@ -239,8 +239,8 @@ def _list_training_digests(
     Also return the reason if they cannot be read with the `index`.
     """
     from tinymlaas.contract.job.training import Training
-    from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
-    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+    from tinymlaas.samples.training_sets.given_recordings import read_for_training
+    from tinymlaas.samples.training_sets.recording_reader import ReadOptions
     from tinymlaas.training.packing import pack_data_set
 
     def digest_reading(options: ReadOptions) -> str:
@@ -270,7 +270,7 @@ def keep_made_from(
         UsageError: it cannot be read.
     """
     from tinymlaas.inputs.user_digests import digest_user_files
-    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
 
     class_lists = {m.classes for m in affected.modules if "data" in m.sources}
     digests = _list_digests_of(path, class_lists, file_pattern, index)

@@ -25,9 +25,9 @@ from tinymlaas.module.record import read_record
 from tinymlaas.outputs.delivery import check_file, write_module
 from tinymlaas.running import modules
 from tinymlaas.running.detect.measurement import DetectorRequest, measure_detector
-from tinymlaas.samples.readers.formats.python_objects import pack_samples
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples.formats.python_objects import pack_samples
 from tinymlaas.system.sandbox_choice import takes_choice
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay import archive_run
 
 _OTHER_CODE = (

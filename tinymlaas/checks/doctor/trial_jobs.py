@@ -44,10 +44,10 @@ from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.python_interface import with_cli_flags
 from tinymlaas.contract.results.report import CandidateStatus, name_of
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import API_URL_VARIABLE, farm_from_environment, valid_tenant
 from tinymlaas.signing.provenance import builder_name, pool_builder
 from tinymlaas.targets import catalog
+from tinymlaas.user_files.excerpts import UserFile
 
 LABELS = {"tinymlaas": "doctor"}
 _BOARDS = ("mps2-an386", "host")  # the second is for compilers that have no Cortex-M4

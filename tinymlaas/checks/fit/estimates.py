@@ -12,7 +12,6 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.model_preparation.this_machine import LocalMachine
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.fitting import (
     apply_clock_requirement,
     core_group_key,
@@ -23,6 +22,7 @@ from tinymlaas.scheduler.rules.fitting import fit as judged
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.toolchain.cross_compilers import why_cannot_link
+from tinymlaas.user_files.excerpts import UserFile
 
 
 def find_board_fits(

@@ -21,8 +21,8 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.running.profiles import profile_of
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.fitting import apply_time_limit, core_group_key
+from tinymlaas.user_files.excerpts import UserFile
 
 
 def add_times(

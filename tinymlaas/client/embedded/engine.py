@@ -41,7 +41,6 @@ from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.progress import Progress, Silent, report_inputs_to
 from tinymlaas.module.source_digest import identify_tools, service_digest
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.effects import Effect
 from tinymlaas.scheduler.jobs.admission import Policy
@@ -58,6 +57,7 @@ from tinymlaas.system import guardian
 from tinymlaas.system.broken_imports import explain_broken_import, find_broken_import
 from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.targets import catalog
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler

@@ -15,12 +15,12 @@ from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.quantise.precheck import ModelInput, inspect_samples
-from tinymlaas.samples.readers import ModelTensors, require_labels
-from tinymlaas.samples.readers.sandboxed import read_samples
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples import ModelTensors, require_labels
+from tinymlaas.samples.sandboxed import read_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
 
 

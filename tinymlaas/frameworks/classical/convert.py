@@ -56,7 +56,7 @@ from tinymlaas.models.onnx.graph import remove_unused_nodes
 from tinymlaas.models.onnx.nodes import Builder
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples import ModelTensors
 
 _MAX_SAMPLES = 1000  # of each of the user's files
 _MAX_NAMED_LIBRARIES = 2  # `add_mark` keeps only 48 characters of their names and versions

@@ -82,7 +82,7 @@ def _try_add_banded_matmul(values: Values, node: Node, side: int) -> bool:
 
     Returns whether it did. `side` is the position of the constant among the inputs.
     """
-    from tinymlaas.samples.features.tables import SparseFilterBank
+    from tinymlaas.features.tables import SparseFilterBank
 
     matrix = values.rewriter.constant(node.input[side])
     name = node.input[1 - side]

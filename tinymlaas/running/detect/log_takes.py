@@ -9,10 +9,10 @@ from itertools import groupby, pairwise
 import numpy as np
 
 from tinymlaas.running.detect.sources import RecordingSource
-from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.folder_samples import pack_folder
-from tinymlaas.samples.readers.formats.clips import CutSettings
-from tinymlaas.samples.readers.training_sets.file_listing import to_log_folder
+from tinymlaas.samples import ModelTensors, Samples
+from tinymlaas.samples.folder_samples import pack_folder
+from tinymlaas.samples.formats.clips import CutSettings
+from tinymlaas.samples.training_sets.file_listing import to_log_folder
 from tinymlaas.verify.replay.long_runs import Hop
 from tinymlaas.verify.replay.recordings import load_in_parts
 

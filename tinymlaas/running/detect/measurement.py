@@ -42,11 +42,11 @@ from tinymlaas.module.record import read_record
 from tinymlaas.running import modules
 from tinymlaas.running.detect import sources
 from tinymlaas.running.detect.playback import Player, seconds_to_hops
-from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.folders.index_files import IndexFile
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples import ModelTensors
+from tinymlaas.samples.folders.index_files import IndexFile
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay import archive_run, detection
 from tinymlaas.verify.replay.long_runs import choose_fast_runner
 from tinymlaas.verify.run_job import RunResult

@@ -20,18 +20,17 @@ from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
 from tinymlaas.models.quantising import quantised
 from tinymlaas.running.detect.log_takes import LogTake, list_periods, read_takes, split_into_batches
 from tinymlaas.running.detect.sources import RecordingSource
-from tinymlaas.samples import file_types
-from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.folder_samples import open_samples, open_sound
-from tinymlaas.samples.readers.folders.event_files import MarkedEvent
-from tinymlaas.samples.readers.folders.index_files import IndexRow
-from tinymlaas.samples.readers.formats.clips import check_one_rate, needs_no_resampling
-from tinymlaas.samples.readers.formats.wav import check_channels, open_wav, resampled_note
-from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
-from tinymlaas.samples.readers.recordings import Recording
-from tinymlaas.samples.readers.tables.logs import LogClock
-from tinymlaas.samples.readers.training_sets.list_clocks import LogSpan, choose_clocks
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples import ModelTensors, Samples, file_types
+from tinymlaas.samples.folder_samples import open_samples, open_sound
+from tinymlaas.samples.folders.event_files import MarkedEvent
+from tinymlaas.samples.folders.index_files import IndexRow
+from tinymlaas.samples.formats.clips import check_one_rate, needs_no_resampling
+from tinymlaas.samples.formats.wav import check_channels, open_wav, resampled_note
+from tinymlaas.samples.loading import MAX_OUT_BYTES
+from tinymlaas.samples.recordings import Recording
+from tinymlaas.samples.tables.logs import LogClock
+from tinymlaas.samples.training_sets.list_clocks import LogSpan, choose_clocks
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.long_runs import Call, Hop
 from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples, read_clock
 

@@ -16,7 +16,7 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import path_text
 from tinymlaas.samples import file_types
-from tinymlaas.samples.readers.folders.data_sets import (
+from tinymlaas.samples.folders.data_sets import (
     FileNotes,
     UnusedFiles,
     describe_left_out,
@@ -26,22 +26,22 @@ from tinymlaas.samples.readers.folders.data_sets import (
     name_inside,
     walk,
 )
-from tinymlaas.samples.readers.folders.event_files import (
+from tinymlaas.samples.folders.event_files import (
     MAX_FILE_BYTES,
     MarkedEvent,
     NotEventFile,
     read_events,
 )
-from tinymlaas.samples.readers.folders.index_files import IndexFile
-from tinymlaas.samples.readers.folders.sample_folders import FolderChoice, WavEntry
-from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
-from tinymlaas.samples.readers.formats.wav import open_wav
-from tinymlaas.samples.readers.training_sets.data_set_files import DataFile, FileList
-from tinymlaas.samples.readers.training_sets.file_listing import HasPictures, list_data_set
-from tinymlaas.samples.readers.training_sets.indexed_takes import Piece
-from tinymlaas.samples.readers.training_sets.recording_reader import list_wav_pieces
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples.folders.index_files import IndexFile
+from tinymlaas.samples.folders.sample_folders import FolderChoice, WavEntry
+from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
+from tinymlaas.samples.formats.wav import open_wav
+from tinymlaas.samples.training_sets.data_set_files import DataFile, FileList
+from tinymlaas.samples.training_sets.file_listing import HasPictures, list_data_set
+from tinymlaas.samples.training_sets.indexed_takes import Piece
+from tinymlaas.samples.training_sets.recording_reader import list_wav_pieces
 from tinymlaas.system.inputs import read_input
+from tinymlaas.user_files.excerpts import UserFile
 
 _LABEL_FILES = (".labels.txt", ".labels.csv", ".txt", ".csv", ".tsv")
 

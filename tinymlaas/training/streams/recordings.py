@@ -24,8 +24,8 @@ from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.training_sets.recording_reader import Recording
-from tinymlaas.samples.readers.training_sets.whole_data_set import (
+from tinymlaas.samples.training_sets.recording_reader import Recording
+from tinymlaas.samples.training_sets.whole_data_set import (
     MIN_READINGS,
     UNLABELLED,
     DataSet,

@@ -26,7 +26,7 @@ class FrontEndReference:
 
     def __init__(self, network: Reference, front_end: AnyFrontEnd) -> None:
         """Put the feature extraction `front_end` before a freshly reset reference `network`."""
-        from tinymlaas.samples.features.extraction import make_extractor
+        from tinymlaas.features.extraction import make_extractor
 
         self._network = network
         self._extractor = make_extractor(front_end)
@@ -49,7 +49,7 @@ def to_network_inputs(
     """Convert successive raw `samples` to the network's inputs, by the module's front end."""
     if front_end is None:
         return [list(sample) for sample in samples]
-    from tinymlaas.samples.features.extraction import make_extractor
+    from tinymlaas.features.extraction import make_extractor
 
     return list(map(make_extractor(front_end), samples))
 
@@ -83,7 +83,7 @@ def make_signals(front_end: AnyFrontEnd, random: np.random.RandomState, count: i
 
 def _generate_test_frame(front_end: ImageFrontEnd, random: np.random.RandomState) -> Array:
     """Return the bytes of a frame with ellipses of all sizes and colours, and some noise."""
-    from tinymlaas.samples.features.image import encode_camera_frame
+    from tinymlaas.features.image import encode_camera_frame
 
     camera = front_end.features
     down = np.linspace(0, 1, camera.height)[:, None]

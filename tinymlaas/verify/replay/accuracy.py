@@ -11,13 +11,13 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Meaning, MetricLimit
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.readers.labels.class_labels import confusion_counts
-from tinymlaas.samples.readers.labels.foreign_labels import UNJUDGED
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples.labels.class_labels import confusion_counts
+from tinymlaas.samples.labels.foreign_labels import UNJUDGED
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import Runners, get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs, get_accuracy_metric, is_logit
 from tinymlaas.verify.replay.recordings import load_samples

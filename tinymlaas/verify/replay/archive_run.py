@@ -41,7 +41,7 @@ from tinymlaas.module.archive_layout import header_path, library_path, simulator
 from tinymlaas.module.golden_vectors import Vectors, decode_golden, split_samples
 from tinymlaas.module.record import class_names_of, read_record
 from tinymlaas.module.updatable import CONSTANTS_PATH
-from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples import ModelTensors
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.c_interface import calls_init

@@ -29,10 +29,10 @@ from tinymlaas.evaluate.event_classes import background_classes
 from tinymlaas.evaluate.meanings import Context, infer_meanings
 from tinymlaas.evaluate.runs import with_estimated_overlap
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.labels.foreign_labels import UNJUDGED
-from tinymlaas.samples.readers.network_inputs import real_values
-from tinymlaas.samples.readers.recordings import Recording
+from tinymlaas.samples import ModelTensors, Samples
+from tinymlaas.samples.labels.foreign_labels import UNJUDGED
+from tinymlaas.samples.network_inputs import real_values
+from tinymlaas.samples.recordings import Recording
 
 Tensors = Sequence[Sequence[Array]]
 
@@ -202,7 +202,7 @@ def _autoencoder_inputs(
     samples = loaded.samples
     spec = tensors.inputs[0] if front_end is None else front_end.feeds
     if front_end is not None:
-        from tinymlaas.samples.features.extraction import make_extractor
+        from tinymlaas.features.extraction import make_extractor
 
         samples = [fed for file in loaded.by_file() for fed in map(make_extractor(front_end), file)]
     signal = np.stack([samples[call][0] for call in calls])

@@ -14,18 +14,18 @@ from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.module.manifest import ModuleManifest
-from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.folder_samples import AT_ONCE
-from tinymlaas.samples.readers.formats.clips import CutSettings
-from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult
-from tinymlaas.samples.readers.recordings import (
+from tinymlaas.samples import ModelTensors, Samples
+from tinymlaas.samples.folder_samples import AT_ONCE
+from tinymlaas.samples.formats.clips import CutSettings
+from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult
+from tinymlaas.samples.recordings import (
     load_recording_part,
     read_log_clock,
     split_into_calls,
 )
-from tinymlaas.samples.readers.tables.logs import LogClock
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples.tables.logs import LogClock
 from tinymlaas.system.host import is_linux
+from tinymlaas.user_files.excerpts import UserFile
 
 
 def cut_settings(

@@ -28,7 +28,7 @@ from tinymlaas.contract.requests.options import OPTIONS, REPEATABLE, unalias
 from tinymlaas.contract.requests.options_model import OptionsModel
 from tinymlaas.contract.text import decode_leniently, parse_encoding_name
 from tinymlaas.inputs.uploads import wrap_upload
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.web.api import body_limits
 from tinymlaas.web.api.errors import JSON, HttpError
 from tinymlaas.web.api.form_folders import FormFolder

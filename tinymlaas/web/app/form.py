@@ -19,7 +19,7 @@ from jinja2 import Environment
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.requests import options
 from tinymlaas.contract.requests.options import OPTIONS, Option, flag
-from tinymlaas.samples.user_files.unzipping import FARM_LIMITS
+from tinymlaas.user_files.unzipping import FARM_LIMITS
 
 # The title of the page's section for each group of options in ``--help``.
 _SECTION_OF_GROUP: dict[str | None, str] = {

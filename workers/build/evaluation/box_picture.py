@@ -11,10 +11,10 @@ import numpy as np
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, sizes_by_layout
 from tinymlaas.contract.models.box_layout import BoxUnit
 from tinymlaas.evaluate.box_decoder import BoxLimits
+from tinymlaas.features.image import frame_to_picture
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.boxes import find_decoder
-from tinymlaas.samples.features.image import frame_to_picture
 from tinymlaas.storage.box_pictures import BoxPicture
 
 _MAX_SIDE = 640

@@ -33,13 +33,13 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.readers.labels.class_labels import confusion_counts
-from tinymlaas.samples.readers.network_inputs import history_in_calls
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples.labels.class_labels import confusion_counts
+from tinymlaas.samples.network_inputs import history_in_calls
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.targets.cores import record_of
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import is_logit

@@ -22,12 +22,12 @@ from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.readers.sandboxed import read_samples
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples.sandboxed import read_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import sample_check_key
 from tinymlaas.storage.box_pictures import box_picture_key
 from tinymlaas.storage.finished_work import CachedWork
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.cycles.sample_work import measure_sample_work
 from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES

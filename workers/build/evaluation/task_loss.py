@@ -26,12 +26,12 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import split_samples
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.readers import Samples
-from tinymlaas.samples.readers.groups import take_groups
-from tinymlaas.samples.readers.network_inputs import real_values
-from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.samples import Samples
+from tinymlaas.samples.groups import take_groups
+from tinymlaas.samples.network_inputs import real_values
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs

@@ -13,8 +13,8 @@ from tinymlaas.contract.job.pool_messages import ModelFile
 from tinymlaas.contract.job.task_kinds import CompareTask
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.from_tensorflow import compare_on_samples
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system import guardian
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.inspection.model_inspection import TENSORFLOW_MODULES
 

@@ -20,8 +20,8 @@ from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.models.c_arrays import may_hold_c_array
 from tinymlaas.models.other_files import is_tensorflow_model
 from tinymlaas.models.zip_formats import is_zip, is_zipped_folder
-from tinymlaas.samples.user_files.unzipping import FARM_LIMITS, unzip
 from tinymlaas.storage import keys
+from tinymlaas.user_files.unzipping import FARM_LIMITS, unzip
 from tinymlaas.workers.build.build_tools import BuildTools
 
 _MODEL_ROLES = ("model", "student")  # a student is a smaller model to train in place of the first
@@ -150,8 +150,8 @@ def _read_model(path: Path, name: str) -> _Content:
 
 
 def _read_samples(folder: Path, task: UnpackTask, index: bytes) -> _Content:
-    from tinymlaas.samples.readers.folder_samples import open_job_path
-    from tinymlaas.samples.readers.folders.index_files import IndexFile
+    from tinymlaas.samples.folder_samples import open_job_path
+    from tinymlaas.samples.folders.index_files import IndexFile
 
     packed = open_job_path(
         folder,
@@ -166,9 +166,9 @@ def _read_samples(folder: Path, task: UnpackTask, index: bytes) -> _Content:
 
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
     """Read recordings for training, and pack them. `index` is the table that describes them."""
-    from tinymlaas.samples.readers.folders.index_files import IndexFile
-    from tinymlaas.samples.readers.training_sets import given_recordings
-    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+    from tinymlaas.samples.folders.index_files import IndexFile
+    from tinymlaas.samples.training_sets import given_recordings
+    from tinymlaas.samples.training_sets.recording_reader import ReadOptions
     from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.previews import summarise_for_page
 

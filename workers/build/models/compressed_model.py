@@ -18,9 +18,9 @@ from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.module.compression import Goal
 from tinymlaas.contract.progress import Silent
 from tinymlaas.models.state_pairs import may_declare_state
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.system import guardian
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.evaluation.module_loss import encode_original_outputs
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached

@@ -79,13 +79,13 @@ from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_for
 from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model, quantise_and_repair
 from tinymlaas.quantise.scales import share_scales_always
 from tinymlaas.quantise.source_model import FloatModel, RunWithVariables, reject_non_finite_outputs
-from tinymlaas.samples.readers import accuracy
-from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
-from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, UserFile
+from tinymlaas.samples import accuracy
+from tinymlaas.samples.loading import MAX_OUT_BYTES
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.workers.build.inspection.model_inspection import TENSORFLOW_MODULES
 from tinymlaas.workers.build.models.task_keys import make_result_key
 

@@ -35,8 +35,8 @@ from tinymlaas.module.golden_vectors import Vectors, encode_golden
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import class_names_of, encode_record, read_record
 from tinymlaas.module.updatable import read_layout, require_updatable
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.toolchain.footprint import with_stack
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles

@@ -25,13 +25,13 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.module.golden_vectors import Vectors, split_samples
 from tinymlaas.module.materials import installed_versions
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.samples.user_files.npz import Npz
-from tinymlaas.samples.user_files.zip_files import ZipLimits
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import discard
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+from tinymlaas.user_files.npz import Npz
+from tinymlaas.user_files.zip_files import ZipLimits
 from tinymlaas.verify.reference import budget, inner_tensors, jobs
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.inner_tensors import InnerTensors

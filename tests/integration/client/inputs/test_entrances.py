@@ -26,10 +26,10 @@ from tests.integration.client.inputs import files
 from tests.support.cli.runner import Cli
 from tests.support.farm import RunningFarm, farm
 from tests.support.quantise.models import with_tensorflow
-from tests.support.samples.user_files.archives import zip_files
+from tests.support.user_files.archives import zip_files
 from tinymlaas.contract.job.training import PACKED_RECORDINGS
 from tinymlaas.frameworks.model_folders import MODEL_KINDS
-from tinymlaas.samples.readers.folders.sample_folders import AnyFolder
+from tinymlaas.samples.folders.sample_folders import AnyFolder
 from tinymlaas.storage import keys
 from tinymlaas.system import guardian
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.cli.nearest_class_model import nearest_class
 from tests.support.farm import farm
-from tests.support.samples.readers.data_set_layouts import CLASSES, STEPS, by_path, take, write
+from tests.support.samples.data_set_layouts import CLASSES, STEPS, by_path, take, write
 from tinymlaas import HttpClient
 
 pytestmark = pytest.mark.slow

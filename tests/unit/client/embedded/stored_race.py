@@ -19,7 +19,6 @@ from tinymlaas.contract.job.jobs import CandidateJob, Outcome
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
-from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.candidate_jobs import BuildSettings, make_candidate_jobs
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.settings import Settings
@@ -30,6 +29,7 @@ from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
+from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay import accuracy
 from tinymlaas.workers.compilers.registry import CompilerRegistry
 

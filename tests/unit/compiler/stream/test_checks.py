@@ -12,10 +12,10 @@ from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.formats.clips import CutSettings
-from tinymlaas.samples.readers.recordings import load_recording_part
-from tinymlaas.samples.user_files.excerpts import Excerpt, UserFile
+from tinymlaas.samples import ModelTensors
+from tinymlaas.samples.formats.clips import CutSettings
+from tinymlaas.samples.recordings import load_recording_part
+from tinymlaas.user_files.excerpts import Excerpt, UserFile
 from tinymlaas.verify.reference import budget, jobs
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary

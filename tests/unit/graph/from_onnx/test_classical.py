@@ -17,7 +17,7 @@ from tinymlaas.models import class_names
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.reports import hints
-from tinymlaas.samples.readers.labels.class_labels import accuracy, read_labels
+from tinymlaas.samples.labels.class_labels import accuracy, read_labels
 from tinymlaas.workers.compilers.native.compile_model import build
 
 skl2onnx = pytest.importorskip("skl2onnx", reason="the exporter (extra dev) is not installed")

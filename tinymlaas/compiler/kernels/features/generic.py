@@ -30,13 +30,13 @@ from tinymlaas.compiler.kernels.features import core_units
 from tinymlaas.compiler.layers.features import FourierLayer, FrontEndLayer
 from tinymlaas.compiler.packers.features import pack_conversion
 from tinymlaas.contract.tensors import DType
+from tinymlaas.features.arithmetic import ARITHMETICS
+from tinymlaas.features.conversion import InputConversion, for_frames
+from tinymlaas.features.extraction import Plan, make_plan
+from tinymlaas.features.fourier import Fourier
+from tinymlaas.features.mel import MelPlan
+from tinymlaas.features.motion import MotionPlan
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.features.arithmetic import ARITHMETICS
-from tinymlaas.samples.features.conversion import InputConversion, for_frames
-from tinymlaas.samples.features.extraction import Plan, make_plan
-from tinymlaas.samples.features.fourier import Fourier
-from tinymlaas.samples.features.mel import MelPlan
-from tinymlaas.samples.features.motion import MotionPlan
 
 
 @dataclass(frozen=True)

@@ -35,10 +35,10 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.features.extraction import Extractor
+from tinymlaas.features.image import preprocess
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.features.extraction import Extractor
-from tinymlaas.samples.features.image import preprocess
 
 # The benchmarks are scripts, which import each other by their bare names.
 with mock.patch.object(sys, "path", [*sys.path, str(ROOT / "benchmarks")]):

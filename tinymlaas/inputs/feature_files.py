@@ -1,0 +1,253 @@
+"""Reads feature settings and recordings, and computes features exactly as a module would."""
+
+from __future__ import annotations
+
+import codecs
+import warnings
+from collections.abc import Mapping, Sequence
+from difflib import get_close_matches
+from os import PathLike
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from pydantic import ValidationError
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.feature_keys import Definition, Features, known_keys
+from tinymlaas.contract.front_ends.features import parse_features
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.image_keys import ImageFeatures
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.toml_text import NotToml, load_toml
+from tinymlaas.contract.wire import format_error
+from tinymlaas.system.inputs import read_input
+
+if TYPE_CHECKING:
+    from numpy.typing import ArrayLike
+
+    from tinymlaas.models.arrays import Array
+
+MAX_TOML_BYTES = 1 << 16
+
+
+def read_features(
+    source: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str] | bytes,
+) -> Features | ImageFeatures:
+    """Parse feature-extraction settings from a TOML file, its bytes, or a mapping.
+
+    Raises:
+        UsageError: the file cannot be read, or a key is wrong; says which.
+    """
+    if isinstance(source, Features | ImageFeatures):
+        return source
+    name = "features"
+    if isinstance(source, str | PathLike):
+        name = Path(source).name
+        source = read_input(Path(source), "features", MAX_TOML_BYTES)
+    try:
+        keys = _parse_toml(source) if isinstance(source, bytes) else source
+        return parse_features(dict(keys) if isinstance(keys, Mapping) else keys)
+    except NotToml as error:
+        raise UsageError(f"{name} is not TOML: {error}") from None
+    except ValidationError as error:
+        raise UsageError(f"{name}: {_describe_unknown_key(error) or format_error(error)}") from None
+
+
+def signal_features(source: Features | Mapping[str, Any] | str | PathLike[str] | bytes) -> Features:
+    """Read feature settings with `read_features`, accepting only audio and motion features.
+
+    Raises:
+        UsageError: see `read_features`; or they are the features of an image.
+    """
+    features = read_features(source)
+    if isinstance(features, ImageFeatures):
+        raise UsageError(
+            "features: this is for audio and motion; for an image, call tinymlaas.compute_features"
+        )
+    return features
+
+
+def _describe_unknown_key(error: ValidationError) -> str | None:
+    """Return a message on the first unknown key, with the nearest known one; None if all are."""
+    for fault in error.errors():
+        if fault["type"] == "extra_forbidden":
+            key = str(fault["loc"][0])[:80]
+            image = error.title == ImageFeatures.__name__
+            near = get_close_matches(
+                key, ImageFeatures.model_fields if image else known_keys(), n=1
+            )
+            page = "docs/reference/front-ends.md"
+            hint = f'did you mean "{near[0]}"?' if near else f"{page} lists the keys"
+            return f"unknown key {key!a}; {hint}"
+    return None
+
+
+def _parse_toml(data: bytes) -> Any:
+    if len(data) > MAX_TOML_BYTES:
+        raise UsageError(
+            f"the features are larger than {MAX_TOML_BYTES:,} bytes, the limit for their TOML file"
+        )
+    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's
+    keys = load_toml(data.decode("utf-16" if wide else "utf-8-sig", "replace"))
+    # The keys may stand at the top of the file, or in a single table [features].
+    return keys["features"] if [*keys] == ["features"] else keys
+
+
+def compute_features(
+    features: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str],
+    signal: ArrayLike | str | PathLike[str],
+    *,
+    columns: Sequence[str | int] | str | None = None,
+) -> Array:
+    """Return the features of clips as a module computes them: float32 [..., frames, width].
+
+    Audio is [..., samples], as int16 or as floats from −1 to 1. Motion is [..., samples, axes], as
+    the sensor's int16 or in real units; a `UserWarning` names the axes that had to be clipped.
+
+    `signal` may also be the path of a WAV file or of a sensor's log, or a DataFrame with a log.
+    These are read as by `run`, whose notes, such as which `columns` were used, become warnings.
+
+    For an image, `signal` has the bytes of frames, or is the path of a PNG or JPEG file, and the
+    result is the model's input. If `features` is the path of a module with a camera, the result is
+    quantised as in that module, byte for byte.
+
+    Raises:
+        UsageError: the features are malformed, or `signal` is not such samples.
+    """
+    import numpy as np
+
+    from tinymlaas.features.extraction import extract_features
+
+    # `feeds` is the model's input tensor, whose quantisation is known only from a module.
+    feeds = None
+    if isinstance(features, str | PathLike) and Path(features).suffix.lower() == ".zip":
+        camera = _read_image_front_end(Path(features))
+        features = camera.features
+        feeds = camera.feeds
+    features = read_features(features)
+    if isinstance(features, ImageFeatures):
+        if columns is not None:
+            raise UsageError("columns do not apply to an image: they select from a sensor's log")
+        return _compute_image_features(features, signal, feeds)
+    definition = features.definition
+    if isinstance(signal, str | PathLike) or is_log(signal, definition):
+        signal, remarks = read_recording(signal, definition, columns)
+        for remark in remarks:
+            warnings.warn(remark, stacklevel=2)
+    elif columns is not None:
+        raise UsageError(
+            "columns are those of a file, and cannot be chosen from an array: give the file's "
+            "path, or index the array"
+        )
+    return extract_features(definition, np.asarray(signal))
+
+
+def _read_image_front_end(module: Path) -> ImageFrontEnd:
+    from tinymlaas.module.archive import read_archive
+    from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
+
+    data = read_input(module, "module", MAX_ARCHIVE_BYTES)
+    front_end = read_archive(data).manifest.front_end
+    if not isinstance(front_end, ImageFrontEnd):
+        raise UsageError(f"{module} takes no camera's frames: give the file of the features")
+    return front_end
+
+
+def _compute_image_features(
+    features: ImageFeatures, signal: ArrayLike | str | PathLike[str], feeds: TensorSpec | None
+) -> Array:
+    import numpy as np
+
+    from tinymlaas.features.image import preprocess
+
+    if isinstance(signal, str | PathLike):
+        from tinymlaas.samples.folders.sample_folders import MAX_PICTURE_BYTES
+        from tinymlaas.samples.formats.picture_files import FrameConverter
+
+        data = read_input(Path(signal), "picture", MAX_PICTURE_BYTES)
+        signal = FrameConverter(features).convert_file(data, str(signal))
+    elif isinstance(signal, bytes):
+        signal = np.frombuffer(signal, np.uint8)
+    return preprocess(features, np.asarray(signal), feeds)
+
+
+def is_log(signal: object, features: Definition) -> bool:
+    """Return whether `signal` is a DataFrame with a sensor's log, which is read by its headings."""
+    from tinymlaas.samples.formats.python_objects import has_headings
+
+    return features.kind == "motion" and has_headings(signal)
+
+
+def read_recording(
+    source: Any,
+    features: Definition,
+    columns: Sequence[str | int] | str | None,
+    max_samples: int | None = None,
+) -> tuple[Array, Sequence[str]]:
+    """Return up to `max_samples` of a WAV file or a sensor's log, and notes for the user.
+
+    `source` is a path, or a DataFrame for which `is_log` holds.
+    The samples are at the rate of the `features`: [samples] for audio, [samples, axes] for motion.
+
+    Raises:
+        UsageError: it cannot be read, or is no recording for these features.
+    """
+    from tinymlaas.contract.requests.options import Options, flag
+    from tinymlaas.samples.formats.python_objects import pack_samples
+    from tinymlaas.samples.formats.wav import is_wav_file, resampled_note
+    from tinymlaas.samples.recordings import read_log
+    from tinymlaas.samples.tables.parsed_table import ColumnSelection
+    from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
+
+    frame = None if isinstance(source, str | PathLike) else pack_samples(source, "signal")
+    path = Path(frame.name if frame else source)
+    if frame is None and is_wav_file(path):
+        if features.kind == "motion":
+            raise UsageError(f"{path}: features of motion need a log or an array, not a WAV file")
+        samples, rate = _read_wav(path, features.sample_rate, max_samples)
+        if rate != features.sample_rate:
+            return samples, [f"{path}: {resampled_note(rate, features.sample_rate)}"]
+        return samples, []
+    data = (frame and frame.data) or read_input(path, "recording", MAX_TEXT_BYTES)
+    selected_columns = Options(columns=columns).checked(flag)["columns"]
+    readings, remarks = read_log(
+        data, path.name, ColumnSelection(features.axes, features.sample_rate, selected_columns)
+    )
+    # Audio has one channel, so its axis is dropped.
+    return readings[:max_samples] if features.kind == "motion" else readings[
+        :max_samples, 0
+    ], remarks
+
+
+def read_wav(
+    path: str | PathLike[str], sample_rate: float | None = None, *, resample: bool = False
+) -> tuple[Array, int]:
+    """Return a WAV file's samples, as float32 from −1 to 1, and their rate. Channels are averaged.
+
+    With `resample`, a file at another rate than `sample_rate` is converted as `tinymlaas run` does.
+
+    Raises:
+        UsageError: it cannot be read; or it has another rate than `sample_rate`, if that is given,
+            and may not be resampled.
+    """
+    if resample and (sample_rate is None or sample_rate % 1):
+        raise UsageError("read_wav: resample=True needs a sample_rate in whole Hz")
+    samples, rate = _read_wav(Path(path), sample_rate if resample else None)
+    if sample_rate is not None and sample_rate != rate and not resample:
+        raise UsageError(
+            f"{path}: is recorded at {rate:,} Hz, but the features are for {sample_rate:,g} Hz: "
+            "give resample=True"
+        )
+    return samples, int(sample_rate or rate)
+
+
+def _read_wav(
+    path: Path, target_rate: float | None, max_samples: int | None = None
+) -> tuple[Array, int]:
+    """Return a file's samples at `target_rate`, and the rate that it was recorded at."""
+    import numpy as np
+
+    from tinymlaas.samples.formats.wav import open_wav
+
+    with open_wav(path) as wav:
+        return np.concatenate(list(wav.mono_blocks(target_rate, max_samples))), wav.rate

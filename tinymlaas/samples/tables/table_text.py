@@ -1,0 +1,141 @@
+"""Turns the bytes of a table into lines of text, in whatever encoding they were saved."""
+
+from __future__ import annotations
+
+import codecs
+import itertools
+import re
+import unicodedata
+
+from tinymlaas.user_files.excerpts import ExcerptReader
+
+MAX_TEXT_BYTES = 256 << 20
+_BLOCK = 1 << 20
+HEAD_LINES = 60  # lines from which separator and header are found
+# Byte order marks. UTF-32 comes before UTF-16, since its little-endian mark begins with that one.
+_MARKS = (
+    (codecs.BOM_UTF8, "utf-8-sig"),
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+# A quoted cell that is still open at the end of its line.
+_OPEN_QUOTE = re.compile(r'(?:^|[,;\t|] ?)"(?:[^"]|"")*$')
+_MAX_CELL_LINES = 20
+_CONTROL = re.compile(r"[\x00-\x08\x0e-\x1b\x7f]")
+_COLOUR = re.compile(r"\x1b\[[0-9;]{0,12}m")
+_MIN_CLEAN_LINES = 20
+NOISE = "\ufffd"
+"""Replaces a control character in a log."""
+
+
+class NotATable(Exception):
+    """The text holds no table of numbers; says why, on one line."""
+
+
+class NotText(NotATable):
+    """A samples file that was tried as a CSV table turned out to be binary."""
+
+
+class NoNumbers(NotATable):
+    """The text has no row of numbers at all: it is empty, a header alone, or prose."""
+
+
+class UnclearNumber(NotATable):
+    """A number such as 1,250 is ambiguous, and no other number in the table settles it."""
+
+
+def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> str:
+    """Decode a text file in any usual encoding, and normalise its line ends and characters.
+
+    With `lines`, reading may stop once it has that many. A `log` may have a terminal's colours,
+    and noise from a serial line.
+
+    Raises:
+        NotATable: the file is binary or too large.
+    """
+    parts: list[bytes] = []
+    byte_count = 0
+    line_ends = 0
+    at_end = False
+    while not at_end and (lines is None or line_ends < lines):
+        if byte_count >= MAX_TEXT_BYTES or (lines is None and file.size > MAX_TEXT_BYTES):
+            raise NotATable(
+                f"it is text of more than {MAX_TEXT_BYTES >> 20} MiB: save the numbers as .npz"
+            )
+        # Larger steps each time: each missing part of an excerpt costs a call.
+        part = file.read(max(_BLOCK, byte_count) if lines is not None else MAX_TEXT_BYTES)
+        parts.append(part)
+        byte_count += len(part)
+        line_ends += max(part.count(b"\n"), part.count(b"\r"))
+        at_end = file.tell() >= file.size
+    data = b"".join(parts)
+    text = decode_text(data, is_complete=at_end)
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    may_have_noise = not log or _CONTROL.search(text)
+    if log and may_have_noise:
+        text = _replace_noise(text)
+    if may_have_noise and (control := _CONTROL.search(text[:_BLOCK])):
+        line = text.count("\n", 0, control.start()) + 1
+        raise NotText(
+            f"line {line} has the control character {control[0]!a}: save it as plain text"
+        )
+    if not text.isascii():  # full-width digits, special spaces, typographic minus signs
+        text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
+    return text if at_end else text[: text.rfind("\n") + 1]
+
+
+def _replace_noise(text: str) -> str:
+    """Replace control characters, unless so many lines have them that the file is binary.
+
+    A terminal's colour codes are removed first. Text has at least four clean lines per noisy one.
+    """
+    text = _COLOUR.sub("", text)
+    lines = text[:_BLOCK].split("\n")
+    clean = sum(bool(line) and not _CONTROL.search(line) for line in lines)
+    noisy = sum(map(bool, lines)) - clean
+    return _CONTROL.sub(NOISE, text) if clean >= max(_MIN_CLEAN_LINES, 4 * noisy) else text
+
+
+def split_lines(text: str) -> list[str]:
+    """Return the lines, without the fence of a Markdown block.
+
+    A quoted cell that spans lines is joined into its first one, and leaves the others empty.
+    """
+    lines = text.split("\n")
+    if '"' not in text and "```" not in text:
+        return lines
+    for index, line in enumerate(lines):
+        if line.startswith("```"):
+            lines[index] = ""
+        elif line.count('"') % 2 and _OPEN_QUOTE.search(line):
+            # The cell ends in the next line with an odd count of quotes, just before `end`.
+            following = enumerate(lines[index + 1 : index + _MAX_CELL_LINES], index + 2)
+            end = next(
+                (after for after, later_line in following if later_line.count('"') % 2), index + 1
+            )
+            lines[index:end] = [" ".join(lines[index:end]), *[""] * (end - index - 1)]
+    return lines
+
+
+def strip_final_semicolons(lines: list[str]) -> list[str]:
+    """Remove the semicolon that some loggers put at the end of each line, as in ``1,2,3;``."""
+    head = [*itertools.islice(filter(None, map(str.strip, lines)), HEAD_LINES)]
+    ended = sum(x.find(";") == len(x) - 1 and x.count(",") > 1 for x in head)
+    return [line.rstrip().removesuffix(";") for line in lines] if 2 * ended > len(head) else lines
+
+
+def decode_text(data: bytes, *, is_complete: bool) -> str:
+    """Decode a complete file, or its beginning; raise `NotText` if its mark is wrong."""
+    marked_encoding = next((name for mark, name in _MARKS if data.startswith(mark)), None)
+    start = data[:1024]
+    is_wide = len(start) > 1 and 0 in start[:2] and 4 * start.count(0) > len(start)
+    if marked_encoding is None and is_wide:  # UTF-16 digits without a byte order mark
+        marked_encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    for encoding in (marked_encoding,) if marked_encoding else ("utf-8", "cp1252", "latin-1"):
+        try:
+            return codecs.getincrementaldecoder(encoding)().decode(data, final=is_complete)
+        except UnicodeDecodeError:
+            continue
+    raise NotText(f"it is not {marked_encoding} text, although its first bytes suggest that")
