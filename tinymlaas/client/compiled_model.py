@@ -498,4 +498,5 @@ def to_compile_result(status: JobStatus, module: str | None, model: Path | None)
         quantisation=quantisation,
         notes=status.notes,
         training=status.training,
+        ways=status.ways,
     )

@@ -11,6 +11,7 @@ from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.contract.results.ways import WayToFit
 
 
 class Submitted(Model):
@@ -91,6 +92,8 @@ class JobStatus(CodedModel):
     training: TrainingReport | None = omittable(None)
     # How a worker has read the recordings of a training.
     data_set: DataSetSummary | None = omittable(None)
+    # The ways in which the model would fit, if it was rejected for lack of memory; the best first.
+    ways: tuple[WayToFit, ...] = omittable(())
 
     @property
     def final(self) -> bool:
@@ -152,4 +155,5 @@ def finished_job_status(end: JobEnd, store: str, notes: tuple[str, ...] = ()) ->
         labels=end.labels,
         data_set=end.data_set,
         training=result.training if result else None,
+        ways=result.ways if result else (),
     )

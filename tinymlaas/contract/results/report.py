@@ -46,6 +46,7 @@ from tinymlaas.contract.module.timing import (
 )
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.contract.tensors import Quantization
 
 
@@ -486,6 +487,8 @@ class CompileResult(CodedModel):
     model: str | None = omittable(None)
     # The path of an image of its weights.
     image: str | None = omittable(None)
+    # The ways in which the model would fit, if it was rejected for lack of memory; the best first.
+    ways: tuple[WayToFit, ...] = omittable(())
 
     @property
     def verdict(self) -> str | None:
