@@ -18,21 +18,25 @@ is an ``.npz`` file that holds a folder's files and their labels. A stream is a 
 recording piece by piece; if it slides a window, each call brings a hop of new time steps.
 """
 
-from tinymlaas.samples.formats.python_objects import encode_npz
-from tinymlaas.samples.labels.class_labels import accuracy
-from tinymlaas.samples.loading import (
-    MAX_SAMPLES_BYTES,
-    LoadResult,
-    ModelTensors,
-    Samples,
-    check_file,
-    check_labelled,
-    load,
-    load_excerpt,
-    load_samples,
-    prefetch_sampled_rows,
-    require_labels,
-)
+from importlib import import_module
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from tinymlaas.samples.formats.python_objects import encode_npz
+    from tinymlaas.samples.labels.class_labels import accuracy
+    from tinymlaas.samples.loading import (
+        MAX_SAMPLES_BYTES,
+        LoadResult,
+        ModelTensors,
+        Samples,
+        check_file,
+        check_labelled,
+        load,
+        load_excerpt,
+        load_samples,
+        prefetch_sampled_rows,
+        require_labels,
+    )
 
 __all__ = [
     "MAX_SAMPLES_BYTES",
@@ -49,3 +53,13 @@ __all__ = [
     "encode_npz",
     "prefetch_sampled_rows",
 ]
+
+_MODULES = ("loading", "formats.python_objects", "labels.class_labels")
+
+
+def __getattr__(name: str) -> object:
+    """Import a name on first use, so that `file_types` can be imported without NumPy."""
+    for module in _MODULES if name in __all__ else ():
+        if name in (names := vars(import_module(f"{__name__}.{module}"))):
+            return names[name]
+    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
