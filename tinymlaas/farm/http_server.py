@@ -14,12 +14,12 @@ from typing import ClassVar
 
 import h11
 import uvicorn
-from starlette.types import ASGIApp, Receive, Scope, Send
+from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.web.status.application import Application, Pages
-from tinymlaas.web.status.asgi import STOPPING
+from tinymlaas.web.status.http import STOPPING
 
 # A load balancer must close an idle connection before we do, or a request that it sends just then
 # gets 502. AWS's and nginx keep them for 60 s, Google Cloud's for 600 s.
@@ -29,6 +29,7 @@ _DRAIN_SECONDS = 20.0
 _DRAIN_POLL_SECONDS = 0.02
 _SEND_SECONDS = 20.0  # a client that reads nothing for so long is disconnected
 _REQUEST_BYTES = 64 << 10  # of headers that have not ended, with all of a domain's cookies
+_PIECE_BYTES = 64 << 10
 _CONNECTIONS = 256  # the most idle ones; beyond that the oldest is closed
 _SWITCH_SECONDS = 0.0002  # see `_ThreadSwitchMiddleware`
 _USUAL_SWITCH_SECONDS = sys.getswitchinterval()
@@ -96,7 +97,24 @@ class HttpServer:
             _log.warning("stopping with unfinished requests", extra={"count": len(connections)})
 
     async def _handle_asgi_request(self, scope: Scope, receive: Receive, send: Send) -> None:
-        await self._application({**scope, STOPPING: self._stopping}, receive, send)
+        await self._application({**scope, STOPPING: self._stopping}, receive, _in_pieces(send))
+
+
+def _in_pieces(send: Send) -> Send:
+    """Return `send`, but split a large body, of which uvicorn would buffer all at once.
+
+    A slow reader then keeps its slot until it has read the body, and is not taken for stalled.
+    """
+
+    async def send_pieces(message: Message) -> None:
+        body = message.get("body", b"")
+        start = 0
+        while len(body) - start > _PIECE_BYTES:
+            await send({**message, "body": body[start : start + _PIECE_BYTES], "more_body": True})
+            start += _PIECE_BYTES
+        await send({**message, "body": body[start:]} if start else message)
+
+    return send_pieces
 
 
 def _open_listening_socket(host: str, port: int) -> socket.socket:

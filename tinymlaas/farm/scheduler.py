@@ -333,12 +333,12 @@ class _Scheduler:
             self._metrics.render_page,
             self._check_liveness,
             self._check_readiness,
-            site.answer if site else None,
+            site,
             OFF,  # the text for other paths if the status page is turned off
             self._metrics.count_page_view,
             api,
             lambda: backlog_response(self._broker_link.asking if self._broker_link else None),
-            app=files.serve_app_file,
+            app=files.ROUTES,
             prefix=environment.http_prefix,
         )
         self._http = HttpServer(pages, environment.http_host, environment.http_port)

@@ -16,15 +16,19 @@ from pathlib import Path
 
 import pytest
 from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import request_response
+from starlette.types import ASGIApp
 
 from tests.support.farms.http_requests import SECONDS, get, spoken
 from tests.support.waiting import eventually, until
+from tests.support.web.status.facts import TOKEN, Farm
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import serve
 from tinymlaas.web.status import application
 from tinymlaas.web.status.application import Health, Pages
-from tinymlaas.web.status.http import TEXT, HttpResponse, text_answer
+from tinymlaas.web.status.http import ClosingStream, text_answer
 
 
 def test_server_serves_metrics_and_health_endpoints() -> None:
@@ -60,7 +64,7 @@ def check_switch_interval_of_two_servers() -> None:
     def interval_after_another_request(accept: str) -> tuple[str, bytes]:
         assert get(f"{other}/healthz")[0] == 200
         eventually(lambda: sys.getswitchinterval() == usual, seconds=0.2)
-        return TEXT, str(sys.getswitchinterval()).encode()
+        return "text/plain", str(sys.getswitchinterval()).encode()
 
     well = Health(True, "well")
     url = serve(Pages(interval_after_another_request, lambda: well, lambda: well), "127.0.0.1", 0)
@@ -91,7 +95,7 @@ def test_disconnected_or_stalled_client_releases_its_slot(
         finally:
             closed.set()
 
-    url, _ = site_of(HttpResponse(HTTPStatus.OK, TEXT, endless()))
+    url, _ = site_of(ClosingStream(endless(), "x/y"))
     with urllib.request.urlopen(url, timeout=SECONDS) as answer:
         answer.read(1)
         if not stays:
@@ -100,12 +104,14 @@ def test_disconnected_or_stalled_client_releases_its_slot(
     assert "Traceback" not in caplog.text
 
 
-def site_of(*answers: HttpResponse) -> tuple[str, list[int]]:
-    """Serve a site that gives `answers` in turn, then breaks; also the statuses it has sent."""
-    left, statuses = iter(answers), []
+def site_of(*answers: Response) -> tuple[str, list[int]]:
+    """Serve a site that gives `answers` in turn; also return the statuses it has sent."""
+    remaining_answers = iter(answers)
+    return serve_site(request_response(lambda request: next(remaining_answers)))
 
-    def site(request: Request) -> HttpResponse:
-        return next(left).with_security_headers()
+
+def serve_site(site: ASGIApp) -> tuple[str, list[int]]:
+    statuses: list[int] = []
 
     def metrics(accept: str) -> tuple[str, bytes]:
         return "text/plain", b"1\n"
@@ -118,11 +124,15 @@ def site_of(*answers: HttpResponse) -> tuple[str, list[int]]:
 def test_failing_page_returns_500_and_is_logged(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
-    url, statuses = site_of(text_answer(HTTPStatus.OK, "fine"))
-    assert get(url)[::2] == (200, "fine\n")
-    assert get(f"{url}/x%1b[31m")[::2] == (500, "this page failed; see the log\n")
+    farm = Farm()
+    farm.records.read_end = lambda tenant, job_id: 1 / 0
+    url, statuses = serve_site(farm.site)
+    assert get(f"{url}/login")[0] == 200
+    request = f"GET /jobs/a/b/x%1b[31m HTTP/1.0\r\nAuthorization: Bearer {TOKEN}\r\n\r\n"
+    assert spoken(url, request.encode()).endswith(b"this page failed; see the log\n")
     assert statuses == [200, 500]
-    assert r"GET '/x\x1b[31m'" in caplog.text
+    assert r"GET '/jobs/a/b/x\x1b[31m'" in caplog.text
+    until(lambda: "ZeroDivisionError" in caplog.text)
     assert get(f"{url}/healthz")[0] == 200
 
 
@@ -137,8 +147,8 @@ def test_streamed_response_is_sent_in_chunks_and_closed() -> None:
             self.closed += 1
 
     pieces = Pieces()
-    answer = HttpResponse(HTTPStatus.OK, "x/y", pieces, length=4)  # type: ignore[arg-type]
-    url, _ = site_of(answer, answer)
+    headers = {"Content-Length": "4"}
+    url, _ = site_of(*(ClosingStream(pieces, "x/y", headers=headers) for _ in range(2)))
     assert get(url) == (200, "x/y", "abcd")
     head = urllib.request.Request(url, method="HEAD")
     with urllib.request.urlopen(head, timeout=SECONDS) as found:
@@ -148,7 +158,7 @@ def test_streamed_response_is_sent_in_chunks_and_closed() -> None:
 
 
 def test_oversized_form_is_refused() -> None:
-    url, _ = site_of()
+    url, _ = serve_site(Farm().site)
     response = spoken(url, b"POST /login HTTP/1.0\r\nContent-Length: 5000\r\n\r\n")
     assert response.startswith(b"HTTP/1.1 413")
     for length in (b"x", b"-1", b"0" * 5000):
@@ -157,7 +167,7 @@ def test_oversized_form_is_refused() -> None:
 
 
 def test_client_with_an_incomplete_form_blocks_no_other_client() -> None:
-    url, _ = site_of(text_answer(HTTPStatus.OK, "fine"))
+    url, _ = serve_site(Farm().site)
     host, port = url.removeprefix("http://").split(":")
     with contextlib.ExitStack() as stack:
         for _ in range(application._PAGES + 4):
@@ -165,7 +175,7 @@ def test_client_with_an_incomplete_form_blocks_no_other_client() -> None:
             connection.sendall(b"POST /login HTTP/1.0\r\nContent-Length: 100\r\n\r\ntoken=")
         for _ in range(5):
             assert get(f"{url}/healthz")[0] == 200
-        assert get(url)[::2] == (200, "fine\n")
+        assert get(f"{url}/login")[0] == 200
 
 
 def test_client_that_trickles_bytes_is_disconnected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,9 +199,7 @@ def test_overload_returns_503_while_health_checks_still_work() -> None:
         going.wait(SECONDS)
         yield b"x"
 
-    url, statuses = site_of(
-        *(HttpResponse(HTTPStatus.OK, TEXT, slow(), length=1) for _ in range(30))
-    )
+    url, statuses = site_of(*(ClosingStream(slow(), "x/y") for _ in range(30)))
     crowd = [threading.Thread(target=get, args=(url,)) for _ in range(24)]
     for each in crowd:
         each.start()
@@ -205,6 +213,28 @@ def test_overload_returns_503_while_health_checks_still_work() -> None:
     for each in crowd:
         each.join(SECONDS)
     assert sorted(statuses) == [200] * 24 + [503]
+
+
+def test_health_probes_get_a_thread_while_all_other_slots_hold_one() -> None:
+    """Together, pages and forms need more threads than Starlette's default pool has."""
+    release = threading.Event()
+    requests: list[Request] = []
+
+    def site(request: Request) -> Response:
+        requests.append(request)
+        release.wait(2 * SECONDS)
+        return Response()
+
+    url, _ = serve_site(request_response(site))
+    host, port = url.removeprefix("http://").split(":")
+    methods = [b"GET"] * application._PAGES + [b"POST"] * application._FORMS
+    with contextlib.ExitStack() as stack:
+        stack.callback(release.set)
+        for method in methods:
+            connection = stack.enter_context(socket.create_connection((host, int(port)), SECONDS))
+            connection.sendall(method + b" / HTTP/1.0\r\n\r\n")
+        until(lambda: len(requests) == len(methods))
+        assert get(f"{url}/healthz")[0] == 200
 
 
 def test_idle_connections_do_not_block_new_requests(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -231,12 +261,11 @@ def listening() -> tuple[str, list[Request]]:
     """Return the URL of a site that is content with every request, and those it was given."""
     asked: list[Request] = []
 
-    def site(request: Request) -> HttpResponse:
+    def site(request: Request) -> Response:
         asked.append(request)
         return text_answer(HTTPStatus.OK, "fine")
 
-    well = Health(True, "well")
-    url = serve(Pages(lambda a: ("", b""), lambda: well, lambda: well, site), "127.0.0.1", 0)
+    url, _ = serve_site(request_response(site))
     return url, asked
 
 

@@ -18,7 +18,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm.http_server import serve
 from tinymlaas.web.api import tokens
 from tinymlaas.web.api.application import Api
-from tinymlaas.web.app.files import serve_app_file
+from tinymlaas.web.app.files import ROUTES
 from tinymlaas.web.status import access
 from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.web.status.reverse_proxy import parse_prefix
@@ -33,7 +33,7 @@ def served(prefix: str, rules: access.AccessSettings | None = None) -> str:
     client = Mock(tenant="acme", submit=Mock(return_value=Mock(id="a")))
     api.open(lambda _: client, Mock(), Mock())
     own = (lambda _: ("text/plain", b""), lambda: well, lambda: well)
-    pages = Pages(*own, farm.site.answer, api=api, app=serve_app_file, prefix=prefix)
+    pages = Pages(*own, farm.site, api=api, app=ROUTES, prefix=prefix)
     return serve(pages, "127.0.0.1", 0)
 
 

@@ -9,13 +9,13 @@ from collections.abc import Callable, Collection
 from http import HTTPStatus
 from pathlib import Path
 
-from anyio import to_thread
+from anyio import CapacityLimiter, to_thread
 from fastapi import FastAPI, Request, Response
 from fastapi.exceptions import RequestValidationError
 from starlette.datastructures import Headers
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
-from starlette.types import Message, Receive, Scope, Send
+from starlette.types import Receive, Scope, Send
 
 from tinymlaas.client import Client
 from tinymlaas.contract.errors import TinymlaasError
@@ -41,11 +41,16 @@ from tinymlaas.web.api.routing import (
     History,
     RequestContext,
     ScopedRoute,
-    respond,
 )
 from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens, parse_bearer_token
-from tinymlaas.web.status.asgi import STOPPING, RequestLimiter
-from tinymlaas.web.status.http import Busy, HttpResponse
+from tinymlaas.web.status.http import (
+    ROUTED_AS_GET,
+    STOPPING,
+    Busy,
+    RequestLimiter,
+    reporting_status,
+    with_default_headers,
+)
 from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.reverse_proxy import PREFIX, is_proxied
 from tinymlaas.webhooks.registry import WebhookRegistry
@@ -69,7 +74,7 @@ DOCUMENT = "/v1/openapi.json"
 REQUESTS = 256
 REQUESTS_OF_A_TENANT = 128
 # The second header keeps nginx from buffering server-sent events.
-_COMMON_HEADERS = [(b"cache-control", b"no-store"), (b"x-accel-buffering", b"no")]
+_COMMON_HEADERS = {"Cache-Control": "no-store", "X-Accel-Buffering": "no"}
 _CHALLENGE = "WWW-Authenticate"
 _BEARER = 'Bearer realm="tinymlaas"'
 # OIDC tokens are verified in threads of their own, so that a slow provider delays no other token.
@@ -105,7 +110,8 @@ class Api:
         self._tokens = tokens
         tokens.load()
         self._providers = OidcVerifier()
-        self._oidc_limiter = RequestLimiter(_OIDC_THREADS)
+        self._oidc_limiter = CapacityLimiter(_OIDC_THREADS)
+        self._document_limiter = CapacityLimiter(1)  # its requests need no token, and have no slot
         self._answered = answered
         self._services: ApiServices | None = None
         self._limiter = RequestLimiter(REQUESTS)
@@ -135,16 +141,13 @@ class Api:
         headers = Headers(scope=scope)
         log_entry = AccessLogEntry(scope)
 
-        # Wraps `send`, to record the answer's status and to add the common headers.
-        async def sent(message: Message) -> None:
-            if message["type"] == "http.response.start":
-                log_entry.status = int(message["status"])
-                self._answered(log_entry.status)
-                message["headers"] = [*message["headers"], *_COMMON_HEADERS]
-            await send(message)
+        def record_status(status: int) -> None:
+            log_entry.status = status
+            self._answered(status)
 
+        send = with_default_headers(reporting_status(send, record_status), _COMMON_HEADERS)
         try:
-            await self._answer(log_entry, headers, receive, sent)
+            await self._answer(log_entry, headers, receive, send)
         except Exception as error:
             if not isinstance(error, _EXPECTED):
                 _log.exception("a request failed: %s %a", scope["method"], scope["path"][:200])
@@ -152,7 +155,7 @@ class Api:
             # if the answer is incomplete.
             if not log_entry.status:
                 log_entry.refusal = as_http_error(error).reasons[0]
-                await self._limiter.send(error_answer(error, headers), scope, receive, sent)
+                await error_answer(error, headers)(scope, receive, send)
         finally:
             log_entry.log()
 
@@ -167,8 +170,9 @@ class Api:
             if grant is None:
                 if not rules:
                     raise BadToken("the token is not known")
-                grant = await self._oidc_limiter.in_thread(
-                    lambda: self._providers.grant(token, rules, self._tokens.readded)
+                grant = await to_thread.run_sync(
+                    lambda: self._providers.grant(token, rules, self._tokens.readded),
+                    limiter=self._oidc_limiter,
                 )
             if grant.tenant in self._removed:
                 raise BadToken(f"tenant {grant.tenant} was removed from this farm")
@@ -187,24 +191,20 @@ class Api:
             reason = f"the HTTP API is off: set {TOKENS_VARIABLE} for the scheduler"
             raise HttpError(HTTPStatus.NOT_FOUND, reason)
         if path == DOCUMENT:
-            text = await self._limiter.in_thread(_openapi_json)
-            response = HttpResponse(HTTPStatus.OK, JSON, _with_server(text, scope[PREFIX]))
-            await self._limiter.send(response, scope, receive, send)
+            text = await to_thread.run_sync(_openapi_json, limiter=self._document_limiter)
+            response = Response(_with_server(text, scope[PREFIX]), media_type=JSON)
+            await response(scope, receive, send)
             return
         grant = visit.grant = await self._authenticate(headers)
         if grant.tenant not in self._tenant_limiters:
             self._tenant_limiters[grant.tenant] = RequestLimiter(REQUESTS_OF_A_TENANT)
-            # FastAPI runs routes, and Starlette writes uploads, in the loop's 40 default threads.
-            to_thread.current_default_thread_limiter().total_tokens = REQUESTS
         head_only = scope["method"] == "HEAD"
         context = RequestContext(
             grant,
             headers,
-            head_only,
             self._services,
             self._keyring,
             self._bodies,
-            self._limiter,
             functools.partial(self._authenticate, headers),
             scope[STOPPING],
             is_proxied(scope),
@@ -213,6 +213,7 @@ class Api:
         routed = {
             **scope,
             CONTEXT: context,
+            ROUTED_AS_GET: head_only,
             "method": "GET" if head_only else scope["method"],
             # Accept a trailing slash after a collection, as in /v1/jobs/.
             "path": path.removesuffix("/") if path.count("/") == 3 else path,
@@ -224,7 +225,7 @@ class Api:
 async def _on_error(request: Request, error: Exception) -> Response:
     if isinstance(error, HTTPException) and error.status_code in (404, 405):
         error = _no_route_error(request.scope["path"])
-    return respond(error_answer(error, request.headers))
+    return error_answer(error, request.headers)
 
 
 def _no_route_error(path: str) -> HttpError:

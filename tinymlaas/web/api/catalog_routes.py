@@ -20,9 +20,8 @@ from tinymlaas.targets.catalog import BoardList
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.web.api.errors import HttpError
 from tinymlaas.web.api.grant import Grant
-from tinymlaas.web.api.routing import Call, as_json, make_router, media_type_arguments, respond
+from tinymlaas.web.api.routing import Call, as_json, make_router, media_type_arguments
 from tinymlaas.web.api.spelling import respell
-from tinymlaas.web.status.http import HttpResponse
 
 LINES = "application/jsonl"
 MAX_BOARD_CHARACTERS = 64
@@ -116,4 +115,4 @@ def get_keyring(call: Call) -> Response:
     if call.keyring is None or not call.keyring.is_file():
         reason = f"the scheduler has no keyring: its operator must set {KEYRING_VARIABLE}"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)
-    return respond(HttpResponse(HTTPStatus.OK, LINES, call.keyring.read_bytes()))
+    return Response(call.keyring.read_bytes(), media_type=LINES)

@@ -9,6 +9,7 @@ from typing import Literal
 from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
+from starlette.responses import Response
 
 from tinymlaas.contract.client_errors import UnknownDevice, UnknownJob, UnknownRollout
 from tinymlaas.contract.coded_model import CodedModel, Sentences
@@ -21,7 +22,7 @@ from tinymlaas.contract.errors import (
 )
 from tinymlaas.contract.wire import format_error_list
 from tinymlaas.web.api.spelling import respell
-from tinymlaas.web.status.http import Busy, HttpResponse
+from tinymlaas.web.status.http import Busy
 
 JSON = "application/json"
 _STATUSES = (
@@ -111,12 +112,11 @@ def error_body(error: HttpError, request_headers: Mapping[str, str]) -> bytes:
     return body.model_dump_json(warnings=False).encode()
 
 
-def error_answer(error: Exception, request_headers: Mapping[str, str]) -> HttpResponse:
+def error_answer(error: Exception, request_headers: Mapping[str, str]) -> Response:
     """Return the answer to a request that has raised `error`."""
     http_error = as_http_error(error)
     headers = dict(http_error.headers)
     if http_error.status in _RETRY_SECONDS:
         headers.setdefault("Retry-After", str(_RETRY_SECONDS[http_error.status]))
-    return HttpResponse(
-        http_error.status, JSON, error_body(http_error, request_headers) + b"\n", headers
-    )
+    body = error_body(http_error, request_headers) + b"\n"
+    return Response(body, http_error.status, headers, JSON)

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import threading
-from http import HTTPStatus
 from typing import Annotated
 
 from fastapi import Path, Query, Response
@@ -26,8 +25,8 @@ from tinymlaas.signing.verify import VerifiedModule
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.web.api.job_routes import ZIP, Id
-from tinymlaas.web.api.routing import Call, make_router, media_type_arguments, respond
-from tinymlaas.web.status.http import Busy, HttpResponse
+from tinymlaas.web.api.routing import Call, make_router, media_type_arguments
+from tinymlaas.web.status.http import Busy
 
 MAX_BYTES = 16 << 20  # of a module, which is in the scheduler's memory about three times
 _WAIT_SECONDS = 10.0
@@ -77,7 +76,7 @@ def get_export(
     finally:
         _packing.release()
     headers = {"Content-Disposition": f'attachment; filename="{name}"'}
-    return respond(HttpResponse(HTTPStatus.OK, ZIP, data, headers))
+    return Response(data, headers=headers, media_type=ZIP)
 
 
 def _make_micropython_files(

@@ -48,10 +48,9 @@ from tinymlaas.web.api.routing import (
     event,
     make_router,
     media_type_arguments,
-    respond,
     stream_events,
 )
-from tinymlaas.web.status.http import HttpResponse
+from tinymlaas.web.status.http import ClosingStream
 
 devices = make_router("devices")
 rollouts = make_router("rollouts")
@@ -222,7 +221,7 @@ def get_device_image(
     call: Call, digest: Annotated[str, Path(pattern="^[0-9a-f]{64}$")]
 ) -> Response:
     """Download the signed image that the answer to a report names."""
-    return respond(HttpResponse(HTTPStatus.OK, _BYTES, call.client.fleet.image(digest)))
+    return Response(call.client.fleet.image(digest), media_type=_BYTES)
 
 
 @rollouts.post("/v1/rollouts", response_model=RolloutStatus, status_code=202)
@@ -344,7 +343,9 @@ def _stream_json_response(
         yield from rest
 
     # Only the last piece ends with a newline.
-    return respond(HttpResponse(status, JSON, first if first.endswith(b"\n") else whole(), headers))
+    if first.endswith(b"\n"):
+        return Response(first, status, headers, JSON)
+    return ClosingStream(whole(), JSON, status, headers)
 
 
 def _rollout_events(fleet: Fleet, last: RolloutSummary) -> Generator[bytes]:

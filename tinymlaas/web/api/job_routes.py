@@ -16,6 +16,7 @@ from typing import Annotated
 
 from fastapi import Path, Query, Response
 from pydantic import AfterValidator, Field
+from starlette.responses import PlainTextResponse
 
 from tinymlaas.client import Client
 from tinymlaas.client.jobs.access import checked_job_id
@@ -66,12 +67,11 @@ from tinymlaas.web.api.routing import (
     event,
     make_router,
     media_type_arguments,
-    respond,
     stream_events,
 )
 from tinymlaas.web.api.spelling import respell_status
 from tinymlaas.web.api.waiting import MAX_SILENT_SECONDS, LongWait
-from tinymlaas.web.status.http import TEXT, Busy, HttpResponse
+from tinymlaas.web.status.http import Busy
 from tinymlaas.web.status.records import Download
 
 _AGAIN_SECONDS = 1.0  # the pause before a job is watched again after a temporary error
@@ -408,7 +408,7 @@ def get_log(call: Call, id: Id) -> Response:
     if log is None:
         reason = f"job {id} has no log: one is kept only if the job ends by a build that failed"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)
-    return respond(HttpResponse(HTTPStatus.OK, TEXT, log.encode()))
+    return PlainTextResponse(log)
 
 
 @router.get("/v1/jobs/{id}/module", **media_type_arguments(ZIP))
@@ -434,7 +434,7 @@ def get_report(call: Call, id: Id, with_data: bool = False) -> Response:
     response = call.records.report_response(record, with_data=with_data) if record else None
     if response is None:
         raise NoModule(f"job {job.job_id} is {job.status}: there is no report", *job.reasons)
-    return respond(response)
+    return response
 
 
 @router.get("/v1/jobs/{id}/images/{digest}", **media_type_arguments(_BYTES))
@@ -466,5 +466,4 @@ def _download(
     if download is None:
         reason = f"the module of job {job.job_id} is no longer in the store: send a new job"
         raise HttpError(HTTPStatus.NOT_FOUND, reason)
-    headers = {"Content-Disposition": f'attachment; filename="{download.filename}"'}
-    return respond(HttpResponse(HTTPStatus.OK, kind, download.pieces, headers, download.length))
+    return download.to_response(kind)

@@ -32,8 +32,7 @@ from tinymlaas.web.api.access_file import AREAS
 from tinymlaas.web.api.bodies import BodyReader, collect_fields
 from tinymlaas.web.api.errors import JSON, ApiError, HttpError, as_http_error, error_body
 from tinymlaas.web.api.grant import Grant
-from tinymlaas.web.status.asgi import RequestLimiter
-from tinymlaas.web.status.http import HttpResponse
+from tinymlaas.web.status.http import ClosingStream
 from tinymlaas.web.status.records import Records
 from tinymlaas.webhooks.registry import WebhookRegistry
 
@@ -96,16 +95,12 @@ class RequestContext:
     # The token's tenant and scopes.
     grant: Grant
     headers: Mapping[str, str]
-    # Whether the method is HEAD, which is routed as GET.
-    head_only: bool
     # What the routes reach the farm through.
     services: ApiServices | None
     # The farm's keyring file.
     keyring: Path | None
     # Reads the request's body.
     bodies: BodyReader
-    # Limits the requests that the API serves at a time.
-    limiter: RequestLimiter
     # Checks the token again, and raises as the first check would.
     grant_now: Callable[[], Coroutine[Any, Any, Grant]]
     # Is done once the server drains.
@@ -251,7 +246,7 @@ def make_router(area: str | None) -> APIRouter:
 def media_type_arguments(*kinds: str) -> dict[str, Any]:
     """Return the arguments of a route that answers with one of these media types."""
     content = {kind: {"schema": _media_type_schema(kind)} for kind in kinds}
-    return {"response_class": _WrappedResponse, "responses": {200: {"content": content}}}
+    return {"response_class": Response, "responses": {200: {"content": content}}}
 
 
 def _media_type_schema(kind: str) -> dict[str, Any]:
@@ -260,20 +255,7 @@ def _media_type_schema(kind: str) -> dict[str, Any]:
     return {"type": "string"} if kind.startswith("text/") else _FILE | {"contentMediaType": kind}
 
 
-class _WrappedResponse(Response):
-    """Sends an `HttpResponse`, whose pieces are made in a thread and closed in any case."""
-
-    def __init__(self, response: HttpResponse, status_code: int = HTTPStatus.OK) -> None:
-        self.background = None
-        self._response = response
-
-    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        context: RequestContext = scope[CONTEXT]
-        request_scope = {**scope, "method": "HEAD"} if context.head_only else scope
-        await context.limiter.send(self._response, request_scope, receive, send)
-
-
-class _EventStream(_WrappedResponse):
+class _EventStream(ClosingStream):
     """Ends with an error event when the server drains, while its thread may still wait for news."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -300,14 +282,9 @@ class _EventStream(_WrappedResponse):
             watcher.cancel()
 
 
-def respond(response: HttpResponse) -> Response:
-    """Wrap an `HttpResponse` so that a FastAPI route can return it."""
-    return _WrappedResponse(response)
-
-
 def as_json(value: Model, status: HTTPStatus = HTTPStatus.OK, **headers: str) -> Response:
     """Return the model `value` as a JSON response."""
-    return respond(HttpResponse(status, JSON, f"{_to_json(value)}\n".encode(), headers))
+    return Response(f"{_to_json(value)}\n", status, headers, JSON)
 
 
 def _to_json(value: Model) -> str:
@@ -333,7 +310,7 @@ def stream_events(call: RequestContext, events: Generator[bytes]) -> Response:
         except TinymlaasError as error:
             yield _error_event(error, call)
 
-    return _EventStream(HttpResponse(HTTPStatus.OK, EVENTS, guarded()))
+    return _EventStream(guarded(), EVENTS)
 
 
 def _error_event(error: TinymlaasError, call: RequestContext) -> bytes:

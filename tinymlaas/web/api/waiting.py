@@ -19,9 +19,9 @@ from tinymlaas.contract.client_errors import FarmBusy, NotFinished, Refused
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.web.api.errors import JSON, as_http_error, error_body
-from tinymlaas.web.api.routing import QUIET_SECONDS, RequestContext, respond
+from tinymlaas.web.api.routing import QUIET_SECONDS, RequestContext
 from tinymlaas.web.api.spelling import respell_status
-from tinymlaas.web.status.http import HttpResponse
+from tinymlaas.web.status.http import ClosingStream
 
 MAX_SILENT_SECONDS = 45.0  # leaves time to ask a scheduler, which may take ten seconds
 _AGAIN_SECONDS = 1.0  # the pause before the wait continues after a temporary error
@@ -49,7 +49,7 @@ class LongWait:
 
         The wait ends with the job or at the deadline. An error is sent in the body.
         """
-        return respond(HttpResponse(status, JSON, self._pieces(), self.headers))
+        return ClosingStream(self._pieces(), JSON, status, self.headers)
 
     def _pieces(self) -> Iterator[bytes]:
         try:

@@ -6,10 +6,12 @@ from http import HTTPStatus
 from pathlib import Path
 
 from starlette.requests import Request
+from starlette.responses import HTMLResponse, Response
+from starlette.routing import Route
 
 from tinymlaas.reports.templating import STYLE_SHEET
 from tinymlaas.web.app.form import render_page
-from tinymlaas.web.status.http import HTML, SECURE, HttpResponse, redirect_to, text_answer
+from tinymlaas.web.status.http import SECURE, redirect_to, text_answer
 from tinymlaas.web.status.reverse_proxy import PREFIX
 
 PATH = "/app/"
@@ -33,20 +35,23 @@ _POLICY = (
     "img-src 'self' data:; connect-src 'self'; form-action 'none'; base-uri 'none'; "
     "frame-ancestors 'none'"
 )
+_HEADERS = SECURE | {"Content-Security-Policy": _POLICY}
 
 
-def serve_app_file(request: Request) -> HttpResponse | None:
-    """Serve a static file of the browser app, or return None if the path is not under /app/."""
-    request_path = request["path"]
-    if request.method not in ("GET", "HEAD") or not f"{request_path}/".startswith(PATH):
-        return None
-    if f"{request_path}/" == PATH:
-        return redirect_to(PATH)
-    headers = SECURE | {"Content-Security-Policy": _POLICY}
-    if request_path == PATH:
-        return HttpResponse(HTTPStatus.OK, HTML, render_page(), headers)
-    if (static_file := _FILES.get(request_path.removeprefix(PATH))) is None:
+def _serve_page(request: Request) -> Response:
+    return HTMLResponse(render_page(), headers=_HEADERS)
+
+
+def _serve_file(request: Request) -> Response:
+    if (static_file := _FILES.get(request.path_params["name"])) is None:
         line = f"there is no such file: the page is {request[PREFIX]}{PATH}"
         return text_answer(HTTPStatus.NOT_FOUND, line)
-    path, kind = static_file
-    return HttpResponse(HTTPStatus.OK, kind, path.read_bytes(), headers)
+    path, media_type = static_file
+    return Response(path.read_bytes(), headers=_HEADERS, media_type=media_type)
+
+
+ROUTES = (
+    Route(PATH.removesuffix("/"), lambda _: redirect_to(PATH)),
+    Route(PATH, _serve_page),
+    Route(PATH + "{name:path}", _serve_file),
+)

@@ -6,28 +6,34 @@ block a health probe.
 
 from __future__ import annotations
 
-import asyncio
-import logging
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from starlette.requests import ClientDisconnect, Request
+from anyio import to_thread
+from starlette.middleware import Middleware
+from starlette.requests import Request
+from starlette.responses import Response
+from starlette.routing import Route, Router
 from starlette.types import ASGIApp, Receive, Scope, Send
 
-from tinymlaas.web.status.asgi import RequestLimiter
-from tinymlaas.web.status.http import FORM, MAX_FORM_BYTES, Busy, HttpResponse, text_answer
+from tinymlaas.web.status.http import (
+    Busy,
+    RequestLimiter,
+    reporting_status,
+    text_answer,
+    with_default_headers,
+)
 from tinymlaas.web.status.reverse_proxy import PREFIX, prefix_locations, remove_prefix
 
-_FORM_SECONDS = 10.0
 # How many requests of each kind are served at a time.
 _PAGES = 24
 _FORMS = 24
 _SCRAPES = 8
 _PROBES = 64
-_log = logging.getLogger(__name__)
-
-Site = Callable[[Request], HttpResponse]
+# These are not served below the path prefix, since a proxy may expose all of it.
+_ROOT_PATHS = {"/metrics", "/healthz", "/readyz", "/backlog"}
 
 
 @dataclass(frozen=True)
@@ -40,24 +46,16 @@ class Health:
 
 @dataclass(frozen=True)
 class Pages:
-    """The pages ``/metrics``, ``/healthz`` and ``/readyz``; `site` serves all others.
-
-    `metrics` takes the request's Accept header and returns content type and body. `alive` is bad
-    only if a restart would help, so not when RabbitMQ or the store is down. Without a `site`, the
-    answer to other paths is `otherwise`. `answered` gets the HTTP status of the site's answers.
-    `api` serves everything below ``/v1/``, and `backlog` is a scheduler's ``/backlog``.
-    `app` serves the requests that it has an answer to. These and `site` are also served below
-    the path `prefix`, which their links have.
-    """
+    """The pages ``/metrics``, ``/healthz`` and ``/readyz``, and those that a scheduler adds."""
 
     # Takes the Accept header, and returns the content type and body of /metrics.
     metrics: Callable[[str], tuple[str, bytes]]
-    # Answers /healthz; bad only if a restart would help.
+    # Answers /healthz; bad only if a restart would help, so not when RabbitMQ or the store is down.
     alive: Callable[[], Health]
     # Answers /readyz.
     ready: Callable[[], Health]
     # Serves all other paths.
-    site: Site | None = None
+    site: ASGIApp | None = None
     # The answer to other paths if there is no `site`.
     otherwise: str = "only /metrics, /healthz and /readyz are served"
     # Gets the HTTP status of each of the site's answers.
@@ -65,9 +63,9 @@ class Pages:
     # Serves everything below /v1/.
     api: ASGIApp | None = None
     # Answers a scheduler's /backlog.
-    backlog: Callable[[], HttpResponse] | None = None
-    # Serves the browser app; returns None for other requests.
-    app: Callable[[Request], HttpResponse | None] = lambda request: None
+    backlog: Callable[[], Response] | None = None
+    # The routes of the browser app.
+    app: Sequence[Route] = ()
     # A further path below which the pages are served, and which their links have.
     prefix: str = ""
 
@@ -76,93 +74,73 @@ class Application:
     """The ASGI application of `Pages`."""
 
     def __init__(self, pages: Pages) -> None:
-        """Create a separate concurrency limit for probes, metrics, pages and forms."""
+        """Create the routes, with separate slots for probes, metrics, pages and forms."""
         self._pages = pages
         probes = RequestLimiter(_PROBES)
-        # The paths that have a limiter of their own.
-        self._own = {
-            "/metrics": RequestLimiter(_SCRAPES),
-            "/healthz": probes,
-            "/readyz": probes,
-        }
-        self._own["/backlog"] = RequestLimiter(_PROBES)  # asked for each pool, and may wait
-        self._site = RequestLimiter(_PAGES)
-        self._forms = RequestLimiter(_FORMS)
+        routes = [
+            _limited_route("/metrics", self._show_metrics, RequestLimiter(_SCRAPES)),
+            _limited_route("/healthz", lambda _: _health_answer(pages.alive()), probes),
+            _limited_route("/readyz", lambda _: _health_answer(pages.ready()), probes),
+        ]
+        if backlog := pages.backlog:
+            # It is asked for each pool, and may wait, so it takes no slot from the probes.
+            routes.append(_limited_route("/backlog", lambda _: backlog(), RequestLimiter(_PROBES)))
+        self._router = Router(routes, redirect_slashes=False, default=self._serve_page)
+        site = pages.site or text_answer(HTTPStatus.NOT_FOUND, pages.otherwise)
+        page_router = Router(pages.app, redirect_slashes=False, default=site)
+        self._reads = _SlotMiddleware(page_router, RequestLimiter(_PAGES))
+        self._forms = _SlotMiddleware(page_router, RequestLimiter(_FORMS))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
+        # Starlette runs all blocking calls in one pool of threads. The slots already bound these
+        # calls, and a limit of the pool would let one kind of request block the others.
+        to_thread.current_default_thread_limiter().total_tokens = math.inf
         asked_path = scope["path"]
         scope = remove_prefix(scope, self._pages.prefix)
-        # Metrics and probes are not served below the prefix, since a proxy may expose all of it.
-        if scope["path"] in self._own:
+        if scope["path"] in _ROOT_PATHS:
             scope["path"] = asked_path
         send = prefix_locations(send, scope[PREFIX])
+        send = with_default_headers(send, {"X-Content-Type-Options": "nosniff"})
         if self._pages.api is not None and scope["path"].startswith("/v1/"):
             await self._pages.api(scope, receive, send)
-            return
-        is_read = scope["method"] in {"GET", "HEAD"}
-        limiter = self._own.get(scope["path"], self._site) if is_read else self._forms
+        else:
+            await self._router(scope, receive, send)
 
-        async def reply(answer: HttpResponse) -> None:
-            if self._pages.site is not None and limiter in (self._site, self._forms):
-                self._pages.answered(int(answer.status))
-            await limiter.send(answer, scope, receive, send)
+    def _show_metrics(self, request: Request) -> Response:
+        content_type, body = self._pages.metrics(request.headers.get("accept", ""))
+        return Response(body, headers={"Content-Type": content_type})
 
+    async def _serve_page(self, scope: Scope, receive: Receive, send: Send) -> None:
+        if self._pages.site is not None:
+            send = reporting_status(send, self._pages.answered)
+        application = self._reads if scope["method"] in {"GET", "HEAD"} else self._forms
+        await application(scope, receive, send)
+
+
+@dataclass(frozen=True)
+class _SlotMiddleware:
+    """Holds a slot until the whole response is sent, and answers 503 if none is free."""
+
+    application: ASGIApp
+    limiter: RequestLimiter
+
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         try:
-            with limiter.occupy_slot():
-                request = Request(scope, receive)
-                form = b"" if is_read else await _read_form_body(request)
-                await reply(await limiter.in_thread(lambda: self._respond_or_500(request, form)))
+            with self.limiter.occupy_slot():
+                await self.application(scope, receive, send)
         except Busy:
-            busy = text_answer(
-                HTTPStatus.SERVICE_UNAVAILABLE,
-                "too many requests: try again in a moment",
-                Retry_After="2",
-            )
-            await reply(busy)
-        except (TimeoutError, ClientDisconnect):
-            await reply(text_answer(HTTPStatus.REQUEST_TIMEOUT, "the form took too long"))
-
-    def _respond_or_500(self, request: Request, form: bytes | None) -> HttpResponse:
-        """Return the response for a page request, or log an exception and answer 500."""
-        if form is None:
-            return text_answer(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
-        request.scope[FORM] = form
-        try:
-            return self._route_request(request)
-        except Exception:
-            _log.exception("a page failed: %s %a", request.method, request["path"][:200])
-            return text_answer(HTTPStatus.INTERNAL_SERVER_ERROR, "this page failed; see the log")
-
-    def _route_request(self, request: Request) -> HttpResponse:
-        pages = self._pages
-        reads = request.method in {"GET", "HEAD"}
-        if reads and request["path"] == "/metrics":
-            return HttpResponse(HTTPStatus.OK, *pages.metrics(request.headers.get("accept", "")))
-        if reads and request["path"] in {"/healthz", "/readyz"}:
-            health = pages.alive() if request["path"] == "/healthz" else pages.ready()
-            return text_answer(
-                HTTPStatus.OK if health.good else HTTPStatus.SERVICE_UNAVAILABLE, health.message
-            )
-        if reads and request["path"] == "/backlog" and pages.backlog is not None:
-            return pages.backlog()
-        if answer := pages.app(request) or (pages.site and pages.site(request)):
-            return answer
-        if reads:
-            return text_answer(HTTPStatus.NOT_FOUND, pages.otherwise)
-        return text_answer(
-            HTTPStatus.METHOD_NOT_ALLOWED, "this page does not accept forms", Allow="GET, HEAD"
-        )
+            line = "too many requests: try again in a moment"
+            response = text_answer(HTTPStatus.SERVICE_UNAVAILABLE, line, Retry_After="2")
+            await response(scope, receive, send)
 
 
-async def _read_form_body(request: Request) -> bytes | None:
-    """Return the body of the request, or None if it is longer than any form."""
-    if int(request.headers.get("content-length", 0)) > MAX_FORM_BYTES:
-        return None
-    body = b""
-    async with asyncio.timeout(_FORM_SECONDS):
-        async for piece in request.stream():
-            body += piece
-            if len(body) > MAX_FORM_BYTES:
-                return None
-    return body
+def _limited_route(
+    path: str, endpoint: Callable[[Request], Response], limiter: RequestLimiter
+) -> Route:
+    return Route(path, endpoint, middleware=[Middleware(_SlotMiddleware, limiter)])
+
+
+def _health_answer(health: Health) -> Response:
+    status = HTTPStatus.OK if health.good else HTTPStatus.SERVICE_UNAVAILABLE
+    return text_answer(status, health.message)

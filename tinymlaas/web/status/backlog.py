@@ -9,13 +9,15 @@ from __future__ import annotations
 import json
 from http import HTTPStatus
 
+from starlette.responses import Response
+
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.queue_messages import QueueStatusReply
-from tinymlaas.web.status.http import HttpResponse, text_answer
+from tinymlaas.web.status.http import text_answer
 from tinymlaas.web.status.status_client import StatusClient
 
 
-def backlog_response(asking: StatusClient | None) -> HttpResponse:
+def backlog_response(asking: StatusClient | None) -> Response:
     """Return each pool's number of pending tasks as JSON, such as ``{"pools": {"tvm": 97}}``.
 
     If no scheduler answers, return 503, because a zero would make the autoscaler stop workers.
@@ -29,4 +31,4 @@ def backlog_response(asking: StatusClient | None) -> HttpResponse:
     # Only a tenant's first jobs are planned and have tasks. The others are taken to be like them.
     scale = jobs / planned if planned else 1
     pools = {load.pool: round((load.waiting + load.sent) * scale) for load in farm.pools}
-    return HttpResponse(HTTPStatus.OK, "application/json", json.dumps({"pools": pools}).encode())
+    return Response(json.dumps({"pools": pools}), media_type="application/json")

@@ -8,11 +8,11 @@ import re
 import threading
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
-from http import HTTPStatus
 from itertools import islice
 from typing import BinaryIO
 
 from pydantic import ValidationError
+from starlette.responses import HTMLResponse, Response
 
 from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
@@ -25,7 +25,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StreamingStore
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status.fleets import FleetCache
-from tinymlaas.web.status.http import HTML, Busy, HttpResponse
+from tinymlaas.web.status.http import Busy, ClosingStream
 
 # How many reads of the store, and how many downloads, may run at a time.
 READS = 6
@@ -49,6 +49,14 @@ class Download:
     filename: str
     length: int
     pieces: Iterator[bytes]
+
+    def to_response(self, content_type: str = "application/octet-stream") -> Response:
+        """Return the response that sends the file as an attachment."""
+        headers = {
+            "Content-Disposition": f'attachment; filename="{self.filename}"',
+            "Content-Length": str(self.length),
+        }
+        return ClosingStream(self.pieces, content_type, headers=headers)
 
 
 class ChunkStream(Iterator[bytes]):
@@ -224,7 +232,7 @@ class Records:
             return None
         return Download(f"{_download_name(end)}.tmi", len(data), iter((data,)))
 
-    def report_response(self, record: JobEnded, *, with_data: bool = False) -> HttpResponse | None:
+    def report_response(self, record: JobEnded, *, with_data: bool = False) -> Response | None:
         """Return the report of a job, None if nothing was compiled for it.
 
         Raises:
@@ -238,7 +246,7 @@ class Records:
             page = render_report(
                 result, end.order, self._store, unpacked=end.unpacked, with_data=with_data
             )
-        return HttpResponse(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": POLICY})
+        return HTMLResponse(page, headers={"Content-Security-Policy": POLICY})
 
     def list_compilers(self, queue: QueueReport) -> FarmCompilers:
         """Return the compilers of the pools in `queue`, as their workers have described them.

@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
+import logging
 import re
 from collections import deque
 from collections.abc import Callable
-from dataclasses import replace
 from http import HTTPStatus
 from pathlib import Path
 from threading import Lock
 from time import monotonic
 from typing import Any
 
+from starlette.applications import Starlette
+from starlette.convertors import StringConvertor, register_url_convertor
 from starlette.datastructures import QueryParams
-from starlette.requests import Request
+from starlette.exceptions import HTTPException
+from starlette.requests import ClientDisconnect, Request
+from starlette.responses import HTMLResponse, Response
+from starlette.routing import Route
+from starlette.types import Receive, Scope, Send
 
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.client_messages import JobChanged, JobEnded
@@ -24,8 +31,8 @@ from tinymlaas.reports.templating import STYLE_SHEET, Templates, format_iso_time
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status import access, views
-from tinymlaas.web.status.http import FORM, HTML, Busy, HttpResponse, redirect_to, text_answer
-from tinymlaas.web.status.records import Download, Records
+from tinymlaas.web.status.http import SECURE, Busy, redirect_to, text_answer, with_default_headers
+from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.reverse_proxy import PREFIX, PREFIX_VARIABLE, REROUTED, prefix_links
 from tinymlaas.web.status.status_client import Snapshot, StatusClient
 
@@ -39,12 +46,26 @@ _FASTEST_SECONDS = 2
 _SLOWEST_SECONDS = 30
 _WINDOW_SECONDS = 10.0
 _MAX_RECENT_VISITS = 4096
+_MAX_FORM_BYTES = 4096
+_FORM_SECONDS = 10.0
+_log = logging.getLogger(__name__)
 
 Facts = dict[str, Any]
 
 
+class _PatternConvertor(StringConvertor):
+    """Lets a parameter of a route's path match only `pattern`."""
+
+    def __init__(self, pattern: str) -> None:
+        self.regex = pattern  # type: ignore[misc]
+
+
+register_url_convertor("tenant", _PatternConvertor(TENANT))
+register_url_convertor("job", _PatternConvertor(JOB_ID))
+
+
 class StatusSite:
-    """The status page; `answer` may be called by many threads."""
+    """The status page's ASGI application; its pages are made by many threads."""
 
     def __init__(
         self, guard: access.VisitorGuard, name: str, reads: Callable[[], Records | None]
@@ -63,53 +84,52 @@ class StatusSite:
         # Rendered pages, by path, ETag and the time of the data that they show.
         self._pages = RecentValues[tuple[str, str, str], bytes](_PAGE_BYTES)
         self._poll_times: deque[float] = deque(maxlen=_MAX_RECENT_VISITS)
+        guarded_pages = {
+            "/": self._farm_page,
+            "/tenants/{tenant:tenant}": self._farm_page,
+            "/fleets": self._fleet_page,
+            "/fleets/{tenant:tenant}": self._fleet_page,
+            "/jobs": self._handle_search,
+            "/jobs/{tenant:tenant}/{job_id:job}": self._job_page,
+            "/jobs/{tenant:tenant}/{job_id:job}/{name}": self._download,
+        }
+        routes = [
+            Route("/login", self._show_login),
+            Route("/login", self._sign_in, methods=["POST"]),
+            Route("/logout", self._sign_out, methods=["POST"]),
+            Route("/static/{name:path}", self._serve_static_file),
+            *(Route(path, self._guarded(page)) for path, page in guarded_pages.items()),
+        ]
+        not_found_page = self._guarded(self._not_found_page)
+        self._application = Starlette(
+            routes=routes,
+            exception_handlers={
+                HTTPStatus.NOT_FOUND: lambda request, _: not_found_page(request),
+                **dict.fromkeys((HTTPException, Busy, StoreError, Exception), _error_answer),
+            },
+        )
+        self._application.router.redirect_slashes = False
 
     def set_status_client(self, asking: StatusClient) -> None:
         """Use `asking` to query the scheduler from now on."""
         self._status_client = asking
 
-    def answer(self, request: Request) -> HttpResponse:
-        """Return the answer to `request`, with the headers of every page."""
-        try:
-            response = self._route_request(request)
-            if response.kind == HTML and isinstance(response.body, bytes):
-                response = replace(response, body=prefix_links(response.body, request[PREFIX]))
-            return response.with_security_headers()
-        except Busy:
-            busy = text_answer(
-                HTTPStatus.SERVICE_UNAVAILABLE,
-                "too many open status pages: try again in a moment",
-                Retry_After="2",
-            )
-            return busy.with_security_headers()
-        except StoreUnavailable as error:
-            return text_answer(
-                HTTPStatus.SERVICE_UNAVAILABLE, str(error), Retry_After="10"
-            ).with_security_headers()
-        except StoreError as error:
-            return text_answer(HTTPStatus.BAD_GATEWAY, str(error)).with_security_headers()
-
-    def _route_request(self, request: Request) -> HttpResponse:
-        path = request["path"]
-        if request.method == "POST" and path in {"/login", "/logout"}:
-            return self._handle_login_or_logout(request)
-        if request.method not in {"GET", "HEAD"}:
-            return text_answer(
-                HTTPStatus.METHOD_NOT_ALLOWED, "the status page is read-only", Allow="GET, HEAD"
-            )
-        if path.startswith("/static/"):
-            return self._serve_static_file(request, path.removeprefix("/static/"))
-        visitor = self._guard.authenticate(request)
-        if path == "/login":
-            next_path = _safe_redirect_path(request.query_params.get("next", ""))
-            return redirect_to(next_path) if visitor else self._login_page(next_path)
-        if visitor is None:
-            return self._unauthenticated_response(request)
-        return self._route_page(request, visitor)
+    async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        """Answer one request, with the headers of every page."""
+        await self._application(scope, receive, with_default_headers(send, SECURE))
 
     # Access
 
-    def _unauthenticated_response(self, request: Request) -> HttpResponse:
+    def _guarded(self, page: Callable[[Request], Response]) -> Callable[[Request], Response]:
+        """Return an endpoint that shows `page` only to a visitor, who becomes `request.user`."""
+
+        def endpoint(request: Request) -> Response:
+            request.scope["user"] = self._guard.authenticate(request)
+            return page(request) if request.user else self._unauthenticated_response(request)
+
+        return endpoint
+
+    def _unauthenticated_response(self, request: Request) -> Response:
         if not self._guard.has_token:
             line = "sign in at the proxy: this page needs the header that the proxy sets"
             if request[REROUTED]:
@@ -123,93 +143,76 @@ class StatusSite:
             HTTPStatus.UNAUTHORIZED, line, WWW_Authenticate='Bearer realm="tinymlaas"'
         )
 
-    def _handle_login_or_logout(self, request: Request) -> HttpResponse:
-        if request.headers.get("sec-fetch-site") in {"cross-site", "same-site"}:
-            return text_answer(HTTPStatus.FORBIDDEN, "this form was sent from another site")
-        return self._sign_in(request) if request["path"] == "/login" else self._sign_out(request)
+    def _show_login(self, request: Request) -> Response:
+        next_path = _safe_redirect_path(request.query_params.get("next", ""))
+        if self._guard.authenticate(request):
+            return redirect_to(next_path)
+        return self._login_page(request, next_path)
 
-    def _login_page(self, next_path: str, *, wrong: bool = False) -> HttpResponse:
+    def _login_page(self, request: Request, next_path: str, *, wrong: bool = False) -> Response:
         if not self._guard.has_token:
             return redirect_to("/")
-        status = HTTPStatus.FORBIDDEN if wrong else HTTPStatus.OK
-        return HttpResponse(
-            status, HTML, self._render("login.html", None, next=next_path, wrong=wrong)
-        )
+        body = self._render("login.html", None, next=next_path, wrong=wrong)
+        return _html_answer(request, body, HTTPStatus.FORBIDDEN if wrong else HTTPStatus.OK)
 
-    def _sign_in(self, request: Request) -> HttpResponse:
-        form = QueryParams(request[FORM])
+    async def _sign_in(self, request: Request) -> Response:
+        _refuse_other_sites(request)
+        form = await _read_form(request)
         next_path = _safe_redirect_path(form.get("next", ""))
         if not self._guard.is_valid_token(form.get("token", "").strip()):
-            return self._login_page(next_path, wrong=True)
+            return self._login_page(request, next_path, wrong=True)
         return redirect_to(next_path, Set_Cookie=self._guard.make_session_cookie(request))
 
-    def _sign_out(self, request: Request) -> HttpResponse:
+    def _sign_out(self, request: Request) -> Response:
+        _refuse_other_sites(request)
         return redirect_to("/login", Set_Cookie=self._guard.make_logout_cookie(request))
 
     # Pages
 
-    def _route_page(self, request: Request, visitor: access.Visitor) -> HttpResponse:
-        path = request["path"]
-        if match := re.fullmatch(rf"/fleets(?:/({TENANT}))?", path):
-            return self._fleet_page(request, visitor, match[1])
-        if match := re.fullmatch(rf"/|/tenants/({TENANT})", path):
-            return self._farm_page(request, visitor, match[1])
-        if path == "/jobs":
-            return self._handle_search(request, visitor)
-        if match := re.fullmatch(rf"/jobs/({TENANT})/({JOB_ID})(/[a-z.]+)?", path):
-            if match[3] is None:
-                return self._job_page(request, visitor, match[1], match[2])
-            return self._download(match[1], match[2], match[3])
-        return self._not_found_page(visitor, "There is no such page")
-
-    def _farm_page(
-        self, request: Request, visitor: access.Visitor, tenant: str | None
-    ) -> HttpResponse:
+    def _farm_page(self, request: Request) -> Response:
+        tenant = request.path_params.get("tenant")
         if self._status_client is None:
-            return self._starting_up_page(visitor)
+            return self._starting_up_page(request)
         snapshot = self._status_client.overview(tenant)
         facts: Facts = {"tenant": tenant, "view": None, "notice": _stale_notice(snapshot)}
         scheduler_name = ""
         if isinstance(snapshot.event, QueueStatusReply):
             facts |= views.overview_values(snapshot.event.data)
             scheduler_name = snapshot.event.data.scheduler
-        return self._polled_page(
-            "farm.html", request, visitor, snapshot, seen_by=scheduler_name, **facts
-        )
+        return self._polled_page("farm.html", request, snapshot, seen_by=scheduler_name, **facts)
 
-    def _fleet_page(
-        self, request: Request, visitor: access.Visitor, tenant: str | None
-    ) -> HttpResponse:
+    def _fleet_page(self, request: Request) -> Response:
+        tenant = request.path_params.get("tenant")
         records = self._records()
         if records is None:
-            return self._starting_up_page(visitor)
+            return self._starting_up_page(request)
         snapshot, facts = (
             records.fleets.tenant_fleet(tenant) if tenant else records.fleets.tenants()
         )
         frame = {"tenant": tenant, "notice": None, "seen_by": "the store"}
         template = "fleet.html" if tenant else "fleets.html"
-        return self._polled_page(template, request, visitor, snapshot, **frame, **facts)
+        return self._polled_page(template, request, snapshot, **frame, **facts)
 
-    def _job_page(
-        self, request: Request, visitor: access.Visitor, tenant: str, job_id: str
-    ) -> HttpResponse:
+    def _job_page(self, request: Request) -> Response:
+        tenant = request.path_params["tenant"]
+        job_id = request.path_params["job_id"]
         records = self._records()
         if self._status_client is None or records is None:
-            return self._starting_up_page(visitor)
+            return self._starting_up_page(request)
         facts: Facts = {"tenant": tenant, "job_id": job_id, "notice": None}
         if (record := records.cached_record(tenant, job_id)) is not None:
-            return self._finished_job_page(request, visitor, record, records, facts)
+            return self._finished_job_page(request, record, records, facts)
         snapshot = self._status_client.job_status(tenant, job_id)
         event = snapshot.event if isinstance(snapshot.event, JobChanged) else None
         unfinished = event is not None and event.data.state is not None
         if not unfinished or snapshot.stale:
             record = records.read_end(tenant, job_id)
             if record is not None:
-                return self._finished_job_page(request, visitor, record, records, facts)
+                return self._finished_job_page(request, record, records, facts)
         if event is None or not unfinished:
             if snapshot.stale:
                 return self._error(
-                    visitor,
+                    request,
                     HTTPStatus.SERVICE_UNAVAILABLE,
                     "No scheduler is answering",
                     _no_scheduler_message(snapshot),
@@ -218,25 +221,26 @@ class StatusSite:
                 f"Tenant {tenant} has no job {job_id}: it is still waiting in RabbitMQ for a "
                 "scheduler, its record has expired, or the id is wrong."
             )
-            return self._error(visitor, HTTPStatus.NOT_FOUND, "No such job", reason, again=True)
+            return self._error(request, HTTPStatus.NOT_FOUND, "No such job", reason, again=True)
         facts |= views.unfinished_job_values(event) | {"notice": _stale_notice(snapshot)}
-        return self._polled_page("job.html", request, visitor, snapshot, **facts)
+        return self._polled_page("job.html", request, snapshot, **facts)
 
     def _finished_job_page(
         self,
         request: Request,
-        visitor: access.Visitor,
         record: JobEnded,
         records: Records,
         facts: Facts,
-    ) -> HttpResponse:
+    ) -> Response:
         """Return the page of a job that will not change any more: browsers do not poll it."""
 
         def render(tag: str) -> bytes:
             job_values = views.finished_job_values(record, records.read_log_tail(record.data))
-            return self._render("job.html", visitor, path=request["path"], **facts, **job_values)
+            return self._render(
+                "job.html", request.user, path=request["path"], **facts, **job_values
+            )
 
-        tag = _make_etag(f"{visitor} {record.id} {record.time}".encode())
+        tag = _make_etag(f"{request.user} {record.id} {record.time}".encode())
         return self._serve_cached(
             request, {"ETag": tag, "X-Poll": "0"}, (request["path"], tag, ""), render
         )
@@ -245,17 +249,16 @@ class StatusSite:
         self,
         template: str,
         request: Request,
-        visitor: access.Visitor,
         snapshot: Snapshot,
         **facts: Any,
-    ) -> HttpResponse:
+    ) -> Response:
         """Return a page that browsers poll, or 304 if it has not changed."""
         poll = self._poll_seconds()
-        tag = _make_etag(f"{visitor} {snapshot.mark} {facts['notice']}".encode())
+        tag = _make_etag(f"{request.user} {snapshot.mark} {facts['notice']}".encode())
 
         def render(tag: str) -> bytes:
             frame = {"path": request["path"], "seen": snapshot, "poll": poll, "tag": tag}
-            return self._render(template, visitor, **frame, **facts)
+            return self._render(template, request.user, **frame, **facts)
 
         headers = {"ETag": tag, "X-Poll": str(poll), "X-Seen": format_iso_time(snapshot.at)}
         return self._serve_cached(
@@ -268,16 +271,16 @@ class StatusSite:
         headers: dict[str, str],
         key: tuple[str, str, str],
         render: Callable[[str], bytes],
-    ) -> HttpResponse:
+    ) -> Response:
         """Answer 304 if the browser has the page, else serve it from the cache or render it."""
         tag = headers["ETag"]
         if request.headers.get("if-none-match") == tag:
-            return HttpResponse(HTTPStatus.NOT_MODIFIED, HTML, b"", headers)
+            return Response(None, HTTPStatus.NOT_MODIFIED, headers)
         body = self._pages.get(key)
         if body is None:
             body = render(tag)
             self._pages.put(key, body, len(body))
-        return HttpResponse(HTTPStatus.OK, HTML, body, headers)
+        return _html_answer(request, body, HTTPStatus.OK, headers)
 
     def _poll_seconds(self) -> int:
         """Return the polling interval in seconds.
@@ -293,7 +296,7 @@ class StatusSite:
         interval = round(_FASTEST_SECONDS * rate / _CALM_POLLS_A_SECOND)
         return max(_FASTEST_SECONDS, min(_SLOWEST_SECONDS, interval))
 
-    def _handle_search(self, request: Request, visitor: access.Visitor) -> HttpResponse:
+    def _handle_search(self, request: Request) -> Response:
         tenant = request.query_params.get("tenant", "").strip()
         job = request.query_params.get("job", "").strip()
         wrong = ""
@@ -307,78 +310,114 @@ class StatusSite:
                 "digit."
             )
         if wrong:
-            return self._error(visitor, HTTPStatus.BAD_REQUEST, "Invalid name", wrong)
+            return self._error(request, HTTPStatus.BAD_REQUEST, "Invalid name", wrong)
         return redirect_to(f"/jobs/{tenant}/{job}")
 
-    def _download(self, tenant: str, job_id: str, file_path: str) -> HttpResponse:
+    def _download(self, request: Request) -> Response:
         records = self._records()
         if records is None:
             return text_answer(
                 HTTPStatus.SERVICE_UNAVAILABLE, "the store cannot be reached", Retry_After="5"
             )
-        ended = records.read_end(tenant, job_id) if file_path == "/report.html" else None
-        if ended is not None and (report := records.report_response(ended)) is not None:
-            return report
-        record = (
-            records.read_end(tenant, job_id)
-            if file_path in {"/module.zip", "/provenance"}
-            else None
-        )
-        download: Download | None = None
+        name = request.path_params["name"]
+        record = records.read_end(request.path_params["tenant"], request.path_params["job_id"])
         if record is not None:
-            is_module = file_path == "/module.zip"
-            download = (
-                records.read_module(record.data)
-                if is_module
-                else records.read_provenance(record.data)
-            )
-        if download is None:
-            return text_answer(HTTPStatus.NOT_FOUND, "the file does not exist, or has been deleted")
-        headers = {"Content-Disposition": f'attachment; filename="{download.filename}"'}
-        return HttpResponse(
-            HTTPStatus.OK, "application/octet-stream", download.pieces, headers, download.length
-        )
+            if name == "report.html" and (report := records.report_response(record)):
+                return report
+            if name == "module.zip" and (module := records.read_module(record.data)):
+                return module.to_response()
+            if name == "provenance" and (provenance := records.read_provenance(record.data)):
+                return provenance.to_response()
+        return text_answer(HTTPStatus.NOT_FOUND, "the file does not exist, or has been deleted")
 
-    def _serve_static_file(self, request: Request, name: str) -> HttpResponse:
+    def _serve_static_file(self, request: Request) -> Response:
+        name = request.path_params["name"]
         data = self._static.get(name)
         if data is None:
             return text_answer(HTTPStatus.NOT_FOUND, "there is no such file")
         headers = {"ETag": _make_etag(data), "Cache-Control": "no-cache"}
         if request.headers.get("if-none-match") == headers["ETag"]:
-            return HttpResponse(HTTPStatus.NOT_MODIFIED, STATIC[name], b"", headers)
-        return HttpResponse(HTTPStatus.OK, f"{STATIC[name]}; charset=utf-8", data, headers)
+            return Response(None, HTTPStatus.NOT_MODIFIED, headers)
+        return Response(data, headers=headers, media_type=f"{STATIC[name]}; charset=utf-8")
 
     # Error pages
 
-    def _not_found_page(self, visitor: access.Visitor, title: str) -> HttpResponse:
+    def _not_found_page(self, request: Request) -> Response:
         return self._error(
-            visitor, HTTPStatus.NOT_FOUND, title, "Follow a link from the farm's page."
+            request,
+            HTTPStatus.NOT_FOUND,
+            "There is no such page",
+            "Follow a link from the farm's page.",
         )
 
-    def _starting_up_page(self, visitor: access.Visitor) -> HttpResponse:
+    def _starting_up_page(self, request: Request) -> Response:
         reason = f"{self._name} is waiting for RabbitMQ and the store; reload the page in a moment."
-        return self._error(visitor, HTTPStatus.SERVICE_UNAVAILABLE, "Not ready yet", reason)
+        return self._error(request, HTTPStatus.SERVICE_UNAVAILABLE, "Not ready yet", reason)
 
     def _error(
         self,
-        visitor: access.Visitor,
+        request: Request,
         status: HTTPStatus,
         title: str,
         reason: str,
         *,
         again: bool = False,
-    ) -> HttpResponse:
+    ) -> Response:
         """Return an error page; it refreshes itself if the error is temporary, or with `again`."""
         is_temporary = status is HTTPStatus.SERVICE_UNAVAILABLE
         poll = _FASTEST_SECONDS if is_temporary or again else 0
-        body = self._render("problem.html", visitor, title=title, reason=reason, poll=poll)
+        body = self._render("problem.html", request.user, title=title, reason=reason, poll=poll)
         retry = {"Retry-After": "5"} if is_temporary else {}
-        return HttpResponse(status, HTML, body, retry)
+        return _html_answer(request, body, status, retry)
 
     def _render(self, template: str, visitor: access.Visitor | None, **facts: Any) -> bytes:
         frame = {"path": "", "seen": None, "seen_by": "", "poll": 0, "tag": ""}
         template_values = frame | {"served_by": self._name, "visitor": visitor} | facts
         return self._templates.render_page(template, **template_values)
+
+
+def _html_answer(
+    request: Request, page: bytes, status: HTTPStatus, headers: dict[str, str] | None = None
+) -> Response:
+    return HTMLResponse(prefix_links(page, request[PREFIX]), status, headers)
+
+
+async def _error_answer(request: Request, error: Exception) -> Response:
+    if isinstance(error, HTTPException):
+        return text_answer(HTTPStatus(error.status_code), error.detail, **(error.headers or {}))
+    if isinstance(error, Busy):
+        line = "too many open status pages: try again in a moment"
+        return text_answer(HTTPStatus.SERVICE_UNAVAILABLE, line, Retry_After="2")
+    if isinstance(error, StoreUnavailable):
+        return text_answer(HTTPStatus.SERVICE_UNAVAILABLE, str(error), Retry_After="10")
+    if isinstance(error, StoreError):
+        return text_answer(HTTPStatus.BAD_GATEWAY, str(error))
+    # Starlette raises the error again, and uvicorn then logs it and closes the connection.
+    _log.error("a page failed: %s %a", request.method, request["path"][:200])
+    line = "this page failed; see the log"
+    return text_answer(HTTPStatus.INTERNAL_SERVER_ERROR, line, Connection="close")
+
+
+def _refuse_other_sites(request: Request) -> None:
+    if request.headers.get("sec-fetch-site") in {"cross-site", "same-site"}:
+        raise HTTPException(HTTPStatus.FORBIDDEN, "this form was sent from another site")
+
+
+async def _read_form(request: Request) -> QueryParams:
+    """Return the fields of a form that is short and arrives in time."""
+    too_long = HTTPException(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
+    if int(request.headers.get("content-length", 0)) > _MAX_FORM_BYTES:
+        raise too_long
+    body = b""
+    try:
+        async with asyncio.timeout(_FORM_SECONDS):
+            async for piece in request.stream():
+                body += piece
+                if len(body) > _MAX_FORM_BYTES:
+                    raise too_long
+    except (TimeoutError, ClientDisconnect):
+        raise HTTPException(HTTPStatus.REQUEST_TIMEOUT, "the form took too long") from None
+    return QueryParams(body)
 
 
 def _stale_notice(snapshot: Snapshot) -> str | None:

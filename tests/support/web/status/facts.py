@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
+from starlette.datastructures import Headers
 from starlette.requests import Request
+from starlette.types import Message
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import (
@@ -41,7 +45,6 @@ from tinymlaas.contract.wire import loads
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.web.status.access import AccessSettings, VisitorGuard
-from tinymlaas.web.status.http import FORM, HttpResponse
 from tinymlaas.web.status.records import Records
 from tinymlaas.web.status.reverse_proxy import remove_prefix
 from tinymlaas.web.status.site import StatusSite
@@ -177,6 +180,13 @@ def record(job_id: str = "done-1", log: str | None = None, **changes: Any) -> Jo
     return JobEnded(id="e", source="s", time=NOW, traceparent=trace, data=end)
 
 
+@dataclass
+class Answer:
+    status: int
+    headers: Headers
+    body: bytes = b""
+
+
 class Farm:
     """The active scheduler and the store, as a `StatusSite` sees them; `silent` answers nothing."""
 
@@ -197,18 +207,27 @@ class Farm:
         key = keys.job_result(ended.data.tenant, ended.data.job_id)
         assert self.store.put_if_absent(key, ended.to_json())
 
-    def get(
-        self, path: str, method: str = "GET", peer: str = "10.1.2.3", **headers: str
-    ) -> HttpResponse:
+    def get(self, path: str, method: str = "GET", peer: str = "10.1.2.3", **headers: str) -> Answer:
         """Ask with the token, unless other headers are given."""
         named = {name.replace("_", "-"): value for name, value in headers.items()}
         asked = named or {"authorization": f"Bearer {TOKEN}"}
-        return self.site.answer(make_request(method, path, asked.items(), peer=peer))
+        return self.ask(make_request(method, path, asked.items(), peer=peer))
+
+    def ask(self, request: Request) -> Answer:
+        """Call the site as an ASGI server would."""
+        messages: list[Message] = []
+
+        async def send(message: Message) -> None:
+            messages.append(message)
+
+        asyncio.run(self.site(request.scope, request.receive, send))
+        start, *pieces = messages
+        body = b"".join(piece["body"] for piece in pieces)
+        return Answer(start["status"], Headers(raw=start["headers"]), body)
 
     def page(self, path: str) -> str:
         answer = self.get(path)
         assert answer.status == 200, answer.body
-        assert isinstance(answer.body, bytes)
         return answer.body.decode()
 
     def _send(self, key: str, body: bytes) -> bool:
@@ -245,6 +264,10 @@ def make_request(
         "query_string": query.encode(),
         "headers": [(name.encode(), value.encode("latin-1", "replace")) for name, value in headers],
         "client": (peer, 50000),
-        FORM: body,
+        "asgi": {"spec_version": "2.4"},
     }
-    return Request(remove_prefix(scope, ""))
+
+    async def receive() -> Message:
+        return {"type": "http.request", "body": body}
+
+    return Request(remove_prefix(scope, ""), receive)

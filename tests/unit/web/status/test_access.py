@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.support.web.status.facts import TOKEN, Farm, make_request
+from tests.support.web.status.facts import TOKEN, Answer, Farm, make_request
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.web.status.access import (
     FROM_VARIABLE,
@@ -17,7 +17,6 @@ from tinymlaas.web.status.access import (
     VisitorGuard,
     from_environment,
 )
-from tinymlaas.web.status.http import HttpResponse
 
 BY_PROXY = from_environment(
     {HEADER_VARIABLE: "X-Forwarded-User", FROM_VARIABLE: "10.1.0.0/16, fd00::/8"}
@@ -77,18 +76,15 @@ def test_valid_token_opens_the_status_page() -> None:
     assert Farm().get("/").status == 200
 
 
-def sign_in(
-    farm: Farm, token: str, wanted: str = "/jobs/acme/job-0", **headers: str
-) -> HttpResponse:
+def sign_in(farm: Farm, token: str, wanted: str = "/jobs/acme/job-0", **headers: str) -> Answer:
     body = f"next={wanted}&token={token}&username=x".encode()
-    return farm.site.answer(make_request("POST", "/login", headers.items(), body=body))
+    return farm.ask(make_request("POST", "/login", headers.items(), body=body))
 
 
 def test_a_browser_signs_in_by_a_form_and_out_again() -> None:
     farm = Farm()
     form = farm.get("/login?next=/tenants/acme", accept="text/html")
     assert form.status == 200
-    assert isinstance(form.body, bytes)
     assert b'value="/tenants/acme"' in form.body
     answer = sign_in(farm, TOKEN)
     assert (answer.status, answer.headers["Location"]) == (303, "/jobs/acme/job-0")
@@ -101,7 +97,6 @@ def test_a_browser_signs_in_by_a_form_and_out_again() -> None:
     assert again.headers["Location"] == "/tenants/acme", "who is signed in needs no form"
     shown = farm.get("/", cookie=f"other=1; {kept}")
     assert shown.status == 200
-    assert isinstance(shown.body, bytes)
     assert b"Sign out" in shown.body
     gone = farm.get("/logout", method="POST", cookie=kept)
     assert gone.headers["Set-Cookie"].startswith("tinymlaas_status=; Max-Age=0")
@@ -119,7 +114,6 @@ def test_wrong_token_gets_an_error_and_no_cookie(token: str) -> None:
     answer = sign_in(Farm(), token)
     assert answer.status == 403
     assert "Set-Cookie" not in answer.headers
-    assert isinstance(answer.body, bytes)
     assert b"Wrong token." in answer.body
 
 
@@ -136,7 +130,7 @@ def test_cross_site_form_posts_have_no_effect(path: str) -> None:
     body = f"token={TOKEN}".encode()
     for site, status in (("cross-site", 403), ("same-site", 403), ("same-origin", 303)):
         asked = make_request("POST", path, [("sec-fetch-site", site)], body=body)
-        answer = farm.site.answer(asked)
+        answer = farm.ask(asked)
         assert answer.status == status
         assert ("Set-Cookie" in answer.headers) == (status == 303)
 
@@ -169,7 +163,6 @@ def test_proxy_header_is_trusted_only_from_its_network(peer: str, header: str, s
     answer = farm.get("/", peer=peer, x_forwarded_user=header)
     assert answer.status == status
     if status == 200:
-        assert isinstance(answer.body, bytes)
         assert b"signed in as <bdi>ann</bdi>" in answer.body
         assert b"Sign out" not in answer.body
 
@@ -177,7 +170,6 @@ def test_proxy_header_is_trusted_only_from_its_network(peer: str, header: str, s
 def test_non_ascii_user_name_is_displayed_correctly() -> None:
     for sent in ("jörg".encode().decode("iso-8859-1"), "jörg"):  # some send the one, some the other
         answer = Farm(BY_PROXY).get("/", x_forwarded_user=sent)
-        assert isinstance(answer.body, bytes)
         assert "<bdi>jörg</bdi>" in answer.body.decode()
 
 
@@ -216,4 +208,4 @@ def test_form_with_many_wrong_fields_is_refused(path: str) -> None:
     status = farm.get(path).status
     assert status in {303, 400}
     many = make_request("POST", "/login", body=b"token=x&" * 20)
-    assert farm.site.answer(many).status == 403
+    assert farm.ask(many).status == 403

@@ -322,7 +322,7 @@ def test_silent_scheduler_is_waited_for_again_later(monkeypatch: pytest.MonkeyPa
     assert asking.overview().age < 60
 
 
-def test_downloads_are_streamed_under_a_safe_file_name() -> None:
+def test_downloads_have_a_safe_file_name() -> None:
     farm = ready()
     archive = keys.module_archive(sha256(ARCHIVE))
     farm.store.put(keys.tenant_copy("acme", archive), ARCHIVE)
@@ -330,13 +330,10 @@ def test_downloads_are_streamed_under_a_safe_file_name() -> None:
     for place in (envelope, keys.tenant_copy("acme", envelope)):
         farm.store.put_if_absent(place, b"{}")
     found = farm.get("/jobs/acme/done-1/module.zip")
-    assert not isinstance(found.body, bytes)
-    pieces = list(found.body)
-    assert b"".join(pieces) == ARCHIVE
-    assert len(pieces) > 2
-    assert found.length == len(ARCHIVE)
+    assert found.body == ARCHIVE
+    assert found.headers["Content-Length"] == str(len(ARCHIVE))
     assert found.headers["Content-Disposition"] == 'attachment; filename="kws-host.zip"'
-    assert found.kind == "application/octet-stream"
+    assert found.headers["Content-Type"] == "application/octet-stream"
     signed = farm.get("/jobs/acme/done-1/provenance")
     assert signed.headers["Content-Disposition"].endswith('"kws-host.zip.intoto.jsonl"')
     for path in ("/jobs/acme/job-0/module.zip", "/jobs/acme/done-1/else"):
@@ -354,15 +351,14 @@ def test_any_board_name_gives_a_safe_file_name() -> None:
 def test_concurrent_downloads_are_limited_and_slots_released() -> None:
     farm = ready()
     farm.store.put(keys.tenant_copy("acme", keys.module_archive(sha256(ARCHIVE))), ARCHIVE)
-    begun = [farm.get("/jobs/acme/done-1/module.zip") for _ in range(4)]
-    assert [answer.status for answer in begun] == [200] * 4
-    assert farm.get("/jobs/acme/done-1/module.zip").status == 503
-    for answer in begun:
-        assert not isinstance(answer.body, bytes)
-        answer.body.close()  # type: ignore[attr-defined]
-        answer.body.close()  # type: ignore[attr-defined]
-    again = [farm.get("/jobs/acme/done-1/module.zip").status for _ in range(5)]
-    assert again == [200] * 4 + [503]
+    path = "/jobs/acme/done-1/module.zip"
+    downloads = [farm.records.read_module(record().data) for _ in range(4)]
+    assert farm.get(path).status == 503
+    downloads[0].pieces.close()
+    downloads[0].pieces.close()
+    assert [farm.get(path, method).status for method in ("GET", "HEAD", "GET")] == [200] * 3
+    downloads[0] = farm.records.read_module(record().data)
+    assert farm.get(path).status == 503, "closing twice frees one slot"
 
 
 def test_damaged_download_is_refused_or_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -373,11 +369,9 @@ def test_damaged_download_is_refused_or_aborted(monkeypatch: pytest.MonkeyPatch)
     for _ in range(5):  # more than the slots for downloads
         assert farm.get("/jobs/acme/done-1/module.zip").status == 502
     monkeypatch.setattr("tinymlaas.web.status.records._MAX_BUFFERED_BYTES", 0)
-    found = farm.get("/jobs/acme/done-1/module.zip")
-    assert not isinstance(found.body, bytes)
     sent: list[bytes] = []
     with pytest.raises(ObjectDamaged):
-        sent.extend(found.body)
+        sent.extend(farm.records.read_module(record().data).pieces)
     assert len(b"".join(sent)) < len(ARCHIVE)
 
 
