@@ -27,11 +27,11 @@ _KERAS = ("tensorflow", "google", "keras", "tf_keras", "h5py")
 _IMAGES_BY_LIBRARIES: Mapping[tuple[str, ...], tuple[str, ...]] = {
     ("numpy", "elftools"): ("worker-*", "devices", _PRIVATE_FARM),
     ("onnx", "onnxruntime", "PIL"): ("worker-*", _PRIVATE_FARM),
-    ("ai_edge_litert", "flatbuffers", "tflite", "tflite_micro"): ("worker-*", _PRIVATE_FARM),
+    ("ai_edge_litert", "flatbuffers", "tflite_micro"): ("worker-*", _PRIVATE_FARM),
     (*_KERAS, "scipy", "sklearn", "threadpoolctl"): ("worker-prepare", _PRIVATE_FARM),
     ("cbor2",): ("worker-prepare", "devices", _PRIVATE_FARM),
     ("aiocoap", "OpenSSL"): ("devices", _PRIVATE_FARM),
-    ("tvm", "tvm_ffi"): ("worker-tvm", _PRIVATE_FARM),
+    ("tflite", "tvm", "tvm_ffi"): ("worker-tvm", _PRIVATE_FARM),
     ("ethosu",): ("worker-ethos-u",),
     ("iree", "tosa_converter_for_tflite"): ("worker-iree",),
     ("emx_onnx_cgen",): ("worker-emx",),

@@ -31,10 +31,8 @@ def read(data: bytes) -> Graph:
         UnsupportedModel: the file has sparse constants. Model inspection makes those dense, so this
             happens only for a file that was not inspected.
     """
-    import tflite
-
     stored = tflite_model.read_tflite(data).graphs
-    root = tflite.Model.GetRootAs(data)
+    root = tflite_model.open_root(data)
     buffers = tflite_model.constant_bytes(data)
     if not stored:
         raise InvalidModel("the TFLite file holds no subgraph")
@@ -111,12 +109,12 @@ def _read_options(operator: tflite_model.TfliteOperator, table: Any) -> dict[str
 
     The keys are in snake case: ``StrideH()`` becomes ``stride_h``.
     """
-    import tflite
+    from ai_edge_litert import schema_py_generated as schema
 
     if operator.name == DETECTION:
         return _read_custom_options(table)
     union = table.BuiltinOptions()
-    kind = getattr(tflite, next(iter(operator.options), ""), None)
+    kind = getattr(schema, next(iter(operator.options), ""), None)
     if union is None or kind is None:
         return {}
     options = kind()

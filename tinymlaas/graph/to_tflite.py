@@ -11,10 +11,9 @@ from tinymlaas.graph import Affine, Graph, Operator, Tensor
 from tinymlaas.graph.operators import traits
 from tinymlaas.graph.to_while import loops_to_whiles
 from tinymlaas.models.tflite import editing as tflite_editing
+from tinymlaas.models.tflite.schema import LAST_INT8_CODE
 
 _SCHEMA_VERSION = 3
-# The schema's older field for an operator's code is an int8. It holds 127 for all higher codes.
-_LAST_INT8_CODE = 127
 
 
 def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> bytes:
@@ -98,7 +97,7 @@ def _option_table_names(schema: Any) -> dict[str, str]:
 def _build_operator_code(schema: Any, name: str) -> Any:
     code = schema.OperatorCodeT()
     code.builtinCode = getattr(schema.BuiltinOperator, name)
-    code.deprecatedBuiltinCode = min(code.builtinCode, _LAST_INT8_CODE)
+    code.deprecatedBuiltinCode = min(code.builtinCode, LAST_INT8_CODE)
     code.version = traits(name).version
     return code
 

@@ -15,7 +15,7 @@ _ALWAYS = ("tinymlaas", "numpy", "pydantic", "pyelftools")
 # The packages that read a model and compute its reference, by format.
 _BY_FORMAT = {
     "onnx": ("onnx", "onnxruntime"),
-    "tflite": ("tflite", "ai-edge-litert", "tflite-micro"),
+    "tflite": ("ai-edge-litert", "tflite-micro"),
 }
 _BY_COMPILER = {
     "tflm": ("tflite-micro",),
@@ -52,6 +52,8 @@ def make_bill_of_materials(
         names.update(*_BY_FORMAT.values())
     if (manifest.compiler.name, model_format) == ("iree", "tflite"):
         names.add("tosa-converter-for-tflite")
+    if model_format == "tflite" and "apache-tvm" in names:
+        names.add("tflite")
     origin = MARK if from_float else ""
     return bill_of_materials(manifest, service_sources_digest(), installed_versions(names), origin)
 

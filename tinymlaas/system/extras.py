@@ -26,8 +26,8 @@ NAME = "tinymlaas"
 _EXTRA = re.compile(r"""\s*(?:and\s+)?\(?extra\s*==\s*['"]([\w-]+)['"]\)?""")
 # What is imported only where an extra is installed, by the extra that brings it.
 MODULES = {
-    "models": ("onnx", "onnxruntime", "ai_edge_litert", "tflite", "tflite_micro", "PIL"),
-    "tvm": ("tvm",),
+    "models": ("onnx", "onnxruntime", "ai_edge_litert", "tflite_micro", "PIL"),
+    "tvm": ("tvm", "tflite"),
     "iree": ("iree", "tosa_converter_for_tflite"),
     "emx": ("emx_onnx_cgen",),
     "gpu": ("wgpu",),

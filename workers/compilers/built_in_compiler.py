@@ -41,7 +41,10 @@ Hint = Estimate | Rejection | None
 # The package of our own compiler. Its sources count towards the `build` of every plugin.
 _PROGRAM = "tinymlaas.compiler"
 # The Python module that a job needs to read a model of each format.
-_FORMAT_LIBRARIES = {ModelFormat.ONNX: "tinymlaas.models.onnx.warm", ModelFormat.TFLITE: "tflite"}
+_FORMAT_LIBRARIES = {
+    ModelFormat.ONNX: "tinymlaas.models.onnx.warm",
+    ModelFormat.TFLITE: "ai_edge_litert.schema_py_generated",
+}
 _IMPORTED: set[tuple[str, ...]] = set()  # the heavy modules that jobs of this process have needed
 
 

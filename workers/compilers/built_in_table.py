@@ -35,7 +35,9 @@ class BuiltInEntry:
 
 
 BUILT_IN = {
-    "cmsis-nn": BuiltInEntry("tinymlaas.workers.compilers.cmsis_nn.plugin", "tflite", "models"),
+    "cmsis-nn": BuiltInEntry(
+        "tinymlaas.workers.compilers.cmsis_nn.plugin", "ai_edge_litert", "models"
+    ),
     "emx": BuiltInEntry(
         "tinymlaas.workers.compilers.emx", "emx_onnx_cgen", "emx", package="emx-onnx-cgen"
     ),
@@ -48,7 +50,7 @@ BUILT_IN = {
     ),
     "native": BuiltInEntry(
         "tinymlaas.workers.compilers.native.plugin",
-        "tflite",
+        "ai_edge_litert",
         "models",
         _TVM_MODULES,
         may_use="tvm",

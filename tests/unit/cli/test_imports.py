@@ -79,5 +79,5 @@ def test_the_sandbox_compiles_a_tflite_model_without_onnx() -> None:
         "options = switches.parse({})\n"
         "pipeline.to_program(pipeline.to_graph(model, ModelFormat.TFLITE, options), options)"
     )
-    assert "tflite" in found
-    assert "onnx" not in found
+    assert "ai_edge_litert" in found
+    assert not {"onnx", "tflite"} & found

@@ -9,6 +9,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.tflite.editing import unpack
 
 Kernel = Callable[..., Any]
 """Computes an operator's output, or a list of outputs, from its inputs (None if omitted)."""
@@ -119,7 +120,7 @@ def read_subgraphs(data: bytes) -> list[Subgraph]:
     """Return the subgraphs of a checked file; the first is the model."""
     from ai_edge_litert import schema_py_generated as schema
 
-    model = schema.ModelT.InitFromObj(schema.Model.GetRootAs(data))
+    model = unpack(data)
     operators = _names_by_code(schema.BuiltinOperator)
     types = _names_by_code(schema.TensorType)
     # Older files have an operator's code only in the deprecated field, and 0 in the other.

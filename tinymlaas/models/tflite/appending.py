@@ -10,9 +10,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.models.tflite.editing import add_buffer
-
-# The schema's older field for an operator's code is an int8. It holds 127 for all higher codes.
-_MAX_DEPRECATED_CODE = 127
+from tinymlaas.models.tflite.schema import LAST_INT8_CODE
 
 
 @dataclass(frozen=True)
@@ -89,7 +87,7 @@ class Appender:
 
         code = schema.OperatorCodeT()
         code.builtinCode = getattr(schema.BuiltinOperator, name)
-        code.deprecatedBuiltinCode = min(code.builtinCode, _MAX_DEPRECATED_CODE)
+        code.deprecatedBuiltinCode = min(code.builtinCode, LAST_INT8_CODE)
         operator = schema.OperatorT()
         operator.opcodeIndex = len(self.tree.operatorCodes)
         operator.inputs = list(inputs)

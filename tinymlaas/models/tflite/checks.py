@@ -53,7 +53,7 @@ def check_tflite(data: bytes, limits: ModelLimits) -> TfliteModel:
     _reject_precompiled(model)
     _reject_audio_front_end(model)
     if model.external:
-        raise InvalidModel("the model keeps data outside the flatbuffer (external data)")
+        raise InvalidModel("the model keeps data in other files (external data)")
     if not model.graphs:
         raise _error("it holds no subgraph")
     if len(model.graphs) > limits.functions:

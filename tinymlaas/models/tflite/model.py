@@ -10,15 +10,21 @@ from typing import Any
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.tflite.flatbuffer_check import root_vector_length, verify
-from tinymlaas.models.tflite.schema import IDENTIFIER, ROOT, tflite_schema
+from tinymlaas.models.tflite.schema import IDENTIFIER, LAST_INT8_CODE, ROOT, tflite_schema
 
 CUSTOM_OPERATOR = 32
 """``BuiltinOperator.CUSTOM``: the operator code has the name."""
-_LAST_INT8_CODE = 127
-"""``PLACEHOLDER_FOR_GREATER_OP_CODES``: the one-byte field cannot hold larger codes."""
 
 _EXTERNAL_BUFFERS_SLOT = 9
-"""``Model.external_buffers``, newer than the `tflite` package."""
+"""``Model.external_buffers``, which older versions of LiteRT's schema lack."""
+
+# The fields that hold the index of a subgraph, by option table.
+_SUBGRAPH_FIELDS = {
+    "IfOptions": ("ThenSubgraphIndex", "ElseSubgraphIndex"),
+    "WhileOptions": ("CondSubgraphIndex", "BodySubgraphIndex"),
+    "CallOnceOptions": ("InitSubgraphIndex",),
+    "CallOptions": ("Subgraph",),
+}
 
 # Bits for each element, for types of a fixed size (TensorType in schema.fbs).
 _BITS = {
@@ -134,8 +140,9 @@ class TfliteModel:
         signatures: The name of each signature, with its subgraph.
         bound: (subgraph, tensor) for all inputs and outputs of the signatures.
         bound_names: What the signatures call these.
-        external: Whether data lies outside the flatbuffer.
-        constants: The size of all buffers together, in bytes.
+        external: Whether data lies in other files.
+        portable: Whether readers other than LiteRT read the file alike; see `editing.unpack`.
+        constants: The size of all buffers and appended options together, in bytes.
     """
 
     version: int
@@ -146,6 +153,7 @@ class TfliteModel:
     bound: tuple[tuple[int, int], ...]
     bound_names: tuple[str, ...]
     external: bool
+    portable: bool
     constants: int
 
 
@@ -163,26 +171,64 @@ def _verify_and_read(data: bytes, limits: ModelLimits) -> TfliteModel:
     if data[4:8] != IDENTIFIER:
         raise InvalidModel("not a TFLite model: the identifier TFL3 is missing")
     verify(data, tflite_schema(), ROOT, limits)
-    import tflite
-
-    model = tflite.Model.GetRootAs(data)
-    return _Reader(model, limits).read(root_vector_length(data, _EXTERNAL_BUFFERS_SLOT) > 0)
+    return _Reader(data, limits).read()
 
 
 def constant_bytes(data: bytes) -> list[bytes]:
     """Return the content of every buffer of a model that `read_tflite` has verified."""
-    import tflite
+    model = open_root(data)
+    return [bytes(read_buffer(data, model.Buffers(n))) for n in range(model.BuffersLength())]
 
-    model = tflite.Model.GetRootAs(data)
-    buffers = [model.Buffers(index) for index in range(model.BuffersLength())]
-    return [bytes(buffer.DataAsNumpy()) if buffer.DataLength() else b"" for buffer in buffers]
+
+def open_root(data: bytes) -> Any:
+    """Return the schema's accessor of the ``Model`` table of a file that has been verified."""
+    from ai_edge_litert import schema_py_generated as schema
+
+    return schema.Model.GetRootAs(data)
+
+
+def read_buffer(data: bytes, buffer: Any) -> memoryview:
+    """Return the content of a ``Buffer`` table of the file `data`, wherever in the file it lies.
+
+    As in LiteRT (``InterpreterBuilder::ParseTensors``), the table's own vector comes first.
+    """
+    if buffer.DataLength():
+        return memoryview(buffer.DataAsNumpy())
+    return read_appended(data, buffer.Offset(), buffer.Size())
+
+
+def read_appended(data: bytes, offset: int, size: int) -> memoryview:
+    """Return bytes that follow the flatbuffer. `offset` counts from the start of the file.
+
+    The offsets 0 and 1 mean that there are none (``Buffer`` in schema.fbs).
+
+    Raises:
+        InvalidModel: the file ends before them.
+    """
+    if offset <= 1:
+        return memoryview(b"")
+    if offset + size > len(data):
+        raise InvalidModel(
+            f"damaged or truncated TFLite model: it has {len(data)} bytes, "
+            f"but refers to {size} bytes from byte {offset}"
+        )
+    return memoryview(data)[offset : offset + size]
+
+
+def read_operator_number(code: Any) -> int:
+    """Return the ``BuiltinOperator`` of an ``OperatorCode`` table.
+
+    Old files have it only in a field of one byte, and some new files only in the wider field.
+    Like LiteRT (``GetBuiltinCode`` in schema_utils.cc), this takes the larger of the two.
+    """
+    return int(max(code.DeprecatedBuiltinCode(), code.BuiltinCode()))
 
 
 @cache
 def _enum_names(enumeration: str) -> dict[int, str]:
-    import tflite
+    from ai_edge_litert import schema_py_generated as schema
 
-    members = vars(getattr(tflite, enumeration))
+    members = vars(getattr(schema, enumeration))
     return {code: name for name, code in members.items() if isinstance(code, int)}
 
 
@@ -192,31 +238,40 @@ class _Reader:
     Every read counts towards the limit, since many tables may share one vector.
     """
 
-    def __init__(self, model: Any, limits: ModelLimits) -> None:
-        self.model = model
+    def __init__(self, data: bytes, limits: ModelLimits) -> None:
+        self.data = data
+        self.model = open_root(data)
         self.limits = limits
         # How many more elements may be read.
         self.left = limits.elements
         # `read` fills these in: the bytes of each buffer, and the name of each operator code.
         self.sizes: list[int] = []
         self.names: list[str] = []
+        # The bytes of custom options that follow the flatbuffer.
+        self.appended_option_bytes = 0
 
-    def read(self, external: bool) -> TfliteModel:
-        """Return the whole model. `external` says that it lists external buffers."""
+    def read(self) -> TfliteModel:
+        """Return the whole model."""
         model = self.model
         buffers = [model.Buffers(index) for index in range(model.BuffersLength())]
-        self.sizes = [buffer.DataLength() for buffer in buffers]
-        codes = range(model.OperatorCodesLength())
-        self.names = [self.operator_name(model.OperatorCodes(index)) for index in codes]
+        self.sizes = [len(read_buffer(self.data, buffer)) for buffer in buffers]
+        codes = [model.OperatorCodes(index) for index in range(model.OperatorCodesLength())]
+        self.names = [self.operator_name(code) for code in codes]
         graphs = [model.Subgraphs(index) for index in range(model.SubgraphsLength())]
         if sum(graph.OperatorsLength() for graph in graphs) > self.limits.nodes:
             raise InvalidModel(f"the model has more than {self.limits.nodes} operators")
         if sum(graph.TensorsLength() for graph in graphs) > self.limits.tensors:
             raise InvalidModel(f"the model has more than {self.limits.tensors} tensors")
         bound = self.read_signature_tensors()
+        subgraphs = tuple(self.read_graph(graph) for graph in graphs)
+        has_appended = self.appended_option_bytes or any(buffer.Offset() > 1 for buffer in buffers)
+        lacks_old_code = any(
+            code.DeprecatedBuiltinCode() != min(read_operator_number(code), LAST_INT8_CODE)
+            for code in codes
+        )
         return TfliteModel(
             version=model.Version(),
-            graphs=tuple(self.read_graph(graph) for graph in graphs),
+            graphs=subgraphs,
             buffers=len(buffers),
             metadata_buffers=tuple(
                 model.Metadata(index).Buffer() for index in range(model.MetadataLength())
@@ -224,9 +279,9 @@ class _Reader:
             signatures=self.read_signatures(),
             bound=tuple((graph, tensor) for graph, tensor, _ in bound),
             bound_names=tuple(name for _, _, name in bound),
-            external=external
-            or any(buffer.Offset() > 1 or buffer.Size() > 1 for buffer in buffers),
-            constants=sum(self.sizes),
+            external=root_vector_length(self.data, _EXTERNAL_BUFFERS_SLOT) > 0,
+            portable=not (has_appended or lacks_old_code),
+            constants=sum(self.sizes) + self.appended_option_bytes,
         )
 
     def charge_budget(self, count: int) -> None:
@@ -257,9 +312,7 @@ class _Reader:
         return self.read_ints(table, name)
 
     def operator_name(self, code: Any) -> str:
-        # Old files have the code only as a byte, files with newer operators have both (schema.fbs).
-        old, new = code.DeprecatedBuiltinCode(), code.BuiltinCode()
-        number = new if old == _LAST_INT8_CODE else max(old, new)
+        number = read_operator_number(code)
         if number == CUSTOM_OPERATOR:
             return f"CUSTOM.{self.read_text(code.CustomCode())}"
         return _enum_names("BuiltinOperator").get(number, f"BUILTIN_{number}")
@@ -301,22 +354,18 @@ class _Reader:
         )
 
     def dimension(self, table: Any) -> TfliteDimension:
-        import tflite
-
         return TfliteDimension(
-            dense=table.Format() == tflite.DimensionType.DENSE,
+            dense=_enum_names("DimensionType").get(table.Format()) == "DENSE",
             size=table.DenseSize(),
             segments=self.read_index_vector(table.ArraySegments(), table.ArraySegmentsType()),
             indices=self.read_index_vector(table.ArrayIndices(), table.ArrayIndicesType()),
         )
 
     def read_index_vector(self, union: Any, code: int) -> tuple[int, ...]:
-        import tflite
-
         kind = _enum_names("SparseIndexVector").get(code)
         if union is None or code == 0 or kind is None:
             return ()
-        return self.read_ints(_union_as_table(tflite, kind, union), "Values")
+        return self.read_ints(union_as_table(kind, union), "Values")
 
     def read_operator(self, table: Any) -> TfliteOperator:
         index = table.OpcodeIndex()
@@ -324,6 +373,8 @@ class _Reader:
             raise InvalidModel(
                 f"damaged TFLite model: operator code {index} of {len(self.names)} is invalid"
             )
+        offset, size = table.LargeCustomOptionsOffset(), table.LargeCustomOptionsSize()
+        self.appended_option_bytes += len(read_appended(self.data, offset, size))
         return TfliteOperator(
             name=self.names[index],
             options=_option_table_names(table),
@@ -364,9 +415,11 @@ class _Reader:
         return tuple(bound)
 
 
-def _union_as_table(module: Any, kind: str, union: Any) -> Any:
+def union_as_table(kind: str, union: Any) -> Any:
     """Interpret the value of a flatbuffer union as a table of the type `kind`."""
-    table = getattr(module, kind)()
+    from ai_edge_litert import schema_py_generated as schema
+
+    table = getattr(schema, kind)()
     table.Init(union.Bytes, union.Pos)
     return table
 
@@ -385,19 +438,9 @@ def _option_table_names(operator: Any) -> tuple[str, ...]:
 
 def _called_subgraphs(operator: Any) -> tuple[int, ...]:
     """Return the indices of the subgraphs that the options of `operator` name."""
-    import tflite
-
-    readers = {
-        tflite.BuiltinOptions.IfOptions: ("IfOptions", "ThenSubgraphIndex", "ElseSubgraphIndex"),
-        tflite.BuiltinOptions.WhileOptions: (
-            *("WhileOptions", "CondSubgraphIndex", "BodySubgraphIndex"),
-        ),
-        tflite.BuiltinOptions.CallOnceOptions: ("CallOnceOptions", "InitSubgraphIndex"),
-        tflite.BuiltinOptions.CallOptions: ("CallOptions", "Subgraph"),
-    }
+    kind = _enum_names("BuiltinOptions").get(operator.BuiltinOptionsType())
     union = operator.BuiltinOptions()
-    if union is None or operator.BuiltinOptionsType() not in readers:
+    if union is None or kind not in _SUBGRAPH_FIELDS:
         return ()
-    kind, *fields = readers[operator.BuiltinOptionsType()]
-    options = _union_as_table(tflite, kind, union)
-    return tuple(getattr(options, field)() for field in fields)
+    options = union_as_table(kind, union)
+    return tuple(getattr(options, field)() for field in _SUBGRAPH_FIELDS[kind])

@@ -199,6 +199,10 @@ _SMALL_UNIONS = {
 
 ROOT = "Model"
 IDENTIFIER = b"TFL3"
+LAST_INT8_CODE = 127
+"""What the older, one-byte field of an operator's code holds for all larger codes."""
+ACCESSORS = "ai_edge_litert.schema_py_generated"
+"""The Python module that reads a verified file, for sandbox jobs to preload."""
 
 
 def _parse_field(slot: int, word: str) -> Field | None:

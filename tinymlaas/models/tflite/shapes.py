@@ -19,6 +19,7 @@ from tinymlaas.models.tflite import litert
 from tinymlaas.models.tflite.batch_padding import split_batch_padding
 from tinymlaas.models.tflite.declared_shapes import match_declared_shapes
 from tinymlaas.models.tflite.dilation import fuse_dilated_convs
+from tinymlaas.models.tflite.editing import make_portable
 from tinymlaas.models.tflite.int4_weights import widen_int4_weights
 from tinymlaas.models.tflite.loop_shapes import has_open_loop, set_shapes_by_running
 from tinymlaas.models.tflite.loop_steps import check_loops
@@ -42,7 +43,7 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     A dynamic batch (the first dimension, stored as 1) stays 1 unless `shapes` says otherwise. All
     other dynamic dimensions must be given.
     """
-    data = match_declared_shapes(densify_weights(widen_int4_weights(data)))
+    data = match_declared_shapes(densify_weights(widen_int4_weights(make_portable(data))))
     model = read_tflite(data)
     graph = model.graphs[0]
     _refuse_random_numbers(model)

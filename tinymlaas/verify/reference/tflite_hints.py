@@ -12,7 +12,7 @@ import numpy as np
 
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.tflite.model import TfliteOperator, read_tflite
+from tinymlaas.models.tflite.model import TfliteOperator, open_root, read_tflite, union_as_table
 from tinymlaas.verify.reference.hints import Hints, Tracer
 
 _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
@@ -43,11 +43,9 @@ class _Graph:
     """A TFLite model's main subgraph, for tracing the model's inputs through it."""
 
     def __init__(self, data: bytes, summary: ModelSummary) -> None:
-        import tflite
-
         self.graph = read_tflite(data).graphs[0]
         self.tracer = Tracer(summary.inputs, self.graph.inputs)
-        self._model = tflite.Model.GetRootAs(data)
+        self._model = open_root(data)
 
     def _constant(self, index: int) -> Array:
         """Return a constant that is not quantised; raise `LookupError` for any other tensor."""
@@ -63,14 +61,8 @@ class _Graph:
 
     def _read_builtin_options(self, operator_index: int, kind: str) -> Any:
         """Return an operator's options as the flatbuffer class named `kind`; None without any."""
-        import tflite
-
         table = self._model.Subgraphs(0).Operators(operator_index).BuiltinOptions()
-        if table is None:
-            return None
-        options: Any = getattr(tflite, kind)()
-        options.Init(table.Bytes, table.Pos)
-        return options
+        return None if table is None else union_as_table(kind, table)
 
     def trace(self, operator_index: int, operator: TfliteOperator) -> None:
         """Record what a TFLite operator reveals about the likely range of the model's inputs."""

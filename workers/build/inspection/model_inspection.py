@@ -26,7 +26,7 @@ from tinymlaas.models.summary import (
     READER_MODULES,
     InspectedModel,
 )
-from tinymlaas.models.tflite.schema import IDENTIFIER
+from tinymlaas.models.tflite.schema import ACCESSORS, IDENTIFIER
 from tinymlaas.module.graph_scales import is_unscaled_integer
 from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys
@@ -176,7 +176,7 @@ def _pick_reader(
     imports: tuple[str, ...] = READER_MODULES
     # A TFLite file, which has its identifier at these bytes, needs none of ONNX's modules.
     if data[4:8] == IDENTIFIER:
-        imports = (*(name for name in imports if "onnx" not in name.split(".")), "tflite")
+        imports = (*(name for name in imports if "onnx" not in name.split(".")), ACCESSORS)
         imports += ("tinymlaas.graph.accumulators", "tinymlaas.graph.from_tflite")
     return inspect_with_sums, JobOptions(
         step=sandbox.WorkKind.INSPECT, what=activity, imports=imports

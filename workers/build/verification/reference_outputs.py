@@ -54,9 +54,9 @@ _Name = Annotated[_Line, Field(min_length=1, max_length=100)]
 _ONNX_MODULES = ("numpy.ma", "numpy.random", "onnx.reference.ops", "tinymlaas.models.onnx.ort")
 _TFLITE_MODULES = (
     "ai_edge_litert.interpreter",
+    "ai_edge_litert.schema_py_generated",
     "numpy.ma",
     "numpy.random",
-    "tflite",
     "tflite_micro",
 )
 

@@ -12,9 +12,8 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 
 import numpy as np
-import tflite
 
-from tinymlaas.models.tflite.model import TfliteGraph, TfliteOperator, read_tflite
+from tinymlaas.models.tflite.model import TfliteGraph, TfliteOperator, open_root, read_tflite
 from tinymlaas.workers.compilers.tflm.cpp_source import FiniteChecks, FloatState
 
 # Operators that only move elements, without computing new values.
@@ -80,7 +79,7 @@ def _may_be_non_finite(graph: TfliteGraph, number: int, infinite: set[int]) -> b
 
 
 def _find_infinite_constants(data: bytes, graph: TfliteGraph) -> set[int]:
-    model = tflite.Model.GetRootAs(data)
+    model = open_root(data)
     return {
         number
         for number, tensor in enumerate(graph.tensors)

@@ -168,7 +168,7 @@ def test_repeatedly_referenced_table_is_verified_once():
         (lambda t: t.subgraphs[0].operators.reverse(), "before it is written"),
         (lambda t: t.subgraphs[0].operators.append(t.subgraphs[0].operators[0]), "already"),
         (lambda t: t.subgraphs[0].operators.pop(), "never written"),
-        (lambda t: setattr(t.buffers[1], "offset", 4096), "external data"),
+        (lambda t: vars(t.buffers[1]).update(data=None, offset=4096, size=72), "from byte 4096"),
     ],
 )
 def test_invalid_content_in_a_valid_flatbuffer_is_refused(change, words):
