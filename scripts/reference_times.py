@@ -5,7 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from tinymlaas.contract.device import Core
-from tinymlaas.targets.published_times import PublishedTime, find_time_error, read_published_times
+from tinymlaas.targets.published_times import (
+    PublishedTime,
+    find_npu_time_error,
+    find_time_error,
+    read_published_times,
+)
 
 _CLOSE = 0.2
 HEAD = """\
@@ -21,7 +26,8 @@ It is unknown for a board [whose memory is left out](timing-model.md#memories).
 | --- | ---: | ---: | ---: | ---: |"""  # noqa: E501 - a sentence to a line
 TAIL = """
 `rv32imac` and `rv32imc` share one model and its error.
-No other core and no NPU was compared."""
+The NPU's rows count cycles of its board's core, for modules that Vela has made of the same models, with Renesas's speeds of the memories.
+No other core or NPU was compared."""  # noqa: E501 - a sentence to a line
 COLUMNS = """
 | code | numbers | chip | memory | published | modelled | error | set aside |
 | --- | --- | --- | --- | ---: | ---: | ---: | --- |"""
@@ -30,11 +36,14 @@ COLUMNS = """
 def page() -> str:
     """Return the page: the error of each core, and then its rows."""
     table = read_published_times()
-    by_core = {core: rows for core in Core if (rows := [x for x in table if x.core is core])}
+    by_core: dict[str, list[PublishedTime]] = {}
+    for row in sorted(table, key=lambda row: (row.npu, list(Core).index(row.core))):
+        by_core.setdefault(row.npu or row.core, []).append(row)
     lines = [HEAD]
     for core, rows in by_core.items():
         aside = _count_close([row for row in rows if row.set_aside])
-        span = find_time_error(core).span
+        error = find_npu_time_error(core) if rows[0].npu else find_time_error(rows[0].core)
+        span = error.span
         lines.append(
             f"| [{core}](#{core}) | {len(rows)} | {span} | {_count_close(rows)} | {aside} |"
         )

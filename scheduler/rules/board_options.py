@@ -10,8 +10,10 @@ must know of the board.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 
+from tinymlaas.contract.accelerators import COMPILER_OF, ETHOS_U
 from tinymlaas.contract.compiler_names import (
     EXTERNAL_FLASH,
     EXTERNAL_FLASH_SECTION,
@@ -22,6 +24,8 @@ from tinymlaas.contract.compiler_names import (
     FLASH_CACHE_KIB,
     MEMORIES,
     MULTIPLIER,
+    NPU_FLASH,
+    NPU_RAM,
 )
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import UsageError
@@ -48,7 +52,7 @@ def board_options(device: DeviceProfile, user_options: Mapping[str, str]) -> dic
     has_multiplier = msp430 and msp430_multiplier.PERIPHERAL in device.peripherals
     if has_multiplier and msp430_multiplier.multiplier_address(device.cpu) is not None:
         implied_options[MULTIPLIER] = "hardware"
-    implied_options |= _flash_cache_option(device)
+    implied_options |= _flash_cache_option(device) | _npu_speeds(device)
     return {name: value for name, value in implied_options.items() if name not in user_options}
 
 
@@ -59,6 +63,33 @@ def _flash_cache_option(device: DeviceProfile) -> dict[str, str]:
         return {}
     size = next((n for n in FLASH_CACHE_KIB if n << 10 <= timing.data_cache_bytes), None)
     return {FLASH_CACHE: f"{size}k"} if size else {}
+
+
+def _npu_speeds(device: DeviceProfile) -> dict[str, str]:
+    """Return the speeds of an Ethos-U's memories that the profile states, in bytes an NPU cycle."""
+    timing = device.timing
+    if device.accelerator not in ETHOS_U or timing is None or device.clock_hz is None:
+        return {}
+    rates = {NPU_FLASH: timing.npu_flash_mb_per_second, NPU_RAM: timing.npu_ram_mb_per_second}
+    if rates[NPU_FLASH] is None and timing.wait_states:
+        rates[NPU_FLASH] = timing.line_bytes * device.clock_hz / timing.wait_states / 1e6
+    npu_megahertz = (device.accelerator_clock_hz or device.clock_hz) / 1e6
+    return {name: f"{rate / npu_megahertz:.4f}" for name, rate in rates.items() if rate}
+
+
+def npu_speed_options(options: Mapping[str, str], compiler: str) -> dict[str, str]:
+    """Return those `options` that give the speeds of an Ethos-U's memories, if for its `compiler`.
+
+    They take free values, so no compiler's description lists them.
+
+    Raises:
+        UsageError: a speed is no positive number.
+    """
+    speeds = {name: options[name] for name in (NPU_FLASH, NPU_RAM) if name in options}
+    for name, speed in speeds.items():
+        if not re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", speed) or not float(speed):
+            raise UsageError(f"option {name} is the bytes in a cycle of the NPU, such as 0.125")
+    return speeds if compiler == COMPILER_OF[ETHOS_U[0]] else {}
 
 
 def fast_ram_options(user_options: Mapping[str, str]) -> dict[str, str]:

@@ -13,7 +13,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.results.report import CandidateReport
-from tinymlaas.scheduler.rules.board_options import fast_ram_options
+from tinymlaas.scheduler.rules.board_options import fast_ram_options, npu_speed_options
 from tinymlaas.scheduler.rules.candidates import (
     OBJECTIVE_OPTION,
     Candidate,
@@ -192,4 +192,5 @@ def _with_supported_options(candidate: Candidate, options: Mapping[str, str]) ->
     }
     if MEMORIES in offered:
         supported_options |= fast_ram_options({**candidate.options, **options})
+    supported_options |= npu_speed_options(options, candidate.compiler.name)
     return replace(candidate, options=candidate.options | supported_options)

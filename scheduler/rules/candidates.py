@@ -11,12 +11,18 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 
 from tinymlaas.contract.codes import with_default_code
-from tinymlaas.contract.compiler_names import INTERFACE_OPTIONS, PACKED, RAM_LIMIT
+from tinymlaas.contract.compiler_names import (
+    INTERFACE_OPTIONS,
+    NPU_FLASH,
+    NPU_RAM,
+    PACKED,
+    RAM_LIMIT,
+)
 from tinymlaas.contract.errors import ReasonCode, Rejection, UsageError
 from tinymlaas.contract.module.compiler import CompilerDescription, ConditionalVariant
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.rules.board_options import fast_ram_options
+from tinymlaas.scheduler.rules.board_options import fast_ram_options, npu_speed_options
 
 OBJECTIVE_OPTION = "objective"
 
@@ -80,7 +86,8 @@ def list_candidates(
         return [(with_ram_limit([candidate], limit) or [candidate])[0] for candidate in candidates]
     fast_ram = fast_ram_options(user_options)
     user_options = {name: value for name, value in user_options.items() if name not in fast_ram}
-    unknown = sorted(set(user_options).difference(*(compiler.options for compiler in descriptions)))
+    offered = (compiler.options for compiler in descriptions)
+    unknown = sorted(set(user_options).difference((NPU_FLASH, NPU_RAM), *offered))
     if unknown:
         option_names = ", ".join(
             sorted({name for compiler in descriptions for name in compiler.options})
@@ -93,7 +100,11 @@ def list_candidates(
         name for name, value in INTERFACE_OPTIONS.items() if user_options.get(name) == value
     }
     return [
-        Candidate(description, kernels, variant | fast_ram)
+        Candidate(
+            description,
+            kernels,
+            variant | fast_ram | npu_speed_options(user_options, description.name),
+        )
         for description in sorted(descriptions, key=lambda d: d.name)
         if interface_options <= description.options.keys()
         for kernels in description.kernels

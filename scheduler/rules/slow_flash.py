@@ -136,6 +136,11 @@ def _estimate_time_left(
     work = row.work
     if not (work and work.cycles and work.flash and row.board):
         return 1
+    if (weights := row.movable_weights) and weights.accelerator_cycles is not None:
+        # An NPU's weights are one array, and its compiler has estimated the time with it in RAM.
+        cycles = work.accelerator_cycles if left_in_flash else weights.accelerator_cycles
+        faster = work.model_copy(update={"accelerator_cycles": cycles})
+        return estimate_cycles(faster, row.board) / estimate_cycles(work, row.board)
     # `work` is the simulation's trace. Scale its counts of reads, and model the cycles again.
     lines = tuple(
         tuple(round(left_in_flash * n) for n in read_counts) for read_counts in work.flash.lines

@@ -172,6 +172,8 @@ class Timing(Model):
     `fast_ram` names a small RAM region without wait states, beside the largest one. There, a line
     of 32 bytes that is not in the data cache takes `ram_wait_states` further cycles. Both matter
     only for modules with the option ``memories=two``.
+
+    An NPU reads long bursts, so its memories have speeds of their own.
     """
 
     # The further cycles that reading a line of flash takes, unless it is cached.
@@ -197,6 +199,10 @@ class Timing(Model):
     shared_cache: bool = omittable(False)
     # If not 0, the cycles after which the core goes on while a line is read.
     first_word_wait_states: Annotated[int, Field(ge=0, le=100_000)] = omittable(0)
+    # The MB/s at which an NPU reads flash; None if it waits for each line as the core does.
+    npu_flash_mb_per_second: Annotated[float, Field(ge=1, le=1e6)] | None = omittable(None)
+    # The MB/s at which an NPU reads and writes RAM; None if that is as fast as its bus.
+    npu_ram_mb_per_second: Annotated[float, Field(ge=1, le=1e6)] | None = omittable(None)
 
 
 class FlashGeometry(Model):

@@ -172,6 +172,9 @@ def _accelerator_rows(
     vendor_chip = board.capability_class().vendor_chip if board else ""
     if vendor_chip and winner.chip is None and not unused:
         yield "NPU", f"{vendor_chip} is not used; --details says why"
+    if jobs := winner.accelerator_jobs:
+        count = "1 job" if jobs == 1 else f"{jobs:,} jobs"
+        yield "NPU", f"{count} per inference; the time leaves out the driver's work for each job"
     yield from (("chip", used) for used in report_text.accelerator_resource_lines(winner))
 
 

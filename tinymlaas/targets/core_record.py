@@ -111,6 +111,7 @@ class CoreRecord:
 
     # Exporting
     cmsis_name: str = ""  # Dcore of a CMSIS pack
+    cmsis_successor: str = ""  # Dcore of a later core that gets this one's code
     arduino_architectures: str = "*"
     idf_target: str = ""  # the chip of Espressif's that has it
 

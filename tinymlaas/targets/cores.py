@@ -123,6 +123,7 @@ _M55 = replace(
     stack_limits=True,
     caches=True,
     cmsis_name="Cortex-M55",
+    cmsis_successor="Cortex-M85",
 )
 _RV32IMAC = CoreRecord(
     "rv32imac",

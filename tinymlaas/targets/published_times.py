@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+from collections.abc import Iterable
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -31,6 +32,7 @@ class PublishedTime:
         set_aside: Whether the row was kept out of sight while the model was corrected.
         source: Where the measurement was published.
         not_counted: Why the two figures cannot be of the same work; usually empty.
+        npu: The kind of NPU that ran it, such as ``ethos-u55``; empty if the core did.
     """
 
     core: Core
@@ -44,6 +46,7 @@ class PublishedTime:
     set_aside: bool
     source: str
     not_counted: str
+    npu: str
 
     @property
     def error(self) -> float:
@@ -71,11 +74,22 @@ def read_published_times() -> tuple[PublishedTime, ...]:
 def find_time_error(core: Core) -> TimeError:
     """Return the errors that were seen for `core`, and for others with its pipeline."""
     pipeline = record_of(core).pipeline
-    rows = [
+    return _summarise(
         row
         for row in read_published_times()
-        if record_of(row.core).pipeline is pipeline and not row.not_counted
-    ]
+        if record_of(row.core).pipeline is pipeline and not row.npu
+    )
+
+
+@cache
+def find_npu_time_error(accelerator: str) -> TimeError:
+    """Return the errors that were seen for NPUs of the kind of `accelerator`, in any size."""
+    rows = read_published_times()
+    return _summarise(row for row in rows if row.npu and accelerator.startswith(row.npu))
+
+
+def _summarise(published_times: Iterable[PublishedTime]) -> TimeError:
+    rows = [row for row in published_times if not row.not_counted]
     errors = [round(row.error, 2) for row in rows]
     return TimeError(
         compared=len(rows),

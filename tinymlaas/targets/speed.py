@@ -38,7 +38,7 @@ from tinymlaas.contract.module.timing import (
 )
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.targets.memory_waits import leaves_out_memory
-from tinymlaas.targets.published_times import FLOATS, find_time_error
+from tinymlaas.targets.published_times import FLOATS, find_npu_time_error, find_time_error
 
 _NO_WAITING = Timing()
 
@@ -62,6 +62,7 @@ def with_estimated_time(
             "long_steps": (),
             "longest_step_cycles": max(steps, default=None),
             "worst_case": None,
+            "accelerator_jobs": report.work.accelerator_jobs,
             "first_call": first_call,
             "time_error": estimate_time_error(
                 report.work, board, in_floats=in_floats or bool(report.emulated)
@@ -103,12 +104,14 @@ def _with_sample_times(
 def estimate_time_error(work: Work, board: DeviceProfile, *, in_floats: bool = False) -> TimeError:
     """Return how far to trust the time of `work`.
 
-    A core's error says nothing of an NPU's, and that of integers nothing of a model `in_floats`.
-    Nor does it cover a memory whose waits are left out.
+    An NPU has an error of its own, and a core's error for integers says nothing of a model
+    `in_floats`. Nor does it cover a memory whose waits are left out.
     """
-    error = find_time_error(board.core)
     if work.accelerator_cycles:
-        return TimeError()
+        error = find_npu_time_error(board.accelerator)
+        # Without a timing, the NPU's memories are those of Arm's reference system.
+        return TimeError(memory_left_out=True) if error.compared and not board.timing else error
+    error = find_time_error(board.core)
     if in_floats and error.compared and FLOATS not in error.arithmetic:
         return TimeError(floats_untested=True)
     if error.compared and leaves_out_memory(work, board):

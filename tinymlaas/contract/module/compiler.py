@@ -434,12 +434,16 @@ class Unlinked(Model):
 
 
 class AcceleratorWork(Model):
-    """An NPU's share of one inference, as its compiler estimates it; `cycles` are NPU cycles."""
+    """An NPU's share of one inference, as its compiler estimates it.
+
+    `cycles` are NPU cycles. `jobs` are the calls of its driver, or 0 if they are not known.
+    """
 
     cycles: Annotated[int, Field(ge=0, le=1 << 60)]
     macs: Annotated[int, Field(ge=0, le=1 << 60)]
     flash_bytes: Annotated[int, Field(ge=0, le=1 << 60)]
     ram_bytes: Annotated[int, Field(ge=0, le=1 << 60)]
+    jobs: Annotated[int, Field(ge=0, le=1 << 60)] = omittable(0)
 
 
 class Resource(Model):
@@ -471,11 +475,13 @@ _Bytes = Annotated[int, Field(ge=0, le=1 << 60)]
 class MovableWeights(Model):
     """The arrays that the option ``weights=ram`` could copy into the arena, in its order.
 
-    `total_bytes` also counts the constants that would stay in flash.
+    `total_bytes` also counts the constants that would stay in flash. If an NPU reads the arrays,
+    it would then take `accelerator_cycles`.
     """
 
     array_bytes: Annotated[tuple[_Bytes, ...], Field(max_length=MAX_MOVABLE_ARRAYS)]
     total_bytes: _Bytes
+    accelerator_cycles: Annotated[int, Field(ge=0, le=1 << 60)] | None = omittable(None)
 
 
 class Compiled(Model):

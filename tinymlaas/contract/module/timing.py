@@ -45,7 +45,8 @@ class Work(Model):
     """The work of executed code. `cycles` are core cycles, assuming memory without wait states.
 
     `instructions` are None where the simulator counts the cycles itself (AVR), `flash` where
-    reads are not traced (AVR, MSP430). The core also waits for `accelerator_cycles` of an NPU.
+    reads are not traced (AVR, MSP430). The core also waits for `accelerator_cycles` of an NPU,
+    which it starts `accelerator_jobs` times.
     `arena_lines` are the lines of 32 bytes of the arena that miss a cache of each size; they are
     counted only for a module with two memories, whose arena is in the slow one.
     """
@@ -54,6 +55,7 @@ class Work(Model):
     instructions: Count | None = None
     flash: FlashReads | None = None
     accelerator_cycles: Count = omittable(0)
+    accelerator_jobs: Count = omittable(0)
     arena_lines: ByCache | None = omittable(None)
 
     @property

@@ -211,6 +211,8 @@ class CandidateReport(CodedModel):
     sample_work: SampleWork | None = omittable(None)
     # The weights that could be copied to RAM.
     movable_weights: MovableWeights | None = omittable(None)
+    # How often an inference starts the NPU; the driver's time for each job is not in the cycles.
+    accelerator_jobs: int = omittable(0)
     # The time of the slowest sample.
     worst_case: WorstCase | None = omittable(None)
     # The time with empty caches.

@@ -12,6 +12,7 @@ enum { MODE_RB = 1, MODE_WB = 5 };
 
 struct ethosu_driver {
   int reserved;
+  int has_weights;
 };
 static struct ethosu_driver only;
 
@@ -50,7 +51,11 @@ int ethosu_invoke_v3(struct ethosu_driver *driver, const void *payload, int size
     return -1;
   }
   MOVE(SYS_WRITE, "npu.payload", payload, (size_t)size);
-  MOVE(SYS_WRITE, "npu.weights", bases[0], sizes[0]);
+  /* As behind a data cache, the NPU sees only what a job has named since it was written. */
+  if (sizes[0] != 0 || !driver->has_weights) {
+    MOVE(SYS_WRITE, "npu.weights", bases[0], sizes[0]);
+    driver->has_weights = 1;
+  }
   MOVE(SYS_WRITE, "npu.arena", bases[1], sizes[1]);
   MOVE(SYS_WRITE, "npu.calls", &status, 1);
   MOVE(SYS_READ, "npu.answers", &status, 1);

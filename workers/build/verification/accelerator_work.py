@@ -20,5 +20,7 @@ def add_accelerator_cycles(
         ram_bytes=reported.ram_bytes,
         work=Work(cycles=0, accelerator_cycles=reported.cycles),
     )
-    total = traced.total.model_copy(update={"accelerator_cycles": reported.cycles})
+    total = traced.total.model_copy(
+        update={"accelerator_cycles": reported.cycles, "accelerator_jobs": reported.jobs}
+    )
     return traced.model_copy(update={"total": total, "layers": (layer, *traced.layers)})

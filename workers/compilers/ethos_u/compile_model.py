@@ -10,6 +10,7 @@ streaming module takes in one call.
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 import numpy as np
@@ -27,11 +28,16 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
-from tinymlaas.graph import Graph, Tensor
+from tinymlaas.graph import Graph
 from tinymlaas.workers.compilers.ethos_u import vela
 from tinymlaas.workers.compilers.ethos_u.dependencies import link_npu_operators
 from tinymlaas.workers.compilers.ethos_u.masking import mask_operators, unmask_operators
+from tinymlaas.workers.compilers.ethos_u.memories import REFERENCE_MEMORIES, Memories
 from tinymlaas.workers.compilers.ethos_u.placement import cpu_operators
+from tinymlaas.workers.compilers.ethos_u.weights_in_ram import (
+    add_copied_weights,
+    optimise_for_weights_in_ram,
+)
 
 NPU_FILE = "npu.c"
 _BESIDE_ARENA = 4096  # bytes of RAM that are left for stack, data and our kernels' scratch
@@ -42,7 +48,8 @@ class NpuModule:
     """A compiled Ethos-U module: steps on the CPU, some of which call the NPU.
 
     The NPU can access the first `shared` bytes of the arena. `built` is the CPU's part, and
-    `optimised` is Vela's result.
+    `optimised` is Vela's result. If setup copies the NPU's weights into the arena, they lie at
+    `weights_offset`. If it does not, but could, the NPU would then take `cycles_from_ram`.
     """
 
     name: str
@@ -50,36 +57,45 @@ class NpuModule:
     built: BuiltModule
     optimised: vela.VelaOutput
     shared: int
+    weights_offset: int | None = None
+    cycles_from_ram: int | None = None
 
     @property
-    def constants(self) -> dict[Tensor, bytes]:
-        """The NPU's command streams and weights, as bytes by tensor."""
-        # They are the first two inputs of each NPU operator.
-        tensors = (x for operator in self.optimised.npu_operators for x in operator.inputs[:2])
-        return {x: b"" if x.data is None else x.data.tobytes() for x in tensors}
+    def constants(self) -> dict[str, bytes]:
+        """The arrays that the NPU reads from flash, by their names in C."""
+        arrays = {
+            f"{self.name}_npu_commands{operator.origin.index}": payload.tobytes()
+            for operator in self.optimised.npu_operators
+            if (payload := operator.inputs[0].data) is not None
+        }
+        if self.weights_offset is None:
+            arrays[f"{self.name}_npu_weights"] = self.optimised.weights
+        return arrays
 
     def write(self, folder: Path) -> None:
         """Write the Ethos-U module's C sources and NPU constants into `folder`."""
         self.built.write(folder)
-        names = {x: f"{self.name}_npu_c{x.number}" for x in self.constants}
-        arrays = (Constant(names[n], np.frombuffer(c, np.uint8)) for n, c in self.constants.items())
+        arrays = (Constant(n, np.frombuffer(c, np.uint8)) for n, c in self.constants.items())
         (folder / f"{self.name}_npu_constants.h").write_text(
             "\n".join(define_c_array(array, alignment=placed.CACHE_LINE) for array in arrays),
             newline="\n",
         )
+        weights = f"{self.name}_npu_weights"
+        if self.weights_offset is not None:
+            weights = f"arena + {self.weights_offset}u"
+        indices = (operator.origin.index for operator in self.optimised.npu_operators)
         text = Path(__file__).with_name("driver.c.j2").read_text()
         source = Template(text, undefined=StrictUndefined, trim_blocks=True).render(
             name=self.name,
             accelerator=self.accelerator,
             steps=self.built.module.entry,
-            # The arena offset of the driver's failure flag, just behind the NPU's part.
-            flag=self.shared,
+            cpu_setup=self.built.module.init_name,
+            shared_bytes=self.shared,
+            weights=weights,
+            weight_bytes=len(self.optimised.weights),
             calls=[
-                (
-                    _function_name(self.name, operator.origin.index),
-                    *(names[n] for n in operator.inputs[:2]),
-                )
-                for operator in self.optimised.npu_operators
+                (_function_name(self.name, index), f"{self.name}_npu_commands{index}")
+                for index in indices
             ],
         )
         (folder / NPU_FILE).write_text(source + "\n", newline="\n")
@@ -93,6 +109,7 @@ def build(
     least_ram: bool = False,
     overlap: bool = False,
     summary: ModelSummary | None = None,
+    memories: Memories = REFERENCE_MEMORIES,
 ) -> NpuModule:
     """Compile the TFLite file `data` for the core and the NPU of `target`.
 
@@ -109,17 +126,22 @@ def build(
     folds = switches.is_on("constant-folding")
     masked = mask_operators(data, graph, cpu_operators(graph, target.accelerator, folds=folds))
     available_ram = _available_ram(cpu_program, summary, target)
-    optimised = vela.optimise(masked, target.accelerator, available_ram, least_ram=least_ram)
+    optimise = partial(vela.optimise, masked, target.accelerator, least_ram=least_ram)
+    optimised = optimise(available_ram, memories=replace(memories, weights_in_ram=False))
     if not optimised.npu_operators:
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
+    from_ram = optimise_for_weights_in_ram(optimise, optimised, memories, available_ram)
+    copies_weights = memories.weights_in_ram and from_ram is not None
+    if from_ram is not None and copies_weights:
+        optimised = from_ram
+        available_ram -= len(optimised.weights)
     optimised = unmask_operators(optimised, graph)
     # Lower Vela's graph, keep its offsets, and add the steps around the network.
     linked = link_npu_operators(optimised)
     network = _lower_vela_graph(linked.graph, name, switches)
     offsets = {n: offset for n, offset in linked.offsets.items() if n in network.values}
     program = add_stream_and_features(network, summary, placed=True)
-    # An NPU operator's third input is its part of the arena, with the tensors that Vela hides.
-    npu_bytes = max(operator.inputs[2].shape[0] for operator in optimised.npu_operators)
+    npu_bytes = optimised.arena_bytes
     if not overlap:
         max_bytes = npu_bytes if least_ram else available_ram
         program, offsets = placed.move_outputs_off_inputs(program, offsets, npu_bytes, max_bytes)
@@ -136,10 +158,16 @@ def build(
     # Each call reads and writes the driver's failure flag, which has a cache line of its own.
     offsets |= dict.fromkeys(linked.links, shared_bytes)
     reserved_bytes = shared_bytes + placed.CACHE_LINE
+    if copies_weights:
+        program = add_copied_weights(program, optimised.weights)
     built = placed.build_around_placed_tensors(
         program, f"{name}_cpu_run", target, offsets, reserved_bytes, overlap=overlap
     )
-    return NpuModule(name, target.accelerator, built, optimised, shared_bytes)
+    module = NpuModule(name, target.accelerator, built, optimised, shared_bytes)
+    if copies_weights:
+        (number,) = built.module.copied_weights
+        return replace(module, weights_offset=built.layout.persistent[number])
+    return replace(module, cycles_from_ram=from_ram.cycles if from_ram else None)
 
 
 def _lower_for_cpu(graph: Graph) -> tuple[Program, Switches]:

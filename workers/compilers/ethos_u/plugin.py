@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tinymlaas.compiler.placed import CACHE_LINE, no_streaming_note
 from tinymlaas.compiler.supported import exact_tflite_operators, tflite_operators
-from tinymlaas.compiler.switches import parse
+from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.abilities import Abilities
@@ -18,6 +18,7 @@ from tinymlaas.contract.module.compiler import (
     Compiled,
     CompilerDescription,
     CompileTask,
+    MovableWeights,
     OperatorSupport,
     Support,
 )
@@ -25,7 +26,8 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.graph.convert import unroll_tflite_loops
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families
-from tinymlaas.workers.compilers.ethos_u.compile_model import NPU_FILE, build
+from tinymlaas.workers.compilers.ethos_u.compile_model import NPU_FILE, NpuModule, build
+from tinymlaas.workers.compilers.ethos_u.memories import Memories
 
 NAME = "ethos-u"
 _VELA = "ethos-u-vela"
@@ -47,7 +49,11 @@ def describe() -> CompilerDescription:
         abilities=Abilities(
             features=True, streams=True, state=True, integers_only=True, converted_int8=True
         ),
-        options={"objective": ("latency", "ram"), "separate-io": ("on", "off")},
+        options={
+            "objective": ("latency", "ram"),
+            "separate-io": ("on", "off"),
+            "weights": ("flash", "ram"),
+        },
     )
 
 
@@ -90,6 +96,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         least_ram=switches.least_ram,
         overlap=switches.overlap,
         summary=task.summary,
+        memories=Memories.from_options(task.options),
     )
     answer = module.built.to_record(task, NAME, metadata.version(_VELA))
     module.write(out)
@@ -98,14 +105,43 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         macs=module.optimised.macs,
         flash_bytes=sum(map(len, module.constants.values())),
         ram_bytes=module.shared,
+        jobs=len(module.optimised.npu_operators),
     )
+    notes = (*no_streaming_note(task.summary, NAME), *_weights_note(module, switches))
     return answer.model_copy(
         update={
             "entry": f"{task.name}_run",
+            "init": f"{task.name}_setup",
             "sources": (*answer.sources, NPU_FILE),
             "arena": ArenaPlan(size=answer.arena.size, alignment=CACHE_LINE),
             "weight_bytes": answer.weight_bytes + work.flash_bytes,
             "accelerator": work,
-            "notes": (*answer.notes, *no_streaming_note(task.summary, NAME)),
+            "movable_weights": _describe_movable_weights(module),
+            "notes": (*answer.notes, *notes),
         }
+    )
+
+
+def _describe_movable_weights(module: NpuModule) -> MovableWeights | None:
+    if module.cycles_from_ram is None:
+        return None
+    size = len(module.optimised.weights)
+    return MovableWeights(
+        array_bytes=(size,), total_bytes=size, accelerator_cycles=module.cycles_from_ram
+    )
+
+
+def _weights_note(module: NpuModule, switches: Switches) -> tuple[str, ...]:
+    """Return what the user must know after asking for weights in RAM."""
+    if not switches.resident:
+        return ()
+    if module.weights_offset is None:
+        size = len(module.optimised.weights)
+        return (
+            f"--option weights=ram has no effect: the NPU's {size:,} B of weights stay in flash, "
+            "since they are copied only if all of them fit",
+        )
+    return (
+        "the NPU reads its weights from the arena: let the driver's region 0 reach that RAM "
+        "(NPU_REGIONCFG_0), and keep the flash on for the NPU's commands",
     )

@@ -7,21 +7,17 @@ from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
 
+from tinymlaas.compiler.layers.step_check import internal_error
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, Operator, from_tflite
 from tinymlaas.models.library_output import suppress_output
+from tinymlaas.workers.compilers.ethos_u.memories import REFERENCE_MEMORIES, Memories
 
 NPU_OPERATOR = "CUSTOM.ethos-u"
 """The operator that Vela puts in place of those that the NPU runs.
 
 Its first inputs are the driver's payload, the weights, and its part of the arena.
 """
-# Arm's reference systems in Vela's vela.ini: how fast the memories are beside the NPU's clock.
-_SYSTEMS = {
-    "u55": "Ethos_U55_High_End_Embedded",
-    "u65": "Ethos_U65_High_End",
-    "u85": "Ethos_U85_SYS_DRAM_Mid",
-}
 # The metadata entry with Vela's memory plan. It has a header of three int32 words, and then an
 # offset for each tensor (TFLM's docs/memory_management.md).
 _PLAN = b"OfflineMemoryAllocation"
@@ -41,12 +37,32 @@ class VelaOutput:
         """The operators that run on the NPU."""
         return [operator for operator in self.graph.operators if operator.name == NPU_OPERATOR]
 
+    @property
+    def weights(self) -> bytes:
+        """The weights and tables of the NPU operators, which all share one array."""
+        arrays = {operator.inputs[1] for operator in self.npu_operators}
+        if len(arrays) > 1:
+            raise internal_error("Vela has given the NPU several arrays of weights")
+        return b"".join(array.data.tobytes() for array in arrays if array.data is not None)
+
+    @property
+    def arena_bytes(self) -> int:
+        """The NPU's part of the arena, with the tensors that Vela hides."""
+        return max((operator.inputs[2].shape[0] for operator in self.npu_operators), default=0)
+
     def iterate_free_numbers(self) -> Iterator[int]:
         """Return numbers for further tensors."""
         return count(max(*self.offsets, *(x.number or 0 for x in self.graph.tensors())) + 1)
 
 
-def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = False) -> VelaOutput:
+def optimise(
+    data: bytes,
+    accelerator: str,
+    room: int,
+    *,
+    least_ram: bool = False,
+    memories: Memories = REFERENCE_MEMORIES,
+) -> VelaOutput:
     """Run Arm's Vela compiler on a TFLite file, for an arena of up to `room` bytes.
 
     Raises:
@@ -58,11 +74,9 @@ def optimise(data: bytes, accelerator: str, room: int, *, least_ram: bool = Fals
     # A name such as "ethos-u55-128" ends with the multiply-accumulates per cycle of all its cores.
     _, product, macs = accelerator.split("-")
     cores = 2 if accelerator == "ethos-u65-512" else 1
-    system = (
-        f"[architecture]\nmacs={int(macs) // cores}\ncores={cores}\n"
-        f"[vela]\nsystem_config_name={_SYSTEMS[product]}\nmemory_mode_name=Shared_Sram\n"
-        + (Path(regor.__file__).parent / "config_files/Arm/vela.ini").read_text()
-    )
+    reference_file = Path(regor.__file__).parent / "config_files/Arm/vela.ini"
+    system = f"[architecture]\nmacs={int(macs) // cores}\ncores={cores}\n"
+    system += memories.write_settings(product, reference_file)
     options = (
         "[compiler]\noutput_format=TFLite\ncop_format=COP1\n"
         f"[scheduler]\noptimize={'Size' if least_ram else 'Performance'}\narena_size_limit={room}\n"

@@ -77,7 +77,9 @@ def count_waits(board):
     return speed.wait_cycles(work(400_000, 40_000), catalog.get(board))
 
 
-@pytest.mark.parametrize("core", sorted({row.core for row in read_published_times()}))
+@pytest.mark.parametrize(
+    "core", sorted({row.core for row in read_published_times() if not row.npu})
+)
 def test_a_compared_core_has_the_model_that_priced_its_rows(core):
     assert count_core_cycles(core) == CORE_CYCLES[core], ADVICE
 

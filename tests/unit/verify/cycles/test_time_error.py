@@ -10,7 +10,12 @@ from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.timing import FirstCall, SampleWork, TimeError, WorstCase
 from tinymlaas.scheduler.rules.time_margin import narrow_margin_notes, time_limit_notes
 from tinymlaas.targets import catalog, speed
-from tinymlaas.targets.published_times import TABLE, find_time_error, read_published_times
+from tinymlaas.targets.published_times import (
+    TABLE,
+    find_npu_time_error,
+    find_time_error,
+    read_published_times,
+)
 
 SEEN = TimeError(compared=3, low=-0.2, high=0.1, arithmetic=("floats",))
 
@@ -23,7 +28,8 @@ def test_each_cores_error_covers_its_rows_of_the_table():
     for row in csv.DictReader(TABLE.read_text("utf-8").splitlines()):
         assert row["set_aside"] in ("yes", "no")
         assert all((row["source"], row["mhz"], row["memory"]))
-        stated = find_time_error(Core(row["core"]))
+        npu = row["npu"]
+        stated = find_npu_time_error(npu) if npu else find_time_error(Core(row["core"]))
         error = int(row["modelled_cycles"]) / int(row["published_cycles"]) - 1
         assert row["not_counted"] or stated.low - 0.005 <= error <= stated.high + 0.005
 
@@ -45,7 +51,7 @@ def test_floats_have_an_error_only_where_floats_were_compared():
 
 
 def test_only_documented_cores_share_a_time_error():
-    compared = {row.core for row in read_published_times()}
+    compared = {row.core for row in read_published_times() if not row.npu}
     pairs = [(a, b) for a in compared for b in Core if a is not b]
     shared = {b for a, b in pairs if find_time_error(a) == find_time_error(b)}
     assert shared == {"rv32imac", "rv32imc"}, "update TAIL in scripts/reference_times.py"

@@ -2,22 +2,42 @@
 
 from __future__ import annotations
 
+import re
+import zipfile
 from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.support.cli.runner import Cli
+from tests.support.compiler.operators.mlperf_files import content
 from tests.support.optional import needs
-from tests.support.workers.compilers.ethos_u.running import gated, network
+from tests.support.workers.compilers.ethos_u.running import dense_network, gated, network
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.targets import catalog
+from tinymlaas.targets.published_times import PublishedTime, read_published_times
 from tinymlaas.verify.replay.archive_run import replay_golden
 
 ONE_VARIANT = ("--compiler=ethos-u", "--option=objective=latency")
 needs("ethosu", "ethos-u")
+ZEPHYRS_OPTIONS = """
+config DCACHE
+	def_bool y
+config CACHE_MANAGEMENT
+	bool "cache"
+	depends on DCACHE
+config ETHOS_U
+	bool "driver"
+config ETHOS_U55_256
+	bool "NPU"
+	depends on ETHOS_U
+config ETHOS_U_DCACHE
+	bool "hooks"
+	depends on ETHOS_U
+	default y if CACHE_MANAGEMENT
+"""
 BOARDS = [
     pytest.param(board.name, marks=[pytest.mark.slow] * (board.name != "ek-ra8p1-u55"))
     for board in catalog.all_boards()
@@ -36,7 +56,7 @@ def test_core_and_npu_are_verified_together(name: str, tmp_path: Path, caches: P
     assert report["machine"] == f"{board.simulator}+{board.accelerator}"
     layers = ran.json["profile"]["layers"]
     assert [each["operator"].split()[0] for each in layers] == ["NPU", "DRIVER", "TANH", "DRIVER"]
-    assert report["cycle_level"] == "modelled"
+    assert (report["cycle_level"], report["accelerator_jobs"]) == ("modelled", 2)
     assert report["cycles"] == pytest.approx(sum(each["cycles"] for each in layers), rel=0.02)
     assert "cannot call the driver" in cli("image", ran.json["module"]).err
     for command in (["harness"], ["export", "--as=cmake"]):
@@ -58,6 +78,59 @@ def test_cpu_part_of_an_npu_module_uses_vector_kernels(tmp_path: Path, caches: P
     layers = {each["operator"].split()[0]: each for each in ran.json["profile"]["layers"]}
     assert layers["LOGISTIC"]["instructions"] < 2048
     assert layers["QUANTIZE"]["instructions"] < 4 * 2048
+
+
+def test_a_slow_flash_is_timed_and_weights_in_ram_are_offered(tmp_path: Path, caches: Path) -> None:
+    (tmp_path / "net.tflite").write_bytes(dense_network().to_bytes())
+    cli = Cli(tmp_path, caches)
+    command = ("compile", "net.tflite", "--board=himax-wiseeye2-u55", *ONE_VARIANT, "--json")
+    from_flash = cli(*command, "--profile").json
+    (report,) = from_flash["candidates"]
+    weight_bytes = from_flash["profile"]["layers"][0]["flash_bytes"]
+    assert report["milliseconds"] >= 0.95 * weight_bytes / 50e3  # quad SPI at 100 MHz
+    assert report["time_error"]["chips"] == ["RA8P1"]
+    offer = re.search(r"weights=ram it would be about .* \(([\d,]+) cycles\)", str(from_flash))
+    (from_ram,) = cli(*command, "--option=weights=ram").json["candidates"]
+    assert (from_ram["status"], from_ram["bit_exact"]) == ("verified", True)
+    assert from_ram["cycles"] == pytest.approx(int(offer[1].replace(",", "")), rel=0.02)
+    assert from_ram["cycles"] < report["cycles"] / 10
+
+
+def test_exports_for_a_cortex_m85_with_an_npu(tmp_path: Path, caches: Path) -> None:
+    """Zephyr's options are in its modules/hal_ethos_u/Kconfig and drivers/misc/ethos_u/Kconfig."""
+    kconfiglib = pytest.importorskip("kconfiglib")
+    (tmp_path / "net.tflite").write_bytes(dense_network().to_bytes())
+    exports = ("--export=zephyr", "--export=cmsis-pack", "-o", "out")
+    ran = Cli(tmp_path, caches)(
+        "compile", "net.tflite", "--board=ek-ra8p1-u55", *ONE_VARIANT, *exports
+    )
+    assert ran.status == 0, ran.err
+    zephyr = tmp_path / "out" / "net-zephyr"
+    (tmp_path / "Kconfig").write_text(f'{ZEPHYRS_OPTIONS}source "{zephyr}/zephyr/Kconfig"\n')
+    options = kconfiglib.Kconfig(str(tmp_path / "Kconfig"), warn=False)
+    options.load_config(str(zephyr / "samples" / "golden" / "prj.conf"))
+    for name in ("ETHOS_U", "ETHOS_U_DCACHE", "ETHOS_U55_256"):
+        assert options.syms[name].str_value == "y"
+    assert int(options.syms["HEAP_MEM_POOL_ADD_SIZE_TINYMLAAS_NET"].str_value) > 0
+    with zipfile.ZipFile(next((tmp_path / "out").glob("*.pack"))) as pack:
+        description = pack.read("tinymlaas.net.pdsc").decode()
+    assert re.findall(r'<(\w+) Dcore="(.*?)"', description) == [
+        ("accept", "Cortex-M55"),
+        ("accept", "Cortex-M85"),
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "row", [row for row in read_published_times() if row.npu], ids=lambda row: row.workload[:3]
+)
+def test_the_stated_error_is_of_todays_estimates(
+    row: PublishedTime, tmp_path: Path, caches: Path
+) -> None:
+    (tmp_path / "net.tflite").write_bytes(content(row.workload.partition(",")[0]))
+    command = ("compile", "net.tflite", "--board=ek-ra8p1-u55", *ONE_VARIANT, "--json")
+    (report,) = Cli(tmp_path, caches)(*command).json["candidates"]
+    assert report["cycles"] == pytest.approx(row.modelled_cycles, rel=0.01)
 
 
 def a_changed_stream_is_not_passed_over(archive: Archive, cache: Path) -> None:

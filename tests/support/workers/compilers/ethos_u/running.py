@@ -18,17 +18,22 @@ from tinymlaas.verify.ethos_u.commands import decode
 from tinymlaas.verify.ethos_u.interpreter import execute
 from tinymlaas.workers.compilers.ethos_u.compile_model import build
 
-# The declarations are those of ethosu_driver.h in Arm's ethos-u-core-driver.
+# The declarations are those of ethosu_driver.h in Arm's ethos-u-core-driver. Built with
+# ETHOSU_MULTI_VARIANT, its ethosu_driver.c (2.0) reserves NULL, and ethosu_invoke_v3 takes that.
 DRIVER = """
 #include <stddef.h>
 #include <stdint.h>
 struct ethosu_driver { int reserved; } only;
+int multi_variant;
 int (*npu)(const void *, size_t, uint64_t, size_t, size_t);
-struct ethosu_driver *ethosu_reserve_driver(void) { return only.reserved++ ? NULL : &only; }
-void ethosu_release_driver(struct ethosu_driver *driver) { driver->reserved = 0; }
+struct ethosu_driver *ethosu_reserve_driver(void) {
+  return multi_variant || only.reserved++ ? NULL : &only;
+}
+void ethosu_release_driver(struct ethosu_driver *driver) { if (driver) driver->reserved = 0; }
 int ethosu_invoke_v3(struct ethosu_driver *driver, const void *data, const int size,
                      uint64_t *const bases, const size_t *sizes, const int count, void *user) {
-  return driver && count == 2 && !user ? npu(data, size, bases[0], sizes[0], sizes[1]) : -1;
+  if (!driver && !multi_variant) return -1;
+  return count == 2 && !user ? npu(data, size, bases[0], sizes[0], sizes[1]) : -1;
 }
 #include "npu.c"
 """
@@ -52,17 +57,23 @@ class Module:
         ctypes.c_void_p.in_dll(self._library, "npu").value = address
         self.arena = bytearray(np.random.default_rng(7).bytes(self.made.built.arena_bytes))
         self.calls, self.status, self._errors, self._decode = 0, 0, [], cache(decode)
+        self.named_weight_bytes, self._weights = 0, b""
         self.reset()
 
     def reset(self) -> None:
-        if self.made.built.module.init_name:
-            assert self.call(self.made.built.module.init_name) == 0
+        assert self.call("m_setup") == 0
+
+    def use_multi_variant_driver(self) -> None:
+        ctypes.c_int.in_dll(self._library, "multi_variant").value = 1
 
     def _npu(self, payload: int, size: int, weights: int, length: int, shared: int) -> int:
         self.calls += 1
+        self.named_weight_bytes += length
+        if length:  # as behind a data cache, the NPU sees only what a job has named
+            self._weights = ctypes.string_at(weights, length)
         try:
             stream = self._decode(ctypes.string_at(payload, size), self.made.accelerator)
-            execute(stream, (ctypes.string_at(weights, length), memoryview(self.arena)[:shared]))
+            execute(stream, (self._weights, memoryview(self.arena)[:shared]))
         except Exception as error:
             self._errors.append(error)
         return self.status
@@ -107,4 +118,12 @@ def gated() -> Model:
     x = model.op("QUANTIZE", [model.input(T(shape, "float32"))], T(shape, *KIND))
     x = conv(model, x, weights_of((8, 1, 1, 8)), shape)
     model.outputs.append(model.op("LOGISTIC", [x], T(shape, "int8", 1 / 256, -128)))
+    return model
+
+
+def dense_network() -> Model:
+    """A layer of 64 KiB for one pixel, so that each weight is read once."""
+    model = Model()
+    pixel = model.input(T((1, 1, 1, 256), *KIND))
+    model.outputs.append(conv(model, pixel, weights_of((256, 1, 1, 256)), (1, 1, 1, 256)))
     return model
