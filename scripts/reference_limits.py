@@ -37,7 +37,7 @@ from tinymlaas.storage import s3_download
 from tinymlaas.targets import check
 from tinymlaas.user_files import excerpts, unzipping
 from tinymlaas.web.api import application, bodies, body_limits, export_routes, form_folders
-from tinymlaas.web.status import http
+from tinymlaas.web.status import site
 from tinymlaas.webhooks import registry
 
 PAGE = Path(__file__).parents[1] / "docs" / "reference" / "limits.md"
@@ -185,7 +185,7 @@ def _requests() -> Rows:
             f"{application.REQUESTS}, {application.REQUESTS_OF_A_TENANT} of one tenant"
         ),
         "module that the scheduler exports": _size(export_routes.MAX_BYTES),
-        "form of the status page": _size(http.MAX_FORM_BYTES),
+        "form of the status page": _size(site.MAX_FORM_BYTES),
         "request or answer of a device": _size(lwm2m.MAX_PAYLOAD_BYTES),
     }
 

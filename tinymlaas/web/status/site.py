@@ -46,7 +46,7 @@ _FASTEST_SECONDS = 2
 _SLOWEST_SECONDS = 30
 _WINDOW_SECONDS = 10.0
 _MAX_RECENT_VISITS = 4096
-_MAX_FORM_BYTES = 4096
+MAX_FORM_BYTES = 4096
 _FORM_SECONDS = 10.0
 _log = logging.getLogger(__name__)
 
@@ -406,14 +406,14 @@ def _refuse_other_sites(request: Request) -> None:
 async def _read_form(request: Request) -> QueryParams:
     """Return the fields of a form that is short and arrives in time."""
     too_long = HTTPException(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
-    if int(request.headers.get("content-length", 0)) > _MAX_FORM_BYTES:
+    if int(request.headers.get("content-length", 0)) > MAX_FORM_BYTES:
         raise too_long
     body = b""
     try:
         async with asyncio.timeout(_FORM_SECONDS):
             async for piece in request.stream():
                 body += piece
-                if len(body) > _MAX_FORM_BYTES:
+                if len(body) > MAX_FORM_BYTES:
                     raise too_long
     except (TimeoutError, ClientDisconnect):
         raise HTTPException(HTTPStatus.REQUEST_TIMEOUT, "the form took too long") from None
