@@ -38,7 +38,7 @@ _IMAGES_BY_LIBRARIES: Mapping[tuple[str, ...], tuple[str, ...]] = {
     # Only a client converts these frameworks' models, since loading one runs code.
     ("torch", "catboost", "joblib", "lightgbm", "pandas", "skl2onnx", "skops", "xgboost"): (),
     # These serve a user's own terminal, board or graphics card, or replace the system's tools.
-    ("IPython", "matplotlib", "serial", "wgpu", "capstone", "unicorn"): (),
+    ("IPython", "matplotlib", "wgpu", "capstone", "unicorn"): (),
     # vendors.Dockerfile adds these to a finished image.
     ("nncase", "xmos_ai_tools"): (),
 }

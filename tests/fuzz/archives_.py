@@ -123,7 +123,6 @@ def ours(data: bytes, a: int, b: int, c: int, others: Sequence[bytes]) -> bytes:
         named = {
             name.encode("ascii", "replace").decode()[:200]: content for name, content in members
         }
-        parts = stored_zip._encode_local_entries(named)
-        return b"".join([*parts, stored_zip._encode_central_directory(named)])
+        return stored_zip._pack(named)
     except _UNFIT:
         return data

@@ -43,7 +43,7 @@ MODULES = {
     "plot": ("matplotlib",),
     "client": ("boto3", "botocore", "pika"),
     "farm": (
-        *("dramatiq", "opentelemetry", "prometheus_client", "structlog"),
+        *("dramatiq", "opentelemetry", "prometheus_client", "psutil", "structlog"),
         *("anyio", "python_multipart", "starlette", "uvicorn"),
     ),
     "devices": ("aiocoap", "cbor2", "OpenSSL"),

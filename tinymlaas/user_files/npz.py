@@ -1,15 +1,15 @@
 """Reads ``.npy`` and ``.npz`` files of users, checking all declared sizes before it allocates.
 
 An ``.npy`` file holds one array (numpy.lib.format, versions 1.0 to 3.0). An ``.npz`` is a ZIP file
-(`zip_files`) of these, as written by ``numpy.savez`` and ``savez_compressed``. Headers are matched
-by a pattern, never evaluated. Only the requested rows are read, and pickles never.
+(`zip_files`) of these, as written by ``numpy.savez`` and ``savez_compressed``. NumPy parses their
+headers. Only the requested rows are read, and pickles never.
 """
 
 from __future__ import annotations
 
 import io
-import re
 import struct
+import warnings
 import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -28,20 +28,11 @@ MAGIC = b"\x93NUMPY"
 _SUFFIX = ".npy"
 _VERSIONS = (b"\1\0", b"\2\0", b"\3\0")
 _MAX_HEADER_BYTES = 4096
-# A Python dictionary, as numpy writes it, or others with different quotes, spaces and order.
-_ITEM = (
-    r"(?:['\"]descr['\"] *: *['\"][<>|=]?[?a-zA-Z][0-9]{0,4}['\"]"
-    r"|['\"]fortran_order['\"] *: *(?:True|False)"
-    r"|['\"]shape['\"] *: *\( *(?:[0-9]{1,15}L? *, *)*(?:[0-9]{1,15}L? *)?\))"
-)
-_HEADER = re.compile(rf"\{{ *{_ITEM} *, *{_ITEM} *, *{_ITEM} *,? *\}} *\n?")
-_DESCR = re.compile(r"descr['\"] *: *['\"]([^'\"]+)")
-_FORTRAN = re.compile(r"fortran_order['\"] *: *(True|False)")
-_SHAPE = re.compile(r"shape['\"] *: *\(([^)]*)\)")
 
 Source = IO[bytes] | ExcerptReader
 LIMITS = ZipLimits()
 _MAX_DIMENSIONS = 16
+_MAX_DIMENSION_LENGTH = 10**15
 _LOCAL_HEADER = 30  # bytes of a ZIP member before its name
 
 
@@ -78,35 +69,33 @@ def read_npy_header(file: Source, size: int) -> ArrayHeader:
     prefix = file.read(4 if wide else 2)
     if len(prefix) < (4 if wide else 2):
         raise BadNpy("is truncated")
-    length = struct.unpack("<I" if wide else "<H", prefix)[0]
+    length = int.from_bytes(prefix, "little")  # NumPy would read that many bytes before it checks
     if length > _MAX_HEADER_BYTES:
         raise BadNpy(f"has a header of {length} bytes; the limit for .npy is {_MAX_HEADER_BYTES}")
-    head = _parse_header(file.read(length).decode("latin-1"))
+    head = _parse_header(prefix + file.read(length), wide=wide)
     available_bytes = size - len(start) - len(prefix) - length
     if head.bytes != available_bytes:
         raise BadNpy(f"of shape {head.shape} needs {head.bytes} bytes but has {available_bytes}")
     return head
 
 
-def _parse_header(text: str) -> ArrayHeader:
-    """Parse the dictionary in an ``.npy`` header. Python 2 wrote sizes with a final L."""
-    keys = [pattern.findall(text) for pattern in (_DESCR, _FORTRAN, _SHAPE)]
-    if _HEADER.fullmatch(text) is None or any(len(matches) != 1 for matches in keys):
-        raise BadNpy("has a header that numpy.savez does not write")
-    (descr,), (fortran,), (dims,) = keys
-    shape = tuple(int(dim.strip().rstrip("L")) for dim in dims.split(",") if dim.strip())
+def _parse_header(header: bytes, *, wide: bool) -> ArrayHeader:
+    """Parse an ``.npy`` header with its length. Version 3.0 differs only in the names of fields."""
+    parse = np.lib.format.read_array_header_2_0 if wide else np.lib.format.read_array_header_1_0
+    try:
+        with warnings.catch_warnings(action="ignore"):  # about files of Python 2
+            shape, is_fortran, dtype = parse(io.BytesIO(header))
+    except Exception:  # a forged header can cause almost any exception
+        raise BadNpy("has a header that numpy.savez does not write") from None
+    if dtype.hasobject:
+        raise BadNpy("holds pickled Python objects, which are not read")
+    if dtype.fields or dtype.subdtype:
+        raise BadNpy("holds records: save each of their fields as an array")
     if len(shape) > _MAX_DIMENSIONS:
         raise BadNpy(f"has {len(shape)} dimensions; the limit for an array is {_MAX_DIMENSIONS}")
-    return ArrayHeader(shape, _parse_dtype(descr), fortran == "True")
-
-
-def _parse_dtype(descr: str) -> np.dtype[Any]:
-    if descr.lstrip("<>|=")[0] == "O":
-        raise BadNpy("holds pickled Python objects, which are not read")
-    try:
-        return np.dtype(descr)
-    except TypeError:
-        raise BadNpy(f"has elements of type {descr!a}, which NumPy does not know") from None
+    if not all(0 <= length < _MAX_DIMENSION_LENGTH for length in shape):
+        raise BadNpy("has a shape that no array has")
+    return ArrayHeader(tuple(map(int, shape)), dtype, is_fortran)
 
 
 def read_rows(file: Source, head: ArrayHeader, rows: int | None = None) -> Array:

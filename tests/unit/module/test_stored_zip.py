@@ -58,7 +58,8 @@ def test_bad_paths_are_neither_written_nor_read(path: str, monkeypatch: pytest.M
         stored_zip.write({path: b""})
     with monkeypatch.context() as unchecked:
         unchecked.setattr(stored_zip, "_find_name_problem", lambda paths: None)
-        forged = stored_zip.write({path: b"x"})
+        # zipfile would cut the name at its zero.
+        forged = stored_zip.write({path.replace("\0", "@"): b"x"}).replace(b"a@b", b"a\0b")
     with pytest.raises(VerificationError, match=r"plain relative path|damaged"):
         stored_zip.read(forged)
 
@@ -83,20 +84,20 @@ def test_an_ordinary_tool_could_write_ours_byte_for_byte() -> None:
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"", "begin"),
-        (b"\x89PNG\r\n\x1a\n", "begin"),
-        (b"junk" + DATA, "begin"),
-        (DATA + b"junk", "directory"),
-        (DATA[:20], "truncated"),
-        (DATA[:100], "truncated"),
-        (DATA[:-1], "directory"),
-        (DATA[:-2] + b"\x01\0" + b"c", "directory"),  # an archive comment
-        (_packed({"b": b"", "a": b""}), "directory"),  # not sorted
+        (b"", "not a zip file"),
+        (b"\x89PNG\r\n\x1a\n", "not a zip file"),
+        (b"junk" + DATA, "not packed as"),
+        (DATA + b"junk", "not packed as"),
+        (DATA[:20], "not a zip file"),
+        (DATA[:100], "not a zip file"),
+        (DATA[:-1], "not a zip file"),
+        (DATA[:-2] + b"\x01\0" + b"c", "not packed as"),  # an archive comment
+        (_packed({"b": b"", "a": b""}), "not packed as"),  # not sorted
         (_packed({"a": b"x" * 100}, zipfile.ZIP_DEFLATED), "compressed"),
         (_packed({"a": b"", "a/b": b""}), "both a file and a folder"),
         (DATA.replace(b"second", b"s3cond"), "CRC-32"),
-        (DATA[: DATA.index(b"PK\x01\x02")] + DATA, "twice"),
-        (stored_zip.write({"a": b""}) + DATA, "directory"),  # two archives
+        (DATA[: DATA.index(b"PK\x01\x02")] + DATA, "not packed as"),
+        (stored_zip.write({"a": b""}) + DATA, "not packed as"),  # two archives
     ],
 )
 def test_non_canonical_zip_is_refused_with_a_reason(data: bytes, reason: str) -> None:
@@ -108,19 +109,10 @@ def _patched(data: bytes, offset: int, value: int) -> bytes:
     return data[:offset] + struct.pack("<H", value) + data[offset + 2 :]
 
 
-@pytest.mark.parametrize(
-    ("offset", "value", "reason"),
-    [
-        (6, 1, "encrypted"),
-        (6, 8, "flags"),  # sizes follow the data
-        (8, 8, "compressed"),
-        (10, 1, "header"),  # a time
-        (28, 4, "extra"),
-        (4, 45, "header"),  # ZIP64
-    ],
-)
-def test_header_fields_we_do_not_write_are_refused(offset: int, value: int, reason: str) -> None:
-    with pytest.raises(VerificationError, match=reason):
+# Encryption, sizes that follow the data, compression, a time, an extra field, and ZIP64.
+@pytest.mark.parametrize(("offset", "value"), [(6, 1), (6, 8), (8, 8), (10, 1), (28, 4), (4, 45)])
+def test_header_fields_we_do_not_write_are_refused(offset: int, value: int) -> None:
+    with pytest.raises(VerificationError, match="the archive is damaged"):
         stored_zip.read(_patched(DATA, offset, value))
 
 
@@ -128,7 +120,7 @@ def test_symlink_in_a_zip_is_refused() -> None:
     """Its mode stands in the directory alone."""
     link = DATA.replace(struct.pack("<L", 0o100644 << 16), struct.pack("<L", 0o120777 << 16), 1)
     assert link != DATA
-    with pytest.raises(VerificationError, match="directory"):
+    with pytest.raises(VerificationError, match="not packed as"):
         stored_zip.read(link)
 
 
@@ -137,6 +129,23 @@ def test_a_name_that_differs_in_the_directory_is_refused() -> None:
     assert name
     with pytest.raises(VerificationError, match="directory"):
         stored_zip.read(before + b"b/tow.txt" + after)
+
+
+def test_no_changed_byte_goes_unnoticed() -> None:
+    for offset in range(len(DATA)):
+        for mask in (1, 128):
+            with pytest.raises(VerificationError, match="the archive is damaged"):
+                stored_zip.read(DATA[:offset] + bytes([DATA[offset] ^ mask]) + DATA[offset + 1 :])
+
+
+def test_directory_is_checked_before_any_member_is_read() -> None:
+    archive = stored_zip.write({"a": bytes(1000)})
+    entry = archive[archive.index(b"PK\x01\x02") : -22]
+    end = struct.pack("<4s4H2LH", b"PK\x05\x06", 0, 0, 9, 9, 9 * len(entry), 1031, 0)
+    with pytest.raises(VerificationError, match="members overlap"):
+        stored_zip.read(archive[:1031] + 9 * entry + end)
+    with pytest.raises(VerificationError, match="more than 4096 members"):
+        stored_zip.read(archive[:1031] + 20_000 * entry + end)
 
 
 def test_zip_member_and_size_limits_are_enforced(monkeypatch: pytest.MonkeyPatch) -> None:

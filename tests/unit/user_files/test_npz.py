@@ -94,7 +94,11 @@ def test_npz_path_traversal_is_refused(name):
     ("content", "words"),
     [
         (npy(np.array([{}], object), allow_pickle=True), "pickled Python objects"),
-        (npy(np.zeros(2, [("a", "f4")])), "a header that numpy.savez does not write"),
+        (npy(np.zeros(2, [("a", "f4")])), "holds records"),
+        (
+            header("{'descr': '|u1', 'fortran_order': False, 'shape': (-1, -1)}", b"1"),
+            "no array has",
+        ),
         (header("__import__('os').system('true')"), "a header that numpy.savez does not write"),
         (header("(" * 3000), "a header that numpy.savez does not write"),
         (header("{" * 5000), "a header of 5000 bytes"),
@@ -109,7 +113,7 @@ def test_npz_path_traversal_is_refused(name):
         ),
         (
             header("{'descr': '<f3', 'fortran_order': False, 'shape': (1,), }", b"123"),
-            "elements of type '<f3'",
+            "a header that numpy.savez does not write",
         ),
         (npy(np.zeros((1,) * 17)), "17 dimensions"),
     ],

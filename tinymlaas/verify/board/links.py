@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import os
-import select
-import socket
-import sys
+import errno
 import time
-from collections.abc import Callable, Iterator
-from functools import partial
-from typing import Protocol
+from collections.abc import Iterator
+from typing import Any, Protocol
 
 from tinymlaas.contract.errors import Failure, UsageError
 
@@ -21,6 +17,7 @@ _BITS_PER_BYTE = 10  # for each byte on the line: start bit, 8 data bits, stop b
 _TCP = ("tcp://", "socket://")
 _CHUNK_BYTES = 4096
 _POLL_SECONDS = 0.002
+_DEVICE_FAULTS = (errno.EBUSY, errno.EIO, errno.ENXIO, errno.ENODEV)  # not the user's mistake
 
 
 class LinkFailed(Failure):
@@ -61,113 +58,53 @@ def open_link(address: str) -> Iterator[BoardLink]:
         link.close()
 
 
-class _DescriptorLink:
-    """A link over any file descriptor that `select` can wait for."""
+class _SerialLink:
+    """A link over a port of pyserial that was opened with a `timeout` of 0."""
 
-    def __init__(self, name: str, descriptor: int, speed: float) -> None:
+    def __init__(self, name: str, port: Any, baud: int) -> None:
         self.name = name
-        self.speed = speed
-        self._descriptor = descriptor
-        self._read: Callable[[int], bytes] = partial(os.read, descriptor)
-        self._write: Callable[[bytes], int] = partial(os.write, descriptor)
-        self._close: Callable[[], None] = partial(os.close, descriptor)
-        os.set_blocking(descriptor, False)
+        self.speed = baud / _BITS_PER_BYTE
+        self._port = port
 
     def send(self, data: bytes, seconds: float) -> None:
         """Send all of `data` to the board; raise `LinkFailed` if it stalls for `seconds`."""
-        while data:
-            self._wait_to_write(seconds)
-            with _wrap_os_errors(self.name), contextlib.suppress(BlockingIOError):
-                data = data[self._write(data[:_CHUNK_BYTES]) :]
+        with self._wrap_errors():
+            # pyserial's limit is for a whole call, so each call sends only a chunk.
+            self._port.write_timeout = max(0.0, seconds) + _CHUNK_BYTES / self.speed
+            for start in range(0, len(data), _CHUNK_BYTES):
+                self._port.write(data[start : start + _CHUNK_BYTES])
 
     def receive(self, seconds: float) -> bytes:
         """Wait up to `seconds` for bytes from the board; return them, or b"" if none came."""
-        ready, _, _ = select.select([self._descriptor], [], [], max(0.0, seconds))
-        if not ready:
-            return b""
-        try:
-            with _wrap_os_errors(self.name):
-                data = self._read(_CHUNK_BYTES)
-        except BlockingIOError:  # another process has the device open and was faster
-            return b""
-        if not data:
-            raise LinkFailed(f"{self.name} was closed at the other end")
-        return data
+        deadline = time.monotonic() + seconds
+        # With a timeout, `read` would wait for all the bytes that it is asked for.
+        with self._wrap_errors():
+            while not (data := self._port.read(_CHUNK_BYTES)) and time.monotonic() < deadline:
+                time.sleep(_POLL_SECONDS)
+        return bytes(data)
 
     def close(self) -> None:
         """Close the serial device or socket that leads to the board."""
-        self._close()
-
-    def _wait_to_write(self, seconds: float) -> None:
-        _, ready, _ = select.select([], [self._descriptor], [], max(0.0, seconds))
-        if not ready:
-            raise LinkFailed(
-                f"{self.name} accepts no bytes: is flow control on while the board is not reading?"
-            )
-
-
-class _SocketLink(_DescriptorLink):
-    """A link over TCP. On Windows a socket is no file descriptor."""
-
-    def __init__(self, name: str, connection: socket.socket) -> None:
-        self.name = name
-        self.speed = _TCP_BAUD / _BITS_PER_BYTE
-        self._descriptor = connection.fileno()
-        self._read = connection.recv
-        self._write = connection.send
-        self._close = connection.close
-        connection.setblocking(False)
-
-
-class _ComPortLink:
-    """A link over a serial port of Windows, which `select` cannot wait for."""
-
-    def __init__(self, name: str, path: str, baud: int) -> None:
-        import serial
-
-        self.name = name
-        self.speed = baud / _BITS_PER_BYTE
-        try:
-            self._port = serial.Serial(path, baud)
-        except (OSError, ValueError) as error:
-            raise UsageError(
-                f"--serial {name}: {path} cannot be opened: {error}; is the board plugged in, and "
-                "is the port free?"
-            ) from None
-
-    def send(self, data: bytes, seconds: float) -> None:
-        """Write all of `data` to the Windows serial port; raise `LinkFailed` if it stalls."""
-        with _wrap_os_errors(self.name):
-            self._port.write_timeout = seconds + len(data) / self.speed
-            self._port.write(data)
-
-    def receive(self, seconds: float) -> bytes:
-        """Poll the Windows serial port for up to `seconds`; return its bytes, or b"" if none."""
-        deadline = time.monotonic() + seconds
-        with _wrap_os_errors(self.name):
-            while not (waiting := self._port.in_waiting):
-                if time.monotonic() >= deadline:
-                    return b""
-                time.sleep(_POLL_SECONDS)
-            return bytes(self._port.read(waiting))
-
-    def close(self) -> None:
-        """Close the Windows serial port."""
         self._port.close()
 
+    @contextlib.contextmanager
+    def _wrap_errors(self) -> Iterator[None]:
+        import serial
 
-@contextlib.contextmanager
-def _wrap_os_errors(name: str) -> Iterator[None]:
-    try:
-        yield
-    except BlockingIOError:
-        raise
-    except OSError as error:
-        raise LinkFailed(f"{name}: {error.strerror or error}") from None
+        try:
+            yield
+        except serial.SerialTimeoutException:
+            raise LinkFailed(
+                f"{self.name} accepts no bytes: is flow control on while the board is not reading?"
+            ) from None
+        except OSError as error:
+            raise LinkFailed(f"{self.name}: {error.strerror or error}") from None
 
 
-def _open_tcp(address: str) -> _DescriptorLink:
+def _open_tcp(address: str) -> _SerialLink:
     """Connect to an `address` such as ``tcp://host:port``."""
+    import serial
+
     host, _, port = address.partition("://")[2].rpartition(":")
     if host.startswith("[") and host.endswith("]"):  # an IPv6 address as in a URL
         host = host[1:-1]
@@ -177,57 +114,34 @@ def _open_tcp(address: str) -> _DescriptorLink:
         )
     if int(port) > _MAX_PORT:  # glibc would take it modulo 65,536, and so reach another server
         raise UsageError(f"--serial {address}: a port is at most {_MAX_PORT}")
+    url = f"socket://[{host}]:{port}" if ":" in host else f"socket://{host}:{port}"
     try:
-        connection = socket.create_connection((host, int(port)), timeout=10.0)
-    except UnicodeError:  # raised by the codec for host names
-        raise UsageError(f"--serial {address}: {host!a} is not a valid host name") from None
-    except (OSError, OverflowError) as error:
-        reason = getattr(error, "strerror", None) or error
-        raise LinkFailed(f"{address} cannot be reached: {reason}") from None
-    connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return _SocketLink(address, connection)
+        return _SerialLink(address, serial.serial_for_url(url, timeout=0), _TCP_BAUD)
+    except OSError as error:
+        cause = error.__context__ or error
+        if not isinstance(cause, OSError):  # from the codec for host names, or the parser of URLs
+            raise UsageError(f"--serial {address}: {host!a} is not a valid host name") from None
+        raise LinkFailed(f"{address} cannot be reached: {cause.strerror or cause}") from None
 
 
-def _open_serial_port(address: str) -> _DescriptorLink | _ComPortLink:
+def _open_serial_port(address: str) -> _SerialLink:
     """Open `address`, which is a serial device with an optional ``:baud`` after it."""
+    import serial
+
     path, _, speed = address.rpartition(":")
     if not path or not speed.isdecimal():
         path = address
         speed = str(_DEFAULT_BAUD)
-    if sys.platform == "win32":
-        return _ComPortLink(address, path, int(speed) or _DEFAULT_BAUD)
-    import termios
-
-    baud = getattr(termios, f"B{speed}", None)
-    if baud is None or speed == "0":
+    baud = int(speed)
+    if not 0 < baud <= max(serial.Serial.BAUDRATES):
         raise UsageError(f"--serial {address}: {speed} is not a supported baud rate")
     try:
-        descriptor = os.open(path, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError, PermissionError) as error:
+        return _SerialLink(address, serial.Serial(path, baud, timeout=0), baud)
+    except (OSError, ValueError) as error:
+        reason = getattr(error.__context__, "strerror", None) or error
+        if getattr(error, "errno", None) in _DEVICE_FAULTS:
+            raise LinkFailed(f"{path} cannot be opened: {reason}") from None
         raise UsageError(
-            f"--serial {address}: {path} cannot be opened: {error.strerror}; is the board plugged "
-            "in, and do you have permission to use the port?"
+            f"--serial {address}: {path} cannot be opened as a serial device: {reason}; is the "
+            "board plugged in, is the port free, and do you have permission to use it?"
         ) from None
-    except OSError as error:
-        raise LinkFailed(f"{path} cannot be opened: {error.strerror}") from None
-    try:
-        _make_raw(descriptor, baud)
-    except termios.error:
-        os.close(descriptor)
-        raise UsageError(f"--serial {address}: {path} is not a serial device") from None
-    return _DescriptorLink(address, descriptor, int(speed) / _BITS_PER_BYTE)
-
-
-def _make_raw(descriptor: int, baud: int) -> None:
-    """Put a serial port in raw mode: 8 data bits, no parity, 1 stop bit, no flow control."""
-    import termios
-
-    characters = termios.tcgetattr(descriptor)[6]
-    # With VMIN = 0, a read without data would return b"", which looks like a closed connection.
-    characters[termios.VMIN] = 1
-    characters[termios.VTIME] = 0
-    control = termios.CS8 | termios.CREAD | termios.CLOCAL
-    # termios lists the input, output, control and local flags, both speeds, and the characters.
-    raw = [0, 0, control, 0, baud, baud, characters]
-    termios.tcsetattr(descriptor, termios.TCSANOW, raw)
-    termios.tcflush(descriptor, termios.TCIOFLUSH)

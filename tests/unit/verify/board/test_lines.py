@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import socket
 import struct
 import threading
@@ -120,16 +119,37 @@ def test_send_timeout_applies_only_when_the_link_accepts_no_bytes() -> None:
         link.send(bytes(1 << 16), seconds=0.2)
 
 
-def test_bytes_taken_by_another_reader_are_not_end_of_file(monkeypatch: pytest.MonkeyPatch) -> None:
-    with terminal(0.0) as (place, _), open_link(place) as link:
-        descriptor = os.open(place, os.O_RDWR | os.O_NOCTTY | os.O_NONBLOCK)
-        try:
-            with pytest.raises(BlockingIOError):
-                os.read(descriptor, 1)
-            monkeypatch.setattr(select, "select", lambda *lists: lists[:3])  # says there is some
-            assert link.receive(0.0) == b""
-        finally:
-            os.close(descriptor)
+def test_every_byte_passes_a_serial_device_unchanged() -> None:
+    board, device = os.openpty()
+    data = bytes(range(256))
+    with open_link(f"{os.ttyname(device)}:57600") as link:
+        assert (link.speed, link.receive(0.01)) == (5760, b"")
+        os.write(board, data)
+        assert link.receive(10.0) == data
+        link.send(data, 10.0)
+        assert os.read(board, 1024) == data
+        os.close(board)
+        with pytest.raises(LinkFailed):
+            link.receive(10.0)
+    os.close(device)
+
+
+def test_closed_tcp_connection_fails_the_link() -> None:
+    server = socket.create_server(("127.0.0.1", 0))
+    with server, open_link(f"tcp://127.0.0.1:{server.getsockname()[1]}") as link:
+        with server.accept()[0] as board:
+            board.sendall(b"last")
+        assert link.receive(10.0) == b"last"
+        with pytest.raises(LinkFailed, match="disconnected"):
+            link.receive(10.0)
+
+
+def test_a_file_is_no_serial_device(tmp_path) -> None:
+    (tmp_path / "file").touch()
+    for name in ("file", "missing"):
+        refusal = pytest.raises(UsageError, match="cannot be opened as a serial device")
+        with refusal, open_link(str(tmp_path / name)):
+            pass
 
 
 @pytest.mark.parametrize("place", ["tcp://..:5", "tcp://" + "x" * 70 + ":5", "tcp://[]:5"])
