@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 import os
-import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
-from tinymlaas.contract.text import decode
+from tinymlaas.contract.toml_text import load_toml
 from tinymlaas.targets import profile_files
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 
@@ -49,6 +48,6 @@ def _plugin_names() -> Iterator[str]:
     """Yield the names of the compiler plugins in TINYMLAAS_COMPILERS, skipping unreadable ones."""
     for folder in filter(None, os.environ.get("TINYMLAAS_COMPILERS", "").split(os.pathsep)):
         try:
-            yield str(tomllib.loads(decode((Path(folder) / "compiler.toml").read_bytes()))["name"])
+            yield str(load_toml((Path(folder) / "compiler.toml").read_bytes())["name"])
         except (OSError, ValueError, KeyError):
             continue

@@ -1,21 +1,20 @@
-"""Decodes text files as editors save them: with or without a byte-order mark."""
+"""Turns users' bytes into text, and compares names in any Unicode form."""
 
 from __future__ import annotations
 
 import codecs
 import contextlib
+import math
 import re
 import unicodedata
 from collections.abc import Iterable
 
-# Windows PowerShell writes UTF-16 with `>`, Notepad either.
-_MARKS = (
-    (codecs.BOM_UTF8, "utf-8"),
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # it begins like the mark of UTF-16
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-)
+# In the order of preference. UTF-16 and UTF-32 need a byte order mark, and Latin-1 fits any bytes.
+_DETECTED_ENCODINGS = ["utf_8", "utf_32", "utf_16", "cp1252", "latin_1"]
+_MAX_CHAOS = 0.2  # charset-normalizer's own limit for the share of implausible characters
+_WIDE_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
+_MAX_CUT_BYTES = 4096
+ZEROS_CAUSE = "it has zero bytes, so it is binary, or UTF-16 without a byte order mark"
 ENCODINGS = (
     "(cp|windows|ibm)[-_]?[0-9]{3,4}|iso[-_]?8859[-_][0-9]{1,2}|latin[-_]?[0-9]{1,2}|ascii"
     "|utf[-_]?(8|(16|32)([-_]?(b|l)e)?)|koi8[-_](r|u)|mac[-_]?(roman|cyrillic)"
@@ -24,50 +23,48 @@ ENCODINGS = (
 """A pattern for the encodings that editors save files in. Python has others, some very slow."""
 
 
-def decode(data: bytes) -> str:
-    """Return the text of a file that a user wrote: UTF-8, or what its byte-order mark says.
+def decode_text(data: bytes, encoding: str | None = None, *, any_bytes: bool = False) -> str:
+    """Return the text of a user's file, without its byte order mark.
+
+    Unless its `encoding` is stated, the file is Unicode or Windows-1252. `any_bytes` is for files
+    that matter for their ASCII, such as tables of numbers and source code. Nothing is then refused,
+    so the text may hold zeros, and wrong letters for those of another code page.
 
     Raises:
-        UnicodeDecodeError: it is no such text.
+        UnicodeError: it is no such text; the message gives the cause.
     """
-    for mark, encoding in _MARKS:
-        if data.startswith(mark):
-            return data[len(mark) :].decode(encoding)
-    return data.decode("utf-8")
+    if encoding is not None:
+        try:
+            return data.decode(encoding).removeprefix("\ufeff")
+        except UnicodeError:
+            raise UnicodeError(f"it is not {encoding} text") from None
+    if not any_bytes and b"\0" in data and not data.startswith(_WIDE_MARKS):
+        raise UnicodeError(ZEROS_CAUSE)
+    if data.isascii():  # the library's answer too, but most commands then need not import it
+        return data.decode()
+    from charset_normalizer import from_bytes
+
+    # The library's own ranking and limit would take some valid UTF-8 for Windows-1252.
+    matches = from_bytes(
+        data, cp_isolation=_DETECTED_ENCODINGS, threshold=math.inf, preemptive_behaviour=False
+    )
+    match = min(matches, key=lambda match: _DETECTED_ENCODINGS.index(match.encoding))
+    is_western = match.encoding == "cp1252" and match.chaos < _MAX_CHAOS and b"\0" not in data
+    if not (any_bytes or is_western or match.encoding.startswith("utf")):
+        raise UnicodeError("it is not UTF-8, UTF-16 or Windows-1252 text")
+    return str(match)
 
 
-def decode_with_encoding(data: bytes, encoding: str | None) -> str:
-    """Return the text of a file in the stated `encoding`; a byte-order mark takes precedence.
-
-    Without either, the file is UTF-8, or UTF-16 if its separators show the order of its bytes.
-
-    Raises:
-        UnicodeError: it is no such text.
-    """
-    if any(data.startswith(mark) for mark, _ in _MARKS):
-        return decode(data)
-    if encoding is None and b"\0" in data:
-        orders = [
-            order
-            for order in ("utf-16-le", "utf-16-be")
-            if any(separator in data.decode(order, "replace") for separator in "\n\r,;")
-        ]
-        encoding = orders[0] if len(orders) == 1 else None
-    return data.decode(encoding or "utf-8")
+def cut_between_characters(start: bytes) -> bytes:
+    """Shorten the `start` of a longer file, so that it ends with a whole character."""
+    # In UTF-8, UTF-16 and UTF-32, two bytes below 128 before a multiple of four end a character.
+    ends = range(len(start) // 4 * 4, max(0, len(start) - _MAX_CUT_BYTES), -4)
+    return next((start[:end] for end in ends if start[end - 2 : end].isascii()), start)
 
 
-def looks_like_cp1252(data: bytes) -> bool:
-    """Return whether `data` is not Unicode, but reads well as Windows-1252.
-
-    In Western text most letters are ASCII. In Cyrillic, Greek and Asian code pages few are.
-    """
-    with contextlib.suppress(UnicodeError):
-        decode_with_encoding(data, None)
-        return False
-    # A zero, a byte that Windows-1252 does not define, or three non-ASCII bytes in a row.
-    if re.search(rb"[\0\x81\x8d\x8f\x90\x9d]|[\x80-\xff]{3}", data):
-        return False
-    return 2 * len(re.findall(rb"[\x80-\xff]", data)) <= len(re.findall(rb"[A-Za-z]", data))
+def ascii_signature(start: bytes) -> bytes:
+    """Return the `start` of a file without marks and zeros, to know a format in any encoding."""
+    return start.replace(b"\0", b"").lstrip(codecs.BOM_UTF8 + codecs.BOM_UTF16)
 
 
 def parse_encoding_name(value: object) -> str:
@@ -98,11 +95,3 @@ def respell(name: str, names: Iterable[str]) -> str:
 def path_text(name: object) -> str:
     """Return a file's name or path for messages and JSON; bytes that are not UTF-8 are escaped."""
     return str(name).encode(errors="backslashreplace").decode()
-
-
-def decode_leniently(data: bytes) -> str:
-    """Decode a text file as Unicode or, failing that, as Windows-1252, which Excel uses."""
-    try:
-        return decode(data)
-    except UnicodeDecodeError:
-        return data.decode("cp1252", "replace")

@@ -17,12 +17,18 @@ class NotToml(ValueError):
     """A text is not TOML, or exceeds a limit. The message ends with the place, if that is known."""
 
 
-def load_toml(text: str) -> dict[str, Any]:
+def load_toml(text: str | bytes) -> dict[str, Any]:
     """Return the table in `text`. The caller limits its length.
 
     Raises:
         NotToml: it is malformed, or nested too deeply.
     """
+    if isinstance(text, bytes):
+        try:
+            text = text.decode("utf-8-sig")  # TOML is UTF-8, which Notepad may mark
+        except UnicodeDecodeError as error:
+            line = error.object.count(b"\n", 0, error.start) + 1
+            raise NotToml(f"Save it as UTF-8, which TOML requires (at line {line})") from None
     if long_key := _LONG_KEY.search(text):
         line = text.count("\n", 0, long_key.start()) + 1
         column = long_key.start() - text.rfind("\n", 0, long_key.start())

@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import decode_text
 from tinymlaas.module.exports.esp32_memory import MIN_SYSTEM_FLASH_BYTES, ExportTooLarge
 from tinymlaas.module.exports.package import render
 from tinymlaas.system.inputs import read_input
@@ -175,7 +176,7 @@ def read_partitions(path: Path) -> PartitionTable | None:
 
     Raises UsageError if it is malformed.
     """
-    text = read_input(path, "partition table", _MAX_FILE_BYTES).decode("utf-8-sig", "replace")
+    text = decode_text(read_input(path, "partition table", _MAX_FILE_BYTES), any_bytes=True)
     end = _FIRST_OFFSET
     ota_sizes = []
     other_sizes = []

@@ -22,7 +22,6 @@ Tenants without a class have the class ``standard``, weight 1. Metrics have the 
 
 from __future__ import annotations
 
-import tomllib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -34,7 +33,7 @@ from tinymlaas.contract.base import SECONDS, SIZE, Model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.job.usage import MonthlyLimits
-from tinymlaas.contract.text import decode
+from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.scheduler.jobs.admission import Policy
 
 STANDARD = "standard"
@@ -90,10 +89,10 @@ def read_policy(path: Path | None) -> tuple[Policy, TenantClasses]:
     if path is None:
         return Policy(), TenantClasses()
     try:
-        policy_file = _PolicyFile.model_validate(tomllib.loads(decode(path.read_bytes())))
+        policy_file = _PolicyFile.model_validate(load_toml(path.read_bytes()))
     except OSError as error:
         raise UsageError(f"cannot read the policy {path}: {error.strerror or error}") from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
+    except NotToml as error:
         raise UsageError(f"the policy {path} is not valid TOML: {error}") from error
     except ValidationError as error:
         raise UsageError(*_format_validation_errors(path, error)) from error

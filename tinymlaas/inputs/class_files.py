@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.classes import MAX_CLASS_TEXT_CHARS, decode_class_file, read_classes
-from tinymlaas.contract.text import looks_like_cp1252, path_text
+from tinymlaas.contract.text import decode_text, path_text
 from tinymlaas.system.inputs import read_input
 
 _ONE_NAME = re.compile(r"\w[\w -]*")  # with neither a folder nor a suffix
@@ -55,9 +55,8 @@ def describe_guess(classes: object, encoding: str | None) -> str | None:
         return None
     if not os.path.isfile(classes):
         return None
-    if not looks_like_cp1252(
-        read_input(Path(classes), "file of class names", MAX_CLASS_TEXT_CHARS)
-    ):
+    data = read_input(Path(classes), "file of class names", MAX_CLASS_TEXT_CHARS)
+    if data.isascii() or decode_text(data, any_bytes=True).encode("cp1252", "replace") != data:
         return None
     return (
         f"{path_text(os.fspath(classes))} is not UTF-8, and was read as Windows-1252: if letters "

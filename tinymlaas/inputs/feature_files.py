@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import warnings
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
@@ -87,8 +86,7 @@ def _parse_toml(data: bytes) -> Any:
         raise UsageError(
             f"the features are larger than {MAX_TOML_BYTES:,} bytes, the limit for their TOML file"
         )
-    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))  # PowerShell's
-    keys = load_toml(data.decode("utf-16" if wide else "utf-8-sig", "replace"))
+    keys = load_toml(data)
     # The keys may stand at the top of the file, or in a single table [features].
     return keys["features"] if [*keys] == ["features"] else keys
 

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import contextlib
 import re
 
 from tinymlaas.contract.errors import InvalidModel
-from tinymlaas.contract.text import decode_with_encoding
+from tinymlaas.contract.text import ascii_signature, decode_text
 
-# An optional UTF-8 byte order mark, then a directive, comment or word: 64 bytes without a NUL.
-_SOURCE_START = re.compile(rb"(?:\xef\xbb\xbf)?\s*+[#/A-Za-z_][^\0]{63}")
-# Windows PowerShell writes the output of `xxd -i model.tflite > model.h` as UTF-16.
-_UTF16_START = re.compile(rb"\xff\xfe|\xfe\xff|\0?(?:[\t-~]\0){8}")
+# A directive, comment or word, and no control character that a binary file would have.
+_SOURCE_START = re.compile(rb"\s*+[#/A-Za-z_][^\x01-\x08\x0e-\x1a]{63}")
+_SIGNATURE_BYTES = 4096
 # Strings are matched so that "//" inside one starts no comment.
 _STRING_OR_COMMENT = re.compile(rb'"[^"\n]*+"|//[^\n]*+|/\*.*?(?:\*/|\Z)', re.DOTALL)
 _INITIALISER = re.compile(rb"\{([^{}]*+)(\}?)")
@@ -22,7 +20,7 @@ _HEADER_BYTES = 8
 
 def may_hold_c_array(data: bytes) -> bool:
     """Return whether `data` looks like C source with an array, without parsing it."""
-    return bool(_UTF16_START.match(data) or _SOURCE_START.match(data)) and b"{" in data
+    return bool(_SOURCE_START.match(ascii_signature(data[:_SIGNATURE_BYTES]))) and b"{" in data
 
 
 def extract_tflite(data: bytes, name: str) -> bytes | None:
@@ -31,12 +29,12 @@ def extract_tflite(data: bytes, name: str) -> bytes | None:
     Raises:
         InvalidModel: the array is damaged, or there are several models.
     """
-    if _UTF16_START.match(data):
-        with contextlib.suppress(UnicodeError):
-            data = decode_with_encoding(data, None).encode()
-    if not _SOURCE_START.match(data):
+    if not may_hold_c_array(data):
         return None
-    source = _STRING_OR_COMMENT.sub(b" ", data)
+    # PowerShell writes the output of `xxd -i model.tflite > model.h` as UTF-16. Without its mark,
+    # the array's ASCII is what remains once the zeros are dropped.
+    text = decode_text(data, any_bytes=True).replace("\0", "")
+    source = _STRING_OR_COMMENT.sub(b" ", text.encode())
     arrays = [
         initialiser
         for initialiser in _INITIALISER.finditer(source)

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import codecs
 import importlib.util
 import re
 from collections.abc import Iterable
 from typing import Any
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import ascii_signature, decode_text
 from tinymlaas.models.zip_formats import is_skops_file
 from tinymlaas.system import extras
 
@@ -24,10 +24,11 @@ _MODEL_CLASSES = ("BaseEstimator", "Booster", "CatBoost", "XGBModel", "LGBMModel
 _PICKLE = re.compile(rb"\x80[\x02-\x05]")
 _PICKLED_CLASS = re.compile(rb"(sklearn|xgboost|lightgbm|catboost)\.[a-z_]")
 _BEGINNINGS = {
-    XGBOOST: re.compile(rb'\s*\{(\s*"|L\0{7}\x07)learner'),  # JSON and UBJSON
+    XGBOOST: re.compile(rb'\s*\{(\s*"|L\x07)learner'),  # JSON, and UBJSON without its zeros
     LIGHTGBM: re.compile(rb"\s*tree\s+version="),
     CATBOOST: re.compile(rb'%b|\s*\{\s*"(ctr_data|features_info)"' % CATBOOST_BINARY),
 }
+_UBJSON_START = b"{L"
 _TEXT_BEGINNING_BYTES = 256
 _PEEKED_BYTES = 1 << 20
 
@@ -46,15 +47,15 @@ def is_model(model: object) -> bool:
 
 def library_of_file(data: bytes) -> str | None:
     """Return the package in whose own format `data` is; None for pickles and other files."""
-    start = to_utf8(data[:_TEXT_BEGINNING_BYTES])
+    start = ascii_signature(data[:_TEXT_BEGINNING_BYTES])
     return next((name for name, pattern in _BEGINNINGS.items() if pattern.match(start)), None)
 
 
 def to_utf8(data: bytes) -> bytes:
-    """Return a text that has a byte order mark, as Windows writes them, as plain UTF-8."""
-    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return data.decode("utf-16", "replace").encode()
-    return data.removeprefix(codecs.BOM_UTF8)
+    """Return a booster's file as its library reads it: binary as it is, and text in UTF-8."""
+    if data.startswith((_UBJSON_START, CATBOOST_BINARY)):
+        return data
+    return decode_text(data, any_bytes=True).encode()
 
 
 def pickled_libraries(data: bytes) -> set[str]:

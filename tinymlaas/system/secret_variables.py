@@ -76,17 +76,17 @@ def read_secret(name: str, environment: Mapping[str, str]) -> str:
     file = environment.get(name + FILE_SUFFIX, "").strip()
     if not file:
         return environment.get(name, "").strip()
-    from tinymlaas.contract.text import decode
+    from tinymlaas.contract.text import decode_text
 
     # The path is not quoted: by mistake, it may be the secret itself.
     about = f"the file that {name}{FILE_SUFFIX} names"
     try:
         with Path(file).open("rb") as opened:
             data = opened.read(_MAX_SECRET_BYTES + 1)
-        secret = decode(data).strip() if len(data) <= _MAX_SECRET_BYTES else ""
+        secret = decode_text(data).strip() if len(data) <= _MAX_SECRET_BYTES else ""
     except OSError as error:
         raise UsageError(f"cannot read {about}: {error.strerror}") from None
-    except UnicodeDecodeError:
+    except UnicodeError:
         secret = ""
     if not secret:
         raise UsageError(f"{about} is empty, or is not text of up to 1 MiB")

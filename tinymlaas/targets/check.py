@@ -28,7 +28,7 @@ from tinymlaas.contract.device import (
 )
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, one_line
 from tinymlaas.contract.quantities import parse_size
-from tinymlaas.contract.text import decode
+from tinymlaas.contract.text import decode_text
 from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.targets import plausibility, rules
 from tinymlaas.targets.memory_waits import with_serial_flash_timing
@@ -147,18 +147,18 @@ def read_text(path: Path, longest: int = _MAX_FILE_BYTES) -> str:
 
 
 def _read_text_or_mistake(path: Path, longest: int = _MAX_FILE_BYTES) -> tuple[str, Problem | None]:
-    """Read a board file as text; return a mistake instead if it is too large or not UTF-8."""
+    """Read a board file as text; return a mistake instead if it is too large or no text."""
     try:
         with path.open("rb") as file:
             content = file.read(longest + 1)
         if len(content) > longest:
             return "", Problem(1, "", f"is larger than {longest:,} bytes")
-        return decode(content), None
+        # TOML is UTF-8, but PowerShell's > saves the output of `boards show --toml` as UTF-16.
+        return decode_text(content), None
     except OSError as error:
         raise UnknownBoard(f"{path}: {error.strerror or error}") from None
-    except UnicodeDecodeError as error:
-        line = error.object[: error.start].count(b"\n") + 1
-        return "", Problem(line, "", "is not UTF-8 text")
+    except UnicodeError as error:
+        return "", Problem(1, "", f"{error}: save it as UTF-8")
 
 
 def _read_profile_file(path: Path) -> tuple[DeviceProfile | None, list[Problem], str]:

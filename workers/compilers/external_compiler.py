@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tomllib
 from pathlib import Path
 from typing import Annotated
 
@@ -16,7 +15,7 @@ from tinymlaas.contract.exit_status import raise_if_machine_fault
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.chips import Ran, RunTask
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, Estimate, Support
-from tinymlaas.contract.text import decode
+from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.models.tflite.shape_signatures import strip
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
@@ -255,10 +254,10 @@ def load(folder: Path) -> CommandCompiler:
 def _read_config(folder: Path) -> CommandConfig:
     path = folder / CONFIG_FILE
     try:
-        return CommandConfig.model_validate(tomllib.loads(decode(path.read_bytes())))
-    except (OSError, UnicodeDecodeError) as error:
+        return CommandConfig.model_validate(load_toml(path.read_bytes()))
+    except OSError as error:
         raise UsageError(f"no compiler in {folder}: cannot read {CONFIG_FILE}: {error}") from None
-    except tomllib.TOMLDecodeError as error:
+    except NotToml as error:
         raise UsageError(f"{path}: not TOML: {error}") from None
     except ValidationError as error:
         first = error.errors()[0]

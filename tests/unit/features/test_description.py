@@ -23,7 +23,7 @@ TOML = (
 )
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 @pytest.mark.parametrize("head", ["", "[features]\n"])
 def test_feature_file_accepts_library_parameter_names(encoding, head, tmp_path) -> None:
     (tmp_path / "f.toml").write_text(head + TOML, encoding)

@@ -63,7 +63,7 @@ FILES = {
 
 @pytest.mark.parametrize("kind", FILES)
 def test_class_names_are_read_from_common_file_formats(kind, tmp_path):
-    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32"):
+    for encoding in ("utf-8", "utf-8-sig", "utf-16", "utf-32"):
         (tmp_path / "a,b").write_bytes(FILES[kind].encode(encoding))
         assert classes_of(str(tmp_path / "a,b")) == NAMES
 

@@ -47,6 +47,12 @@ def test_the_headings_nearest_to_the_numbers_count(start):
     np.testing.assert_array_equal(read_for_model(*start, "z,y,x", *LINES)[0], X[:, ::-1])
 
 
+def test_boot_noise_does_not_garble_headings_in_utf8(tmp_path):
+    text = "\n".join(["Süd,Öst,Höhe", *LINES, ""])
+    (tmp_path / "log.csv").write_bytes(b"\xe0\0\x80\xfe\x03rl\n" + text.encode())
+    assert read(tmp_path / "log.csv").axes == ("Süd", "Öst", "Höhe")
+
+
 def test_headings_may_follow_the_output_from_before_a_reset():
     readings, _ = read_for_model(*LINES[:3], *BOOT_TEXT, "z,y,x", *LINES[3:])
     np.testing.assert_array_equal(readings, X[:, ::-1])

@@ -218,6 +218,21 @@ def test_the_index_survives_a_spreadsheet(save, folder):
     assert (list_classes(data), list_lengths(data)) == (["öffnen", "zu"], [100, 50])
 
 
+def test_list_of_labels_in_an_unknown_encoding_is_not_passed_over(folder):
+    (folder / "meta.csv").write_text("file,label\nrun/1.csv,a\nwalk/2.csv,b\n", "utf-16-le")
+    with pytest.raises(UsageError, match=r"meta\.csv: .* UTF-16 without a byte order mark"):
+        read(folder)
+
+
+def test_another_code_page_is_refused_only_where_it_garbles_labels(folder):
+    rows = "run/1.csv,бег,run\nwalk/2.csv,ходьба,walk\n"
+    index = IndexFile("index.csv", f"file,comment,class\n{rows}".encode("cp1251"))
+    assert list_classes(read(folder, index=index)) == ["run", "walk"]
+    index = IndexFile("index.csv", f"file,class,comment\n{rows}".encode("cp1251"))
+    with pytest.raises(UsageError, match='Windows-1252 text: save it as "CSV UTF-8"'):
+        read(folder, index=index)
+
+
 @pytest.mark.parametrize(
     "text",
     [

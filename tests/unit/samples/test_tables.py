@@ -1,6 +1,5 @@
 """Samples as text: every way of writing the same numbers gives the same numbers, or a question."""
 
-import codecs
 from decimal import Decimal
 
 import numpy as np
@@ -75,14 +74,21 @@ def test_table_formatting_variants_give_the_same_samples(data: str) -> None:
     assert check(data) == ()
 
 
-@pytest.mark.parametrize(
-    "encoding", ["utf-8-sig", "utf-16", "utf-16-le", "utf-16-be", "utf-32", "latin-1", "cp1252"]
-)
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-32", "latin-1", "cp1252"])
 def test_tables_are_read_in_common_text_encodings(encoding: str) -> None:
-    data = text().replace("ax", "é" if encoding != "utf-16-be" else "ax").encode(encoding)
-    check(data)
-    if encoding == "utf-16-be":
-        check(codecs.BOM_UTF16_BE + data)
+    check(text().replace("ax", "é").encode(encoding))
+
+
+@pytest.mark.parametrize("encoding", ["cp1251", "gbk", "shift_jis"])
+def test_numbers_are_read_below_headings_of_any_windows_code_page(encoding: str) -> None:
+    check(text().replace("ax", "ось").encode(encoding))
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_utf16_needs_its_byte_order_mark(encoding: str) -> None:
+    check(f"\ufeff{text()}".encode(encoding))
+    with pytest.raises(UsageError, match="UTF-16 without a byte order mark"):
+        check(text().encode(encoding))
 
 
 def test_file_format_is_detected_by_content_not_name() -> None:

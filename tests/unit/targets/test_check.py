@@ -195,9 +195,9 @@ def test_malformed_profile_structure_is_refused_with_a_message(tmp_path: Path) -
     for text in ("", "memory = 3", "memory = [3]", "[memory]\nname = 1", "core = []"):
         assert check(tmp_path, text), text
     path = tmp_path / "board.toml"
-    path.write_bytes(GOOD.encode() + b"# \xff")
+    path.write_bytes(GOOD.encode("utf-16-le"))
     (mistake,) = check_file(path)
-    assert (mistake.line, mistake.message) == (len(GOOD.splitlines()) + 1, "is not UTF-8 text")
+    assert mistake.message.endswith("UTF-16 without a byte order mark: save it as UTF-8")
 
 
 def test_board_name_that_differs_from_its_file_name_is_a_warning(tmp_path: Path) -> None:

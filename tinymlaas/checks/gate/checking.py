@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from pydantic import ValidationError
-
-from tinymlaas.checks.gate.config import Config, ModelEntry, read_config, read_text
+from tinymlaas.checks.gate.config import MAX_FILE_BYTES, Config, ModelEntry, read_config
 from tinymlaas.checks.gate.detectors import DetectorEvaluator, detection_notes, with_detection
 from tinymlaas.checks.gate.history import Repository
 from tinymlaas.checks.gate.verdict import CheckReport, Figures, Row, regressions, untimed_notes
@@ -21,6 +20,7 @@ from tinymlaas.contract.wire import parse_stored
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
 from tinymlaas.system import guardian
+from tinymlaas.system.inputs import read_input
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.targets.profile_files import file_of
@@ -96,8 +96,10 @@ def check(
 
 def _baseline_from_report(path: Path) -> _Baseline:
     try:
-        report = parse_stored(read_text(path, "baseline").encode(), CheckReport)
-    except ValidationError:
+        # Unlike pydantic, `json` also reads the UTF-16 that PowerShell's > writes.
+        document = json.loads(read_input(path, "baseline", MAX_FILE_BYTES))
+        report = parse_stored(json.dumps(document).encode(), CheckReport)
+    except (ValueError, RecursionError):
         raise UsageError(f"{path} is not the output of 'tinymlaas check --json'") from None
     return _Baseline(path.name, {(row.model, row.board): row.now for row in report.rows})
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 from collections import Counter
 from pathlib import Path
 from typing import Annotated
@@ -28,7 +27,7 @@ from tinymlaas.inputs.class_files import is_list_of_names
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets.profile_files import file_of
 
-_MAX_FILE_BYTES = 1 << 20
+MAX_FILE_BYTES = 1 << 20
 
 
 def _is_percent(value: object) -> bool:
@@ -164,13 +163,6 @@ class Config(Model):
         )
 
 
-def read_text(path: Path, file_role: str) -> str:
-    """Read a small text file in UTF-8, or in the UTF-16 that PowerShell writes."""
-    data = read_input(path, file_role, _MAX_FILE_BYTES)
-    wide = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if wide else "utf-8-sig", "replace")
-
-
 def read_config(path: Path) -> Config:
     """Read and validate a tinymlaas.toml.
 
@@ -178,7 +170,7 @@ def read_config(path: Path) -> Config:
         UsageError: it is missing or malformed.
     """
     try:
-        config = Config.model_validate(load_toml(read_text(path, "configuration")))
+        config = Config.model_validate(load_toml(read_input(path, "configuration", MAX_FILE_BYTES)))
     except NotToml as error:
         raise UsageError(f"{path.name} is not TOML: {error}") from None
     except ValidationError as error:

@@ -18,7 +18,7 @@ from urllib.parse import quote, urlsplit
 from tinymlaas.client.opener import IncompleteAnswer, open_url
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.errors import TinymlaasError, UsageError
-from tinymlaas.contract.text import decode
+from tinymlaas.contract.text import decode_text
 from tinymlaas.settings import API_AUDIENCE_VARIABLE, API_TOKEN_FILE_VARIABLE, API_TOKEN_VARIABLE
 from tinymlaas.system import tls
 from tinymlaas.system.inputs import read_input
@@ -127,8 +127,8 @@ def _clean_token(token: object) -> str:
 
 def _read_token_file(file: Path) -> str:
     try:
-        return decode(read_input(file, "token file", MAX_TOKEN_BYTES))
-    except UnicodeDecodeError:
+        return decode_text(read_input(file, "token file", MAX_TOKEN_BYTES))
+    except UnicodeError:
         return ""
 
 

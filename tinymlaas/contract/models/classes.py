@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.class_texts import NUMBER, NumberedNames, parse_class_names
-from tinymlaas.contract.text import decode_with_encoding, looks_like_cp1252
+from tinymlaas.contract.text import decode_text
 
 if TYPE_CHECKING:
     from tinymlaas.contract.models.evaluation import Meaning
@@ -79,13 +79,11 @@ def decode_class_file(data: bytes, encoding: str | None = None) -> str:
     # The signatures of ZIP files, such as .xlsx, and of older Office files.
     if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
         raise ValueError('it is a spreadsheet or an archive: save the names as "CSV UTF-8" or text')
-    if encoding is None and looks_like_cp1252(data):
-        encoding = "cp1252"
     try:
-        return decode_with_encoding(data, encoding)
-    except UnicodeError:
+        return decode_text(data, encoding)
+    except UnicodeError as error:
         raise ValueError(
-            f"it is not {encoding or 'UTF-8'} text: save it as UTF-8, or state its encoding, as in "
+            f"{error}: save it as UTF-8, or state its encoding, as in "
             "--labels-encoding cp1252 (Western European), cp1251 (Cyrillic), gbk or shift_jis"
         ) from None
 

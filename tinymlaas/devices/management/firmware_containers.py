@@ -17,6 +17,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.text import ascii_signature, decode_text
 
 # The most bytes and files that are unpacked from a zip file.
 _MAX_BYTES = 64 << 20
@@ -32,7 +33,7 @@ _DAMAGED_ZIP = (
     OverflowError,
     RuntimeError,
 )
-_BYTE_ORDER_MARK = b"\xef\xbb\xbf"
+_SIGNATURE_BYTES = 1024
 _HEX_START = re.compile(rb"\s*:[0-9A-Fa-f]{10}")
 _SREC_START = re.compile(rb"\s*S[0-3][0-9A-Fa-f]{8}")
 _LINE = re.compile(rb"[^\s\x1a]+")  # DOS tools end a file with Ctrl-Z
@@ -73,20 +74,22 @@ def unpack_container(data: bytes) -> Container | None:
         VerificationError: the container is incomplete or damaged.
         UsageError: it exceeds a size limit, or uses an unsupported zip compression.
     """
-    if data.startswith((b"\xff\xfe:\0", b"\xff\xfeS\0")):  # as PowerShell's > writes text
-        data = data.decode("utf-16", errors="replace").encode()
-    text = data.removeprefix(_BYTE_ORDER_MARK)
+    signature = ascii_signature(data[:_SIGNATURE_BYTES])
     if data.startswith(b"\x7fELF"):  # signing comes after linking, so none holds a signed image
         return Container("ELF file", {}, _BINARY)
     if data.startswith((b"PK\3\4", b"PK\5\6")):
         return Container("zip file", _read_zip_firmware_files(data), "unpack the binary")
     if data.startswith(_UF2_START):
         return _coalesce("UF2 file", _parse_uf2(data), "make a binary with 'uf2conv.py --convert'")
-    if _HEX_START.match(text):
-        return _coalesce("Intel HEX file", _parse_intel_hex(text), _BINARY)
-    if _SREC_START.match(text):
-        return _coalesce("S-record file", _parse_s_records(text), _BINARY)
+    if _HEX_START.match(signature):
+        return _coalesce("Intel HEX file", _parse_intel_hex(_to_utf8(data)), _BINARY)
+    if _SREC_START.match(signature):
+        return _coalesce("S-record file", _parse_s_records(_to_utf8(data)), _BINARY)
     return None
+
+
+def _to_utf8(data: bytes) -> bytes:
+    return decode_text(data, any_bytes=True).encode()
 
 
 def _coalesce(kind: str, records: Iterable[Record], advice: str) -> Container:

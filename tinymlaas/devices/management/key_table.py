@@ -13,7 +13,7 @@ from enum import StrEnum
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.devices import MAX_DEVICES, Enrolled
 from tinymlaas.contract.patterns import DEVICE, IDENTITY
-from tinymlaas.contract.text import decode
+from tinymlaas.contract.text import ZEROS_CAUSE, decode_text
 
 _SEPARATORS = "\t;,| "
 _KEY_BYTES = range(16, 65)
@@ -142,12 +142,9 @@ def _parse_rows(data: bytes) -> list[Row]:
     # These are the signatures of zip files (.xlsx) and of the older .xls format.
     if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
         raise UsageError("this is a workbook or an archive: save the table as CSV")
-    try:
-        text = decode(data)
-    except UnicodeDecodeError:
-        text = data.decode("cp1252", "replace")  # as Excel saves it; names and keys are ASCII
+    text = decode_text(data, any_bytes=True)  # names and keys are ASCII
     if "\0" in text:
-        raise UsageError("the key table is not a text file: save the table as CSV")
+        raise UsageError(f"the key table is not a text file: {ZEROS_CAUSE}; save it as CSV")
     try:
         # The separator is the one that gives the first lines the most cells, and equally many.
         separator = max(

@@ -106,10 +106,7 @@ def _load_xgboost(data: bytes) -> Any:
 def _load_lightgbm(data: bytes) -> Any:
     import lightgbm
 
-    try:
-        text = data.decode()
-    except UnicodeDecodeError:  # an editor on Windows has saved the names of its features
-        text = data.decode("cp1252", "replace")
+    text = data.decode()
     text = re.sub(r"\r\n?", "\n", text.replace("\r\r\n", "\n")).strip() + "\n"
     sizes = _TREE_SIZES.search(text)
     lacks_trees = sizes is not None and len(sizes[1].split()) != text.count("\nTree=")

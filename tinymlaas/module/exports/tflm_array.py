@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import decode_text
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.summary import summarise
@@ -28,8 +29,11 @@ def replace_array(source: bytes, file: str, manifest: ModuleManifest) -> bytes:
         UsageError: `source` has no model, or one with other inputs or outputs than the module.
         InvalidModel: its array is damaged.
     """
-    if source.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        source = source.decode("utf-16", "replace").encode("utf-8-sig")
+    if b"\0" in source:  # compilers read no UTF-16; any other source keeps its bytes
+        try:
+            source = decode_text(source).encode("utf-8-sig")
+        except UnicodeError as error:
+            raise UsageError(f"{file}: {error}: save it as UTF-8") from None
     macro = f"{manifest.name.upper()}_TFLM_MODEL".encode()
     model = extract_tflite(source, file)
     if model is None:

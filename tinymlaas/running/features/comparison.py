@@ -12,6 +12,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.feature_keys import Definition, Features
 from tinymlaas.contract.front_ends.feature_reports import FeatureCheck
 from tinymlaas.contract.python_interface import python_interface
+from tinymlaas.contract.text import decode_text
 from tinymlaas.inputs.feature_files import is_log, read_recording, signal_features
 from tinymlaas.system.inputs import read_input
 
@@ -108,7 +109,7 @@ def _read_array(path: Path) -> Array:
         raise UsageError(f"{path.name} is a recording: give the clip first, and then its features")
     if path.suffix.lower() in (".csv", ".txt"):
         try:
-            text = data.decode("utf-8-sig")
+            text = decode_text(data)
             if text.strip():
                 return np.loadtxt(io.StringIO(text), delimiter="," if "," in text else None)
         except ValueError:

@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import fold_name
+from tinymlaas.contract.text import ascii_signature, decode_text, fold_name
 from tinymlaas.evaluate.truth import NO_BOX
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.formats import edge_impulse
@@ -121,7 +121,7 @@ def _read_yolo(path: Path) -> Array:
     """Read lines of class, centre and size, or of class and a polygon. No file means no object."""
     data = read_input(path, "labels", _MAX_TEXT_BYTES) if _has_content(path) else b""
     rows = []
-    for number, line in enumerate(data.decode("utf-8-sig", "replace").splitlines(), 1):
+    for number, line in enumerate(decode_text(data, any_bytes=True).splitlines(), 1):
         try:
             cells = np.array(line.split(), np.float64)
         except ValueError:
@@ -152,7 +152,7 @@ def _open_coco(path: Path) -> Any:
         UsageError: it is damaged.
     """
     data = read_input(path, "annotations", _MAX_JSON_BYTES) if _has_content(path) else b""
-    plain = data.replace(b"\0", b"")  # UTF-16 too
+    plain = ascii_signature(data)
     key_count = sum(f'"{key}"'.encode() in plain for key in _COCO_KEYS)
     is_named = _COCO_NAME.search(path.name) is not None
     if not key_count and not is_named:

@@ -15,11 +15,12 @@ from math import isfinite
 from typing import NamedTuple, TypeVar
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import ZEROS_CAUSE, decode_text
 from tinymlaas.samples.folders.data_sets import SPLIT_NAMES
 from tinymlaas.samples.tables.clocks import CLOCK_WORDS, find_named_clock, read_clock
 from tinymlaas.samples.tables.number_notation import Row
 from tinymlaas.samples.tables.table_dialect import SEPARATORS, split_line
-from tinymlaas.samples.tables.table_text import HEAD_LINES, NotText, decode_text
+from tinymlaas.samples.tables.table_text import HEAD_LINES
 
 MAX_INDEX_BYTES = 64 << 20
 _MAX_NAME_CHARS = 200
@@ -141,6 +142,10 @@ class ParsedIndex(NamedTuple):
     not_read: list[str]
 
 
+class UnknownEncoding(UsageError):
+    """An index or a list is in an encoding that is not recognised."""
+
+
 class NotAnIndex(UsageError):
     """A supposed index is no table with a column of files."""
 
@@ -216,19 +221,27 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
             raise UsageError(f"{location}: {error}") from None
         rows.append(row._replace(clock=clock) if clock else row)
     not_read = [x for column, x in enumerate(headings) if x and column not in columns.values()]
+    _check_labels_encoding(file, rows)
     return ParsedIndex(rows, not_read)
+
+
+def _check_labels_encoding(file: IndexFile, rows: list[IndexRow]) -> None:
+    """Refuse another code page if it garbles labels. In a column of comments it does no harm."""
+    if not all((row.label or "").isascii() for row in rows):
+        try:
+            decode_text(file.data)
+        except UnicodeError as error:
+            raise UnknownEncoding(f'{file.name}: {error}: save it as "CSV UTF-8"') from None
 
 
 def _read_records(file: IndexFile, *, is_list: bool) -> tuple[list[str], list[Row]]:
     """Return a table's headings and the rows below them; a title above them is skipped."""
-    try:
-        text = decode_text(file.data, is_complete=True)
-    except NotText as error:
-        raise NotAnIndex(f"{file.name}: {error}") from None
-    head = re.split(r"\r\n?|\n", text, maxsplit=HEAD_LINES)[:HEAD_LINES]
-    # "PK\x03\x04" begins a ZIP file, such as an Excel workbook.
-    if "\0" in text or file.data.startswith(b"PK\x03\x04"):
+    if file.data.startswith(b"PK\x03\x04"):  # a ZIP file, such as an Excel workbook
         raise NotAnIndex(f"{file.name}: is not text: save the sheet as CSV")
+    text = decode_text(file.data, any_bytes=True)  # `_check_labels_encoding` is stricter
+    if "\0" in text:
+        raise UnknownEncoding(f"{file.name}: is not text: {ZEROS_CAUSE}; save the sheet as CSV")
+    head = re.split(r"\r\n?|\n", text, maxsplit=HEAD_LINES)[:HEAD_LINES]
     # A title may happen to be a heading, so the line that has the most headings counts.
     # The line's number is negated, so that `max` takes the earliest of equally good lines.
     candidates = [

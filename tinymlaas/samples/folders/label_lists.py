@@ -15,7 +15,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import fold_name, path_text
+from tinymlaas.contract.text import (
+    ascii_signature,
+    cut_between_characters,
+    decode_text,
+    fold_name,
+    path_text,
+)
 from tinymlaas.samples import file_types
 from tinymlaas.samples.folders import event_files
 from tinymlaas.samples.folders.data_sets import (
@@ -29,6 +35,7 @@ from tinymlaas.samples.folders.index_files import (
     IndexFile,
     IndexRow,
     NotAnIndex,
+    UnknownEncoding,
     parse_index,
 )
 from tinymlaas.system.inputs import read_input
@@ -40,9 +47,10 @@ RECORDING_SUFFIXES += file_types.list_suffixes(
 )
 # Words in a path which suggest that the file is a list.
 _LIST_NAME = re.compile(r"label|index|meta|annot|manifest|truth|list", re.IGNORECASE)
-# "file", "path" or a recording's suffix. The optional zero bytes let the words match in UTF-16.
-_FILE_HEADING = re.compile(rb"f\0?i\0?l\0?e|p\0?a\0?t\0?h|\.(csv|wav|txt)", re.IGNORECASE)
+# "file", "path" or a recording's suffix.
+_FILE_HEADING = re.compile(rb"file|path|\.(csv|wav|txt)", re.IGNORECASE)
 _PEEKED_BYTES = 200
+_SEARCHED_BYTES = 1 << 16
 # The longest name, such as 00000001, that is tried for a number without its leading zeros.
 _MAX_PADDED_DIGITS = 8
 _MAX_LIST_DEPTH = 2  # folders above a list, as in train/meta/labels.csv
@@ -172,7 +180,7 @@ def _may_be_list(name: str, path: Path, *, is_audio: bool) -> bool:
     try:
         with path.open("rb", buffering=0) as file:
             start = file.read(_PEEKED_BYTES)
-            is_likely = is_audio or has_list_name or _FILE_HEADING.search(start)
+            is_likely = is_audio or has_list_name or _FILE_HEADING.search(ascii_signature(start))
             return bool(is_likely) and 0 < os.fstat(file.fileno()).st_size <= MAX_INDEX_BYTES
     except OSError:  # reading it as a log says why
         return False
@@ -182,8 +190,10 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     """Return the rows of a list for the files that are there; none if it is no such list."""
     data = read_input(path, "list of labels", MAX_INDEX_BYTES)
     folder = name.rpartition("/")[0]
-    # Before parsing it, check that a cell in its first 64 KiB names a recording.
-    words = set(re.split(r'[\r\n,;|\t"]+', data.replace(b"\0", b"")[: 1 << 16].decode("latin-1")))
+    # Before parsing it, check that a cell near its start names a recording.
+    start = cut_between_characters(data[:_SEARCHED_BYTES]) if len(data) > _SEARCHED_BYTES else data
+    text = decode_text(start, any_bytes=True).replace("\0", "")
+    words = set(re.split(r'[\r\n,;|\t"]+', text))
     has_file = any(
         finder.find(x.strip(), folder) or finder.find(x.partition(" ")[0]) for x in words
     )
@@ -192,6 +202,8 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
         return []
     try:
         rows = parse_index(IndexFile(name, data), is_list=True).rows
+    except UnknownEncoding:
+        raise
     except UsageError as error:
         if has_file and not isinstance(error, NotAnIndex) and "label" in name.casefold():
             raise

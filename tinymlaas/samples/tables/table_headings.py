@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tinymlaas.contract.text import cut_between_characters, decode_text
 from tinymlaas.samples import file_types
 from tinymlaas.samples.tables.parsing import read_table
 from tinymlaas.samples.tables.table_text import NotATable
@@ -17,9 +18,9 @@ def may_be_table(head: bytes) -> bool:
 
 def read_headings(head: bytes) -> tuple[str, ...]:
     """Return a table's column headings from its file's first bytes; () if it has fewer than two."""
-    if len(head) == HEAD_BYTES:  # the last line is cut off, and in UTF-16 ends with two bytes
-        end = head.rfind(b"\n") + 1
-        head = head[: end + (end % 2 if head.startswith(b"\xff\xfe") else 0)]
+    if len(head) == HEAD_BYTES:  # the last line is cut off
+        text = decode_text(cut_between_characters(head), any_bytes=True)
+        head = text[: text.rfind("\n") + 1].encode()
     try:
         headings = read_table(ExcerptReader(Excerpt.whole(head)), gaps=True, log=True).columns
     except NotATable:

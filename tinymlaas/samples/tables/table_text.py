@@ -2,29 +2,22 @@
 
 from __future__ import annotations
 
-import codecs
 import itertools
 import re
 import unicodedata
 
+from tinymlaas.contract.text import ZEROS_CAUSE, cut_between_characters, decode_text
 from tinymlaas.user_files.excerpts import ExcerptReader
 
 MAX_TEXT_BYTES = 256 << 20
 _BLOCK = 1 << 20
 HEAD_LINES = 60  # lines from which separator and header are found
-# Byte order marks. UTF-32 comes before UTF-16, since its little-endian mark begins with that one.
-_MARKS = (
-    (codecs.BOM_UTF8, "utf-8-sig"),
-    (codecs.BOM_UTF32_LE, "utf-32"),
-    (codecs.BOM_UTF32_BE, "utf-32"),
-    (codecs.BOM_UTF16_LE, "utf-16"),
-    (codecs.BOM_UTF16_BE, "utf-16"),
-)
 # A quoted cell that is still open at the end of its line.
 _OPEN_QUOTE = re.compile(r'(?:^|[,;\t|] ?)"(?:[^"]|"")*$')
 _MAX_CELL_LINES = 20
 _CONTROL = re.compile(r"[\x00-\x08\x0e-\x1b\x7f]")
 _COLOUR = re.compile(r"\x1b\[[0-9;]{0,12}m")
+_NOISE_BYTE = re.compile(rb"[\x00-\x08\x0e-\x1a\x7f]")  # not the escape that begins a colour
 _MIN_CLEAN_LINES = 20
 NOISE = "\ufffd"
 """Replaces a control character in a log."""
@@ -71,12 +64,16 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
         line_ends += max(part.count(b"\n"), part.count(b"\r"))
         at_end = file.tell() >= file.size
     data = b"".join(parts)
-    text = decode_text(data, is_complete=at_end)
+    if not at_end:
+        data = cut_between_characters(data)
+    text = decode_text(_cut_noise_bytes(data) if log else data, any_bytes=True)
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     may_have_noise = not log or _CONTROL.search(text)
     if log and may_have_noise:
         text = _replace_noise(text)
     if may_have_noise and (control := _CONTROL.search(text[:_BLOCK])):
+        if control[0] == "\0" and control.start() < 2:
+            raise NotText(f"{ZEROS_CAUSE}: save it as UTF-8")
         line = text.count("\n", 0, control.start()) + 1
         raise NotText(
             f"line {line} has the control character {control[0]!a}: save it as plain text"
@@ -84,6 +81,17 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
     if not text.isascii():  # full-width digits, special spaces, typographic minus signs
         text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
     return text if at_end else text[: text.rfind("\n") + 1]
+
+
+def _cut_noise_bytes(data: bytes) -> bytes:
+    """Cut what is no UTF-8 from lines with control bytes, so that the other lines still are."""
+    # In UTF-16, a quarter or more of the bytes are zeros, and no noise.
+    if data.isascii() or not _NOISE_BYTE.search(data) or 4 * data.count(0) > len(data):
+        return data
+    return b"".join(
+        line.decode(errors="ignore").encode() if _NOISE_BYTE.search(line) else line
+        for line in data.splitlines(keepends=True)
+    )
 
 
 def _replace_noise(text: str) -> str:
@@ -124,18 +132,3 @@ def strip_final_semicolons(lines: list[str]) -> list[str]:
     head = [*itertools.islice(filter(None, map(str.strip, lines)), HEAD_LINES)]
     ended = sum(x.find(";") == len(x) - 1 and x.count(",") > 1 for x in head)
     return [line.rstrip().removesuffix(";") for line in lines] if 2 * ended > len(head) else lines
-
-
-def decode_text(data: bytes, *, is_complete: bool) -> str:
-    """Decode a complete file, or its beginning; raise `NotText` if its mark is wrong."""
-    marked_encoding = next((name for mark, name in _MARKS if data.startswith(mark)), None)
-    start = data[:1024]
-    is_wide = len(start) > 1 and 0 in start[:2] and 4 * start.count(0) > len(start)
-    if marked_encoding is None and is_wide:  # UTF-16 digits without a byte order mark
-        marked_encoding = "utf-16-be" if data[0] == 0 else "utf-16-le"
-    for encoding in (marked_encoding,) if marked_encoding else ("utf-8", "cp1252", "latin-1"):
-        try:
-            return codecs.getincrementaldecoder(encoding)().decode(data, final=is_complete)
-        except UnicodeDecodeError:
-            continue
-    raise NotText(f"it is not {marked_encoding} text, although its first bytes suggest that")

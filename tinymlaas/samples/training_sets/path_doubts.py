@@ -14,7 +14,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import path_text
+from tinymlaas.contract.text import cut_between_characters, decode_text, path_text
 from tinymlaas.samples.folders.data_sets import name_inside
 from tinymlaas.samples.folders.file_labels import label_files
 from tinymlaas.samples.naming import name_list
@@ -29,7 +29,7 @@ _CHANNEL = re.compile(
     r"|[xyz](?=(?:[ _-]axis)?(?:[ _-](?:train|test))?\.\w+$))",
     re.IGNORECASE,
 )
-_MAX_HEADER_CHARS = 4096
+_MAX_HEADER_BYTES = 4096
 
 
 def find_sensor_doubts(files: FileList, *, has_pattern: bool) -> list[str]:
@@ -84,10 +84,11 @@ def _find_channel_doubts(logs: Sequence[DataFile]) -> list[str]:
 def _has_three_axes(log: Path) -> bool:
     """Return whether the first line of a `log` heads columns for x, y and z."""
     try:
-        with log.open(encoding="utf-8-sig", errors="replace") as file:
-            header = file.readline(_MAX_HEADER_CHARS)
+        with log.open("rb") as file:
+            start = cut_between_characters(file.read(_MAX_HEADER_BYTES))
     except OSError:  # the log's reader reports it
         return False
+    header = re.split(r"[\r\n]", decode_text(start, any_bytes=True), maxsplit=1)[0]
     return bool(find_xyz_columns([cell.strip() for cell in re.split(r"[,;\t]", header)]))
 
 

@@ -21,7 +21,6 @@ from __future__ import annotations
 import json
 import re
 import secrets
-import tomllib
 from collections.abc import Sequence
 from datetime import UTC, date, datetime, time
 from pathlib import Path
@@ -44,7 +43,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.patterns import TENANT
 from tinymlaas.contract.quantities import parse_age, parse_deadline
-from tinymlaas.contract.text import decode
+from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.contract.wire import format_error
 from tinymlaas.system.host import is_loopback
 
@@ -220,18 +219,18 @@ def read_access(path: Path) -> AccessFile:
     return _parse(_read(path), path)
 
 
-def _read(path: Path) -> str:
+def _read(path: Path) -> bytes:
     try:
-        return decode(path.read_bytes())
-    except (OSError, UnicodeDecodeError) as error:
-        reason = getattr(error, "strerror", None) or error
+        return path.read_bytes()
+    except OSError as error:
+        reason = error.strerror or error
         raise UsageError(f"cannot read the access file {path}: {reason}") from None
 
 
-def _parse(text: str, path: Path) -> AccessFile:
+def _parse(content: bytes, path: Path) -> AccessFile:
     try:
-        return AccessFile.model_validate(tomllib.loads(text), context=path.parent)
-    except tomllib.TOMLDecodeError as error:
+        return AccessFile.model_validate(load_toml(content), context=path.parent)
+    except NotToml as error:
         raise UsageError(f"the access file {path} is not valid TOML: {error}") from None
     except ValidationError as error:
         raise UsageError(f"the access file {path}: {format_error(error)}") from None
@@ -278,7 +277,7 @@ def with_new_token(
         entry = TokenEntry.model_validate(token_fields)
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
-    before = _read(path) if path.exists() else ""
+    before = _read(path) if path.exists() else b""
     if any(
         (old_token.tenant, old_token.name) == (tenant, name)
         for old_token in _parse(before, path).tokens
@@ -289,6 +288,7 @@ def with_new_token(
     lines.append(f"created = {datetime.now(UTC).isoformat()}")
     if expires is not None:
         lines.append(f"expires = {expires.astimezone(UTC):%Y-%m-%dT%H:%M:%SZ}")
-    text = "\n".join([*([before.rstrip(), ""] if before.strip() else []), *lines, ""])
-    _parse(text, path)
+    old_text = before.decode("utf-8-sig").rstrip()
+    text = "\n".join([*([old_text, ""] if old_text else []), *lines, ""])
+    _parse(text.encode(), path)
     return token, text

@@ -26,7 +26,7 @@ from tinymlaas.contract.models.classes import decode_class_file
 from tinymlaas.contract.quantities import parse
 from tinymlaas.contract.requests.options import OPTIONS, REPEATABLE, unalias
 from tinymlaas.contract.requests.options_model import OptionsModel
-from tinymlaas.contract.text import decode_leniently, parse_encoding_name
+from tinymlaas.contract.text import decode_text, parse_encoding_name
 from tinymlaas.inputs.uploads import wrap_upload
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.web.api import body_limits
@@ -384,7 +384,7 @@ async def _to_field(name: str, part: str | UploadFile, is_file: bool, encoding: 
         except ValueError as error:
             raise UsageError(f"classes: {error}") from None
     if not isinstance(part, str):  # a browser's Blob, or curl's -F race=@race.json
-        part = decode_leniently(await part.read())
+        part = decode_text(await part.read(), any_bytes=True)
     if name in OPTIONS and OPTIONS[name].wire_type is str:  # such as the pattern {label}/*
         return part
     beginnings = ("{", '["') if name == "columns" else ("{",)  # a heading may hold a comma

@@ -16,7 +16,7 @@ from tinymlaas.contract.errors import UsageError
 MODEL = "[[model]]\nfile = 'models\\kws.tflite'\nboard = 'host'\n"
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_handwritten_check_config_is_parsed(tmp_path: Path, encoding: str) -> None:
     own = "max-flash = '64 KiB'\ndata = 'x.npz'\nmin_accuracy = '97%'\nallow.ram = '1k'"
     file = tmp_path / "t.toml"

@@ -98,7 +98,7 @@ def test_tokens_expire_and_are_revoked_without_a_restart(
     second("GET", "/v1/token", 200)
     file.write_text("[[tokens]\n")
     second("GET", "/v1/token", 200)
-    file.write_text(only_first.replace("2999-01-01T01:00:00Z", "2001-02-03"), "utf-16")
+    file.write_text(only_first.replace("2999-01-01T01:00:00Z", "2001-02-03"), "utf-8-sig")
     refused = second("GET", "/v1/token", 401)
     assert 'error="invalid_token"' in refused.headers["WWW-Authenticate"]
     assert "expired at 2001-02-03 00:00 UTC" in Http(url, first).reason("GET", "/v1/token", 401)
