@@ -478,8 +478,9 @@ class Core:
         """Process the end of a task for all jobs that wait for it. `traceparent` is the worker's
         trace.
         """
-        end = self.faults.retry_if_signer_untrusted(check_outcome_matches_task(end))
         awaited_action = self.actions.get(end.action)
+        work = awaited_action.item.work if awaited_action else None
+        end = self.faults.retry_if_signer_untrusted(check_outcome_matches_task(end, work))
         action = self.actions.on_task_end(end, self._clock.seconds())
         # A wake-up call has no work and no job: it only makes an autoscaler start a worker.
         if end.action == WAKE_ACTION:

@@ -429,6 +429,10 @@ class KnownPools:
         is_waking = pool in self._unconfirmed and pool not in self._overdue
         return self._own if description is None or is_waking else description.service
 
+    def runs_own_version(self, pool: str) -> bool:
+        """Return whether the workers of `pool` run the scheduler's version, and know its fields."""
+        return self.service_version(pool) == self._own
+
     def missing_kernels(self) -> dict[str, dict[str, str]]:
         """Return for each pool the kernel libraries that it cannot build with, and why."""
         return {name: missing_kernels(it.description) for name, it in self._descriptions.items()}

@@ -109,6 +109,10 @@ class JobObserver(Protocol):
         """Record that the candidates are known, and which of them are in the store."""
         return None
 
+    def on_candidates_recorded(self, job: FarmJob) -> None:
+        """Record that the job's table of candidates has new reports."""
+        return None
+
     def on_stored_result_found(self, job: FarmJob, item: WorkItem, report: CandidateReport) -> None:
         """Record that a candidate's build result was found in the store."""
         return None

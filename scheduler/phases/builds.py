@@ -32,13 +32,14 @@ from tinymlaas.scheduler.rules.fallback_candidates import (
     activate_fallbacks,
     activate_reserve_compilers,
 )
+from tinymlaas.scheduler.rules.limited_builds import list_stored_names, match_stored_outcomes
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.quality import check_own_arithmetic
 from tinymlaas.scheduler.rules.race_history import core_kind_digest, rank_by_history
-from tinymlaas.scheduler.rules.waiting_floats import (
-    drop_floats,
-    release_floats,
-    release_floats_against,
+from tinymlaas.scheduler.rules.waiting_rivals import (
+    drop_held_back,
+    release_against_rivals,
+    release_against_winner,
 )
 from tinymlaas.scheduler.rules.waiting_samples import (
     can_rank_without_samples,
@@ -122,7 +123,7 @@ class BuildCandidates(BudgetedPhase):
         """
         plan = self.plan
         pending = plan.pending_builds()
-        actions = {item.digest: item.pool for item in (_all_builds(plan) if held_back else pending)}
+        actions = list_stored_names(_all_builds(plan) if held_back else pending)
         self.looked_up += tuple(actions)
         if self.job.repairs:  # only a worker reads the module that a stored result names
             actions = {}
@@ -148,11 +149,13 @@ class BuildCandidates(BudgetedPhase):
         if needs_worker_timing and not self._has_looked_up(_all_builds(plan)):
             self._read_stored_builds(held_back=True)  # times are stored for a whole set of modules
             return
+        outcomes = match_stored_outcomes(_all_builds(plan), outcomes)
         release_stored_variants(plan, outcomes)
         if not self.announced:
             self.announced = True
             self.shared.observer.on_job_planned(self.job)
         sample_tasks = self._apply_stored_outcomes(outcomes)
+        self.shared.observer.on_candidates_recorded(self.job)
         items = plan.pending_builds()
         if not sample_tasks and not self._has_looked_up(items):
             self._read_stored_builds()  # with sample tasks it needs workers in any case
@@ -205,7 +208,7 @@ class BuildCandidates(BudgetedPhase):
         plan = self.plan
         if not plan.has_held_back or _may_end_early(self):
             return []
-        return [*release_floats(plan), *release_variants(plan)]
+        return [*release_against_rivals(plan), *release_variants(plan)]
 
     def _request_builds(
         self, items: Sequence[WorkItem], sample_tasks: Sequence[AwaitedTask]
@@ -237,6 +240,7 @@ class BuildCandidates(BudgetedPhase):
         self, sample_tasks: list[AwaitedTask], fallbacks: list[CandidateRow]
     ) -> None:
         """Request the tasks that a finished one has made necessary, or end the race."""
+        self.shared.observer.on_candidates_recorded(self.job)
         rows = fallbacks + self._release_held_variants()
         self.wait_for_all(
             [*sample_tasks, *((row.item, self._on_built) for row in rows if row.item)]
@@ -249,8 +253,8 @@ class BuildCandidates(BudgetedPhase):
     def _on_all_built(self) -> None:
         """Take the next step once no task is pending. If there is none, the phase is over.
 
-        First the best candidates are run on the samples. Then held-back float candidates are built
-        if they may still win, or else the reserve compilers if no module will do. Last, the
+        First the best candidates are run on the samples. Then those that waited for a rival are
+        built if they may still win, or else the reserve compilers if no module will do. Last, the
         candidates that are still held back are dropped.
         """
         plan = self.plan
@@ -262,13 +266,13 @@ class BuildCandidates(BudgetedPhase):
             self.wait_for_all([self._run_on_samples(row, row.reopen_for_samples()) for row in rows])
             return
         winner = find_winner(plan) if plan.has_held_back else None
-        if release_floats_against(plan, winner):
+        if release_against_winner(plan, winner):
             release_variants(plan)
             self._read_stored_builds()
         elif activate_reserve_compilers(plan):
             self._read_stored_builds()
         elif winner is not None:
-            drop_floats(plan, winner)
+            drop_held_back(plan, winner)
             release_variants(plan, has_winner=True)
 
 

@@ -9,6 +9,7 @@ from itertools import islice
 
 from pydantic_core import to_json
 
+from tinymlaas.contract.base import Model
 from tinymlaas.contract.coded_model import entries_of
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import digest_of, sha256
@@ -17,6 +18,7 @@ from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, EndLine, summarise
+from tinymlaas.contract.job.task_kinds import is_outcome_of
 from tinymlaas.contract.results.defects import has_own_defect, own_defect_notes
 from tinymlaas.contract.results.report import (
     CandidateReport,
@@ -199,9 +201,12 @@ def busy_event(job: FarmJob, busy: FarmBusy) -> JobEnded:
     return JobEnded(id=name, source=SOURCE, data=end, retryafter=busy.retry_after)
 
 
-def check_outcome_matches_task(end: TaskEnd) -> TaskEnd:
-    """Return a task's result, or a failure if the worker sent the outcome of different work."""
-    if end.outcome is None or end.outcome.is_valid_for(end.pool, end.action):
+def check_outcome_matches_task(end: TaskEnd, work: Model | None) -> TaskEnd:
+    """Return a task's result, or a failure if the worker sent the outcome of different work.
+
+    `work` is what the task was asked to do; None if no job waits for it.
+    """
+    if end.outcome is None or is_outcome_of(end.outcome, end.pool, end.action, work):
         return end
     reason = f"worker {end.worker} returned the outcome of a different build"
     return end.model_copy(

@@ -33,6 +33,7 @@ from tinymlaas.scheduler.effects import Effect, JobKey, PublishStatus
 from tinymlaas.scheduler.jobs.fair_queue import FairQueue, PlanningQueue
 from tinymlaas.scheduler.jobs.job import FarmJob, read_order
 from tinymlaas.scheduler.ports import Clock
+from tinymlaas.scheduler.rules.missed_candidates import why_npu_is_ruled_out
 from tinymlaas.scheduler.rules.plan import CandidateRow, Phase, Plan
 from tinymlaas.scheduler.work_items import candidate_of
 
@@ -183,8 +184,9 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
         return {}
     status_fields: dict[str, Any] = {}
     if job.state is JobState.COMPILING:
+        # One that is now run on the samples still counts, or the count would fall.
         status_fields["candidates_done"] = sum(
-            row.report is not None for row in plan.rows_by_build.values()
+            (row.report or row.built) is not None for row in plan.rows_by_build.values()
         )
         status_fields["candidates_total"] = len(plan.rows_by_build)
         status_fields["reasons"] = tuple(
@@ -192,6 +194,8 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
             for report in plan.reports()
             if report.status is CandidateStatus.FAILED and report.reasons
         )
+        if (ruled_out := why_npu_is_ruled_out(plan)) is not None:
+            status_fields["reasons"] += (ruled_out,)
     # Clients show progress in place of `waits_for`, so a job that is held up reports none.
     progress = None if job.unavailable_service else _latest_progress(plan)
     if progress is not None:

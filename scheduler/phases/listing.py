@@ -25,11 +25,12 @@ from tinymlaas.scheduler.rules.fallback_candidates import (
     activate_reserve_compilers,
     hold_back_fallbacks,
 )
+from tinymlaas.scheduler.rules.limited_builds import add_size_limits
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.plan import CandidateRow
 from tinymlaas.scheduler.rules.quality import QualityChecks
 from tinymlaas.scheduler.rules.real_time import hops_per_second, rate_notes
-from tinymlaas.scheduler.rules.waiting_floats import hold_back_floats
+from tinymlaas.scheduler.rules.waiting_rivals import hold_back_behind_rivals
 from tinymlaas.scheduler.rules.waiting_variants import hold_back_variants
 from tinymlaas.scheduler.work_items import (
     WorkItem,
@@ -88,7 +89,7 @@ class ListCandidates(JobPhase):
         if plan.has_loss_limit:
             reject_oversized(plan)
         hold_back_variants(plan, pools.all_compilers())
-        hold_back_floats(plan)
+        hold_back_behind_rivals(plan)
         plan.rows_by_build = {
             row.item.digest: row for row in plan.table if row.item and not row.is_held_back
         }
@@ -164,7 +165,8 @@ class ListCandidates(JobPhase):
         ]
         if model.int8_weights is not None:
             forms.append(model.int8_weights)
-        model.may_be_pruned = bool(model.quantised and model.quantised.packable)
+        integer_model = model.quantised or model.original
+        model.may_be_pruned = bool(integer_model and integer_model.packable)
         model.original = model.quantised = model.int8_weights = None
         if (features := self.plan.order.features) is None:
             return forms
@@ -208,6 +210,12 @@ class ListCandidates(JobPhase):
         candidates = make_build_work_items(
             order, inspection, compilers, board, pools.service_version
         )
+        candidates = [
+            add_size_limits(candidate, order)
+            if isinstance(candidate, WorkItem) and pools.runs_own_version(candidate.pool)
+            else candidate
+            for candidate in candidates
+        ]
         uses = inspection.summary.operators
         # The cache needs only a rough size, with 50 bytes for each of the model's operators.
         size = _ENTRY_BYTES * (len(candidates) + len(uses)) + 50 * sum(len(u.indices) for u in uses)

@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from tinymlaas.contract.compiler_names import RAM_LIMIT
 from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.work_items import candidate_of
@@ -83,7 +84,7 @@ def _is_fallback_for(row: CandidateRow, first: CandidateRow) -> bool:
 def _has_size(report: CandidateReport) -> bool:
     """Return whether the candidate has a linked module, or one that was found too large."""
     if report.status is CandidateStatus.REJECTED:
-        return report.cause is ReasonCode.TOO_LARGE
+        return report.cause in (ReasonCode.TOO_LARGE, ReasonCode.OVER_LIMIT)
     return report.status is CandidateStatus.VERIFIED or (
         report.status is CandidateStatus.BUILT and report.flash_bytes is not None
     )
@@ -98,15 +99,21 @@ def activate_fallbacks(plan: Plan, finished: CandidateRow) -> list[CandidateRow]
     return [*_activate_ram_limited(plan, finished), *_replace_with_fallback(plan, finished)]
 
 
+def may_exceed_ram_limit(report: CandidateReport, limits: Limits) -> bool:
+    """Return whether a candidate exceeds the limit on RAM, or was stopped before that was known."""
+    if limits.ram_bytes is None:
+        return False
+    return report.cause is ReasonCode.OVER_LIMIT or (report.ram_bytes or 0) > limits.ram_bytes
+
+
 def _activate_ram_limited(plan: Plan, finished: CandidateRow) -> list[CandidateRow]:
     """Add and return the RAM-limited twin of `finished`, if that has exceeded the limit on RAM."""
     row = finished.limited
     report = finished.built or finished.report
     finished.limited = None
-    limit = plan.order.race.limits.ram_bytes
-    if row is None or row.item is None or report is None or limit is None:
+    if row is None or row.item is None or report is None:
         return []
-    if not _has_size(report) or (report.ram_bytes or 0) <= limit:
+    if not _has_size(report) or not may_exceed_ram_limit(report, plan.order.race.limits):
         return []
     flash = plan.order.race.limits.flash_bytes
     if plan.has_loss_limit and flash is not None and (report.flash_bytes or 0) > flash:

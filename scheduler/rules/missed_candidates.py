@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tinymlaas.contract.accelerators import COMPILER_OF
+from tinymlaas.contract.accelerators import COMPILER_OF, NPUS
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.results.report import (
     CandidateReport,
@@ -61,6 +61,31 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
             failed.setdefault(shorten_first_reason(candidate), []).append(name_of(candidate))
     for reason, names in failed.items():
         yield Code.CANDIDATES_FAILED(candidates=" and ".join(names), why=reason)
+
+
+def why_npu_is_ruled_out(plan: Plan) -> str | None:
+    """Return a message once no candidate for the board's NPU can win any more; until then None."""
+    board = next((row.board for row in plan.table if row.board), None)
+    chip = board.accelerator if board else ""
+    if chip not in NPUS:
+        return None
+    compiler = COMPILER_OF[chip]
+    if any(row.item is not None and row.item.pool == compiler for row in plan.table):
+        return None
+    reasons = []
+    for row in plan.table:
+        if (report := row.report) is None or report.compiler != compiler:
+            continue
+        if report.status not in (CandidateStatus.VERIFIED, CandidateStatus.BUILT):
+            reasons.append(shorten_first_reason(report))
+        elif broken := plan.broken_limits_of(row):
+            reasons.append(broken[0])
+        else:
+            return None
+    # The rows of a quantised model come last, and the float model's reason is that it is float.
+    return (
+        Code.ACCELERATOR_UNUSED(chip=chip, compiler=compiler, why=reasons[-1]) if reasons else None
+    )
 
 
 def _is_farm_fault(report: CandidateReport) -> bool:

@@ -96,7 +96,7 @@ class CandidateRow:
     quality: QualityChecks | None = None
     evaluation: Evaluation | None = None  # of its module on the user's samples
     after: CandidateRow | None = None  # it is held back until that row has a report
-    int8_rival: CandidateRow | None = None  # holds back a float one; see `waiting_floats`
+    rival: CandidateRow | None = None  # likely to be far faster; see `waiting_rivals`
     variants: tuple[VariantEstimate, ...] = ()  # its build's estimates; see `waiting_variants`
     # The simulation's trace. A report drops it when its time is estimated, so it is kept here.
     _traced: dict[str, object] | None = None
@@ -105,7 +105,7 @@ class CandidateRow:
     @property
     def is_held_back(self) -> bool:
         """Whether its build waits for another candidate's, which may show that it is needless."""
-        return self.item is not None and (self.after or self.int8_rival) is not None
+        return self.item is not None and (self.after or self.rival) is not None
 
     @property
     def work(self) -> Work | None:

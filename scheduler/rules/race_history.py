@@ -18,6 +18,7 @@ from pydantic import ValidationError
 from tinymlaas.contract.compiler_names import RAM_LIMIT
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.requests.objective import Objective
@@ -49,6 +50,9 @@ def make_record(results: Sequence[tuple[ModelSummary, CandidateReport]]) -> Race
     for summary, report in results:
         is_recorded = report.action_digest is not None  # otherwise it was rejected without a build
         is_recorded &= RAM_LIMIT not in report.options  # each limit would add an entry
+        is_recorded &= (
+            report.cause is not ReasonCode.OVER_LIMIT
+        )  # that says nothing about other jobs
         if is_recorded and report.status is not CandidateStatus.FAILED:
             forms.setdefault(summary.digest, (summary, []))[1].append(report)
     if sum(len(reports) for _, reports in forms.values()) < 2:

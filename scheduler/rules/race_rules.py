@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from math import exp, inf, log
 
 from tinymlaas.contract.codes import Code, Message, fields_of, with_text
+from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.compressed_modules import percent
 from tinymlaas.contract.module.manifest import Level
@@ -587,7 +588,7 @@ def _is_cause(report: CandidateReport, failed: bool) -> bool:
     if failed and report.status in _MIGHT_HAVE:
         return True
     if failed:
-        return bool(report.lost)
+        return bool(report.lost) or report.cause is ReasonCode.OVER_LIMIT
     return report.status is CandidateStatus.REJECTED or bool(report.lost)
 
 
@@ -601,7 +602,7 @@ def _closest_to_working_key(report: CandidateReport) -> tuple[bool, bool, bool, 
     """
     return (
         # False sorts first: usable but over a limit, then with a known size, then built at all.
-        not report.lost,
+        not (report.lost or report.cause is ReasonCode.OVER_LIMIT),
         report.flash_bytes is None,
         report.action_digest is None,
         len(report.reasons),

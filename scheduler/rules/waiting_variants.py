@@ -27,6 +27,7 @@ from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import NEAR
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, name_of
 from tinymlaas.scheduler.rules.early_choice import is_fallback
+from tinymlaas.scheduler.rules.fallback_candidates import may_exceed_ram_limit
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.smaller_modules import crowded_memories, estimate_report
 from tinymlaas.scheduler.work_items import candidate_of
@@ -87,7 +88,7 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
     released_rows = []
     for row in [*plan.table]:
         first = row.after
-        if first is None or first.report is None or row.item is None or row.int8_rival:
+        if first is None or first.report is None or row.item is None or row.rival:
             continue
         task = candidate_of(row.item).task
         options = task.options
@@ -141,8 +142,7 @@ def _skip_reason(
     if variant is None:
         return None
     # A variant over the RAM limit is recompiled with that limit, and its code may then differ.
-    over_ram = limits.ram_bytes is not None and (first.ram_bytes or 0) > limits.ram_bytes
-    if variant.same_code and not over_ram:
+    if variant.same_code and not may_exceed_ram_limit(first, limits):
         return f"the same code as {name_of(first)}"
     linked = first.status is CandidateStatus.BUILT and within_limits
     if order.first and linked and variant.too_large_to_run:

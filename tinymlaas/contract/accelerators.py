@@ -11,6 +11,7 @@ GPU = "gpu"
 FPGA = "fpga"
 K230_KPU = "k230-kpu"
 XCORE_VPU = "xcore-vpu"
+NPUS = (*ETHOS_U, K230_KPU, XCORE_VPU)
 COMPILER_OF = {
     **dict.fromkeys(ETHOS_U, "ethos-u"),
     **{GPU: "gpu", FPGA: "fpga", K230_KPU: "nncase", XCORE_VPU: "xmos"},

@@ -22,10 +22,12 @@ class ReasonCode(StrEnum):
     too-large: the board has too little flash or RAM. other-format: the compiler does not read the
     model's format. needs-int8: the same, but it reads the model once that is quantised.
     not-installed: the machine lacks a tool or the sandbox. busy: a limit is reached for now.
+    over-limit: its build was stopped, as it exceeds the job's limit on flash or RAM.
     other: a code of a newer version.
     """
 
     TOO_LARGE = "too-large"
+    OVER_LIMIT = "over-limit"
     OTHER_FORMAT = "other-format"
     NEEDS_INT8 = "needs-int8"
     NOT_INSTALLED = "not-installed"

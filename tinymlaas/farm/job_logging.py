@@ -99,6 +99,9 @@ class JobLoggerAndTracer:
         self._jobs[job.key] = _JobSpans(request)
         return span_ref.traceparent
 
+    def on_candidates_recorded(self, job: FarmJob) -> None:
+        """Log nothing: each task's end has a line of its own."""
+
     def on_job_planned(self, job: FarmJob) -> None:
         """End a job's ``plan`` span, recording the number of its candidates."""
         if (job_spans := self._jobs.get(job.key)) is not None:

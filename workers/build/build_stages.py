@@ -21,7 +21,7 @@ from tinymlaas.contract.errors import (
     UnsupportedModel,
     one_line,
 )
-from tinymlaas.contract.job.jobs import CandidateJob, VariantEstimate
+from tinymlaas.contract.job.jobs import CandidateJob, SizeLimits, VariantEstimate
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.classes import find_classification_output
 from tinymlaas.contract.models.graph_facts import GraphFacts
@@ -80,7 +80,9 @@ from tinymlaas.workers.build.compiling.format_conversion import (
     restore_tensor_names,
     unroll_task_loops,
 )
+from tinymlaas.workers.build.compiling.job_limits import check_arena_within, check_estimate_within
 from tinymlaas.workers.build.compiling.size_estimate import (
+    check_arena_fits,
     check_estimate_fits,
     estimate_with_variants,
 )
@@ -186,9 +188,11 @@ class Stages:
         cache: Path,
         progress: Progress,
         pool: str,
+        limits: SizeLimits | None = None,
     ) -> None:
         """Prepare a build. `store` caches reference outputs per `pool`, `cache` objects."""
         self._job = job
+        self._limits = limits or SizeLimits()
         self._task = job.task
         if isinstance(compiler, BuiltInCompiler):
             compiler = compiler.for_one_build()
@@ -196,7 +200,9 @@ class Stages:
         self._description = compiler.describe()
         self._cache = cache
         self._progress = progress
-        self._verification = VerificationStages(job, compiler, store, cache, self._announce, pool)
+        self._verification = VerificationStages(
+            job, compiler, store, cache, self._announce, pool, self._limits
+        )
         # The compiler's estimates for this module, and for the same model with other options.
         self.estimate: Estimate | None = None
         self.variants: tuple[VariantEstimate, ...] = ()
@@ -233,6 +239,7 @@ class Stages:
             UnsupportedModel: the compiler or the reference cannot take the model.
             DoesNotFit: the module is too large by the estimate, the link for the board, or the
                 measured stack.
+            OverLimit: the module exceeds the job's limits by its plan or its link.
             Failure: a compiler or tool failed, or the module computes wrong numbers.
         """
         task = self._task
@@ -572,6 +579,10 @@ class Stages:
         self.estimate, self.variants = estimate_with_variants(task, data, self._compiler)
         if self.estimate is not None:
             check_estimate_fits(self.estimate, task.target)
+            # A built-in compiler's lower bound is its arena, but a plugin's may add other data.
+            if isinstance(self._compiler, BuiltInCompiler):
+                check_arena_fits(self.estimate.ram_at_least, task.target)
+            check_estimate_within(self._limits, self.estimate)
         with relay_progress_to(self._announce):
             output = self._call_compiler(task, data, calibration)
         if self._converts_format():
@@ -596,6 +607,8 @@ class Stages:
             )
         _check_io_matches_model(output.compiled, self._job)
         check_resources(output.compiled)
+        check_arena_fits(output.compiled.arena.size, task.target)
+        check_arena_within(self._limits, output.compiled.arena.size)
         return output
 
     def _call_compiler(

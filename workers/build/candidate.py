@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import Message
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import DoesNotFit, Failure, MachineFault, Rejection
-from tinymlaas.contract.job.jobs import CandidateJob, Outcome
+from tinymlaas.contract.errors import DoesNotFit, Failure, MachineFault, ReasonCode, Rejection
+from tinymlaas.contract.job.jobs import CandidateJob, Outcome, SizeLimits
 from tinymlaas.contract.module.chips import Chip
 from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.results.defects import mark_defect
@@ -62,27 +62,46 @@ def plan_build(
     tools: BuildTools,
     expected: tuple[str, str] | None,
     expected_module: str | None = None,
+    limits: SizeLimits | None = None,
 ) -> CachedWork[Outcome]:
-    """Return the work that `build` does: how to compute an outcome, and where it is cached."""
+    """Return the work that `build` does: how to compute an outcome, and where it is cached.
+
+    A build that exceeds the `limits` stops, and its outcome is stored under another key.
+    """
 
     def compute() -> Outcome:
-        outcome = _try_build(job, tools, expected)
+        outcome = _try_build(job, tools, expected, limits)
         if tools.sign_first and outcome.archive_digest is not None:
             ensure_signed(outcome, job, tools)
         return outcome
 
     def keep(outcome: Outcome) -> bool:
         """Return whether `outcome` may be stored."""
+        report = outcome.report
         is_expected = expected_module is None or outcome.archive_digest == expected_module
-        return is_expected and outcome.report.status is not CandidateStatus.FAILED
+        is_final = (
+            report.status is not CandidateStatus.FAILED
+            and report.cause is not ReasonCode.OVER_LIMIT
+        )
+        return is_expected and is_final
 
-    return CachedWork(
+    whole_build = CachedWork(
         keys.action_outcome(job.compiler, job.action_digest),
         Outcome,
         compute,
         reads=[keys.blob(job.static_digest), keys.blob(job.source_digest)],
         reuse=reuse_outcome,
         keep=keep,
+    )
+    if limits is None:
+        return whole_build
+    return CachedWork(
+        keys.action_outcome(job.compiler, limits.action_digest(job)),
+        Outcome,
+        lambda: whole_build.load_or_compute(tools.store),
+        reads=[whole_build.key, *whole_build.reads],
+        reuse=reuse_outcome,
+        keep=lambda outcome: outcome.report.cause is ReasonCode.OVER_LIMIT,
     )
 
 
@@ -93,10 +112,15 @@ def reuse_outcome(stored: Outcome) -> Outcome | None:
     return stored.model_copy(update={"report": stored.report.model_copy(update={"cached": True})})
 
 
-def _try_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] | None) -> Outcome:
+def _try_build(
+    job: CandidateJob,
+    tools: BuildTools,
+    expected: tuple[str, str] | None,
+    limits: SizeLimits | None,
+) -> Outcome:
     """Build `job`, and turn the errors that concern only this candidate into its outcome."""
     try:
-        return _run_build(job, tools, expected)
+        return _run_build(job, tools, expected, limits)
     except (CompilerVersionChanged, ObjectUnusable, SignerUnavailable):
         raise
     except (Rejection, Failure) as error:
@@ -106,9 +130,15 @@ def _try_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] |
         return Outcome(report=_error_report(MachineFault.from_os_error(error), job))
 
 
-def _run_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] | None) -> Outcome:
+def _run_build(
+    job: CandidateJob,
+    tools: BuildTools,
+    expected: tuple[str, str] | None,
+    limits: SizeLimits | None,
+) -> Outcome:
     """Run all build stages for a candidate, store its module, and return the outcome."""
     from tinymlaas.workers.build.build_stages import Stages
+    from tinymlaas.workers.build.compiling.job_limits import OverLimit
     from tinymlaas.workers.build.compiling.shared_objects import share_kernel_objects
     from tinymlaas.workers.build.shared_steps import share_steps
     from tinymlaas.workers.build.verification.reference_outputs import fetch_model_files
@@ -119,7 +149,9 @@ def _run_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] |
         if (description.version, description.build) != expected:
             raise CompilerVersionChanged(f"{job.compiler} has changed since this worker started")
     files = fetch_model_files(job, tools.store)
-    stages = Stages(job, compiler, tools.store, tools.toolchain_cache, tools.progress, tools.pool)
+    stages = Stages(
+        job, compiler, tools.store, tools.toolchain_cache, tools.progress, tools.pool, limits
+    )
     try:
         calibration = load_samples(job.calibration, tools) if job.calibration else None
         with (
@@ -128,6 +160,12 @@ def _run_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] |
             stages.prepare_reference(files, tools.run_if_idle),
         ):
             product = stages.run(files, _anomaly_threshold_samples(job, tools), calibration)
+    except OverLimit as error:
+        assert limits is not None  # noqa: S101 - for the type checker
+        facts = {**error.sizes, **_estimate_fields(stages.estimate)}
+        facts["action_digest"] = limits.action_digest(job)
+        report = _error_report(error, job).model_copy(update=facts)
+        return Outcome(report=report, variants=stages.variants)
     except DoesNotFit as error:
         return Outcome(report=_size_report(job, error, stages.estimate), variants=stages.variants)
     digest = sha256(product.archive)
@@ -180,9 +218,12 @@ def _size_report(
 ) -> CandidateReport:
     """Return the report of a module that is too large, with the sizes that are known."""
     from tinymlaas.toolchain.footprint import ModuleDoesNotFit
+    from tinymlaas.workers.build.compiling.size_estimate import ArenaTooLarge
     from tinymlaas.workers.build.compiling.vendor_chip import ChipTooSmall, find_chip
 
     numbers = footprint_fields(error.footprint) if isinstance(error, ModuleDoesNotFit) else {}
+    if isinstance(error, ArenaTooLarge):
+        numbers = error.sizes
     if isinstance(error, ChipTooSmall):
         compiled = error.compiled
         numbers = {"chip": find_chip(job.task, compiled, None), "own_memory": compiled.own_memory}

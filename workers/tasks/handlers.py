@@ -109,7 +109,8 @@ def _build(work: BuildTask, task: PoolTask, tools: BuildTools) -> TaskPlan[Outco
             ensure_signed(outcome, work.job, tools)  # it may be signed by another key only
         return outcome
 
-    return TaskPlan([plan_build(work.job, tools, (work.version, work.build))], sign_if_cached)
+    build = plan_build(work.job, tools, (work.version, work.build), limits=work.limits)
+    return TaskPlan([build], sign_if_cached)
 
 
 @plans(kinds.FINISH)

@@ -13,6 +13,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskStatus,
 )
 from tinymlaas.contract.job.task_adapter import decode_task, has_result_of_other_kind
+from tinymlaas.contract.job.task_kinds import is_outcome_of
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import failure_kind
 from tinymlaas.storage.outage import AWAY
@@ -87,7 +88,7 @@ def _why_invalid(
     # Only the build of a candidate has more to check: its `outcome`, which names its module.
     if end.outcome is None or (candidate := kind.candidate(work)) is None:
         return None
-    if not end.outcome.is_valid_for(candidate.compiler, task.action):
+    if not is_outcome_of(end.outcome, candidate.compiler, task.action, work):
         return "the outcome of another action, compiler or module"
     archive = end.outcome.archive_digest
     try:

@@ -393,9 +393,10 @@ class World:
         assert task is not None
         if isinstance(task.work, BuildTask):
             self.compiled[task.action] += 1
-            if task.action in self.outcomes:
-                self.recompiled.append(task.action)
-            outcome = self.outcomes.setdefault(task.action, built(task))
+            digest = task.work.job.action_digest  # also for a build that has kept its limits
+            if digest in self.outcomes:
+                self.recompiled.append(digest)
+            outcome = self.outcomes.setdefault(digest, built(task))
             self.end(worker, TaskStatus.DONE, outcome=outcome, seconds=self.seconds_of(task))
         elif isinstance(task.work, JudgeTask):
             self.end(worker, TaskStatus.DONE, **self.judged)
@@ -444,7 +445,7 @@ def built(task: PoolTask) -> Outcome:
         kernels=task.work.job.task.kernels,
         options=task.work.job.task.options,
         status=CandidateStatus.VERIFIED,
-        action_digest=task.action,
+        action_digest=task.work.job.action_digest,
         module_digest="e" * 64,
         instructions=5,
         flash_bytes=5,

@@ -46,11 +46,11 @@ def test_progress_gives_each_candidate_of_a_compiler_its_own_name() -> None:
     assert list(dict.fromkeys(each.pool for each in told(world))) == ["prepare", "cc"]
 
 
-def test_candidate_counts_as_done_only_after_its_evaluation() -> None:
+def test_a_built_candidate_stays_counted_while_it_is_evaluated() -> None:
     world = World()
     world.submit(request("a", "1", data=DATA))
     world.run()
-    assert candidates(world) == [("cc", 0, 1)]
+    assert candidates(world) == [("cc", 0, 1), ("cc", 1, 1)]
     assert len(told(world)) == 2, "it was built, then judged"
 
 

@@ -177,6 +177,21 @@ class CandidateJob(Model):
     signature_names: dict[str, str] = omittable({})
 
 
+class SizeLimits(Model):
+    """A job's limits on a module's flash and RAM, in bytes; None is no limit."""
+
+    flash_bytes: int | None = None
+    ram_bytes: int | None = None
+
+    def action_digest(self, job: CandidateJob) -> str:
+        """Return the name of the build of `job` that stops once it exceeds these limits.
+
+        Only a build that has stopped is stored under it. One that keeps the limits is stored under
+        the job's own digest, so jobs with different limits share their modules.
+        """
+        return digest_of({"build": job.action_digest, "limits": self.model_dump(mode="json")})
+
+
 def compressed_action_digest(action_digest: str, original: str) -> str:
     """Return the cache key of a build whose module includes a model compressed from `original`.
 

@@ -24,7 +24,7 @@ from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.faults import Fault
-from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome, SizeLimits
 from tinymlaas.contract.job.order import Shape, TensorName
 from tinymlaas.contract.job.training import TrainingGoal, TrainingOutcome
 from tinymlaas.contract.models.evaluation import Criteria, Evaluation
@@ -199,6 +199,8 @@ class BuildTask(Model):
     job: CandidateJob
     version: str
     build: str
+    # The build stops as soon as its plan or its link shows that the module exceeds these.
+    limits: SizeLimits | None = omittable(None)
 
 
 class Comparing(Model):

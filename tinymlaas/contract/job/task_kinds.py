@@ -161,6 +161,20 @@ def _compression_label(task: CompressTask) -> str:
     return "train" if task.compressing.student or (goal and goal.fastest) else "compress"
 
 
+def _build_key(task: BuildTask, _: str) -> str:
+    return task.job.action_digest if task.limits is None else task.limits.action_digest(task.job)
+
+
+def is_outcome_of(outcome: Outcome, pool: str, action: str, work: Model | None) -> bool:
+    """Return whether `outcome` is consistent, and answers the task `work` that is named `action`.
+
+    A build that has kept its limits answers as the same build without limits does.
+    """
+    if isinstance(work, BuildTask) and outcome.is_valid_for(pool, work.job.action_digest):
+        return True
+    return outcome.is_valid_for(pool, action)
+
+
 def _judge_key(task: JudgeTask, service: str) -> str:
     """Return a judge task's cache key. It omits the candidate, so equal modules share one run."""
     inputs = task.model_dump_json(exclude={"comparing": {"job"}})
@@ -189,7 +203,7 @@ BUILD = declare(
         "build",
         BuildTask,
         Outcome,
-        custom_key=lambda task, _: task.job.action_digest,
+        custom_key=_build_key,
         span="candidate",
         candidate=lambda task: task.job,
         compiler=lambda task: (task.version, task.build),

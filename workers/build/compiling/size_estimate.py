@@ -19,6 +19,7 @@ from tinymlaas.contract.module.variants import variants_to_estimate
 from tinymlaas.toolchain.cross_compilers import why_toolchain_declines
 from tinymlaas.toolchain.footprint import format_size
 from tinymlaas.verify.machines import too_large_to_run
+from tinymlaas.workers.build.compiling.job_limits import estimated_sizes
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler, Hint
 from tinymlaas.workers.compilers.interface import Compiler
 
@@ -49,6 +50,27 @@ def check_estimate_fits(estimate: Estimate, target: CapabilityClass) -> None:
             )
     if reasons:
         raise DoesNotFit(*reasons)
+
+
+class ArenaTooLarge(DoesNotFit):
+    """No region of the board's RAM holds the module's arena. `sizes` are its report's fields."""
+
+    def __init__(self, reason: str, sizes: dict[str, object]) -> None:
+        """Keep the sizes that are known with the reason."""
+        super().__init__(reason)
+        self.sizes = sizes
+
+
+def check_arena_fits(arena_bytes: int, target: CapabilityClass) -> None:
+    """Raise `ArenaTooLarge` unless one region of the board's RAM holds an arena of this size."""
+    regions = [region.length for region in target.memory if region.kind is MemoryKind.RAM]
+    if not regions or arena_bytes <= max(regions):
+        return
+    available = format_size(max(regions)) + (" in the largest region" if len(regions) > 1 else "")
+    reason = Code.ESTIMATED_TOO_LARGE(
+        needed=format_size(arena_bytes), memory="RAM", available=available, needed_bytes=arena_bytes
+    )
+    raise ArenaTooLarge(reason, estimated_sizes(flash_bytes=None, ram_bytes=arena_bytes))
 
 
 def estimate_each(tasks: Sequence[CompileTask], model: bytes, compiler: Compiler) -> list[Hint]:

@@ -17,7 +17,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler_names import FAST_REGION
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel
-from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.job.jobs import CandidateJob, SizeLimits
 from tinymlaas.contract.module.chips import Ran
 from tinymlaas.contract.module.compiler import Compiled, CompileTask, Unlinked
 from tinymlaas.contract.module.coverage import Coverage
@@ -48,6 +48,7 @@ from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.run import RunResult, run_module
 from tinymlaas.verify.simulators import mspdebug
+from tinymlaas.workers.build.compiling.job_limits import check_footprint_within
 from tinymlaas.workers.build.compiling.vendor_chip import reported_footprint
 from tinymlaas.workers.build.verification.accelerator_work import add_accelerator_cycles
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
@@ -121,10 +122,12 @@ class VerificationStages:
         cache: Path,
         announce: Callable[[str], None],
         pool: str,
+        limits: SizeLimits,
     ) -> None:
         """Prepare to verify the module of `job`; `announce` is called with each stage's name.
 
         `store` keeps reference outputs for the `pool`, and the folder `cache` compiled objects.
+        A module that is linked with more than the `limits` is not run.
         """
         self._job = job
         self._task = job.task
@@ -134,6 +137,7 @@ class VerificationStages:
         self._cache = cache
         self._announce = announce
         self._pool = pool
+        self._limits = limits
         self._classes: tuple[str, ...] = ()
         self._calibration_samples = 0  # how many the compiler is given
         self._calibrated: Reference | None = None  # the reference's outputs for some of them
@@ -180,7 +184,7 @@ class VerificationStages:
         `unlinkable` says why it cannot be linked, if so. `classes` are the names of its classes.
 
         Raises:
-            DoesNotFit, Failure, UnsupportedModel: see `Stages.run`.
+            DoesNotFit, OverLimit, Failure, UnsupportedModel: see `Stages.run`.
         """
         task = self._task
         self._classes = classes
@@ -215,7 +219,7 @@ class VerificationStages:
         task = self._task
         driver = compiled.driver_symbols
         fast = task.options.get(FAST_REGION, "")
-        return link(
+        footprint = link(
             library,
             task.name,
             task.target,
@@ -223,6 +227,8 @@ class VerificationStages:
             driver_symbols=driver,
             fast_region=fast,
         )
+        check_footprint_within(self._limits, footprint)
+        return footprint
 
     def _verify_in_vendor_simulator(
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint | None
