@@ -69,7 +69,8 @@ def inspect(
         _inspect_model(model, options, output)
         return
     writes_index = index is not None and is_new_index(index)
-    data_set = with_cli_flags(inspect_data)(model, **reading)
+    with output.progress():
+        data_set = with_cli_flags(inspect_data)(model, **reading)
     if as_json:
         output.json(data_set)
     else:
@@ -118,7 +119,8 @@ def _inspect_model(model: Path, options: Options, output: Output) -> None:
     from tinymlaas.model_preparation.this_machine import LocalMachine
     from tinymlaas.reports.render import reports as render
 
-    inspection = LocalMachine().inspect(model, options)
+    with output.progress():
+        inspection = LocalMachine().inspect(model, options)
     output.notices(inspection.notes)
     if output.as_json:
         output.json(inspection.summary)

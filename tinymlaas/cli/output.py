@@ -30,9 +30,10 @@ class Output:
     def progress(self, *, details: bool = True) -> Iterator[Progress]:
         """Yield a progress display on stderr: live on a terminal, otherwise one line per stage.
 
+        Either shows that the command is at work, even if it reports no stage.
         Without `details`, the candidates of a compile are counted but not named.
         """
-        from tinymlaas.cli.progress import LineProgress
+        from tinymlaas.cli.progress import open_line_display
         from tinymlaas.contract.progress import Silent
         from tinymlaas.reports.progress.condensed import CondensedProgress
 
@@ -41,11 +42,12 @@ class Output:
             from tinymlaas.reports.progress.spinner import open_spinner_display
 
             with open_spinner_display(console) as live:
-                yield live if details else CondensedProgress(live, repeat=True)
+                yield live if details else CondensedProgress(live, is_live=True)
         elif self.as_json:
             yield Silent()
         else:
-            yield LineProgress() if details else CondensedProgress(LineProgress(), repeat=False)
+            with open_line_display(once=not details) as lines:
+                yield lines if details else CondensedProgress(lines, is_live=False)
 
     def line(self, text: str) -> None:
         """Print `text` on one line, however narrow the terminal is."""

@@ -234,7 +234,7 @@ def start(
         )
     if ready_made and sign_with is not None:
         raise UsageError("--sign-with needs a model: images and firmware are signed already")
-    with open_fleet(output) as fleet:
+    with open_fleet(output) as fleet, output.progress():
         if firmware:
             file = read_input(firmware, "firmware", _MAX_IMAGE_BYTES)
             order = fleet.start_firmware(

@@ -29,7 +29,7 @@ from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.names import module_name, symbol_prefix, to_identifier
-from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent
+from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, RULED_OUT, Progress, Silent
 from tinymlaas.contract.python_interface import python_interface, warn, with_cli_flags
 from tinymlaas.contract.requests.option_parsers import parse_compiler_options
 from tinymlaas.contract.requests.option_warnings import farm_only_option_warnings
@@ -450,6 +450,10 @@ def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobSt
                     fields = fields_of(failure)
                     name = str(fields.get("candidate", _FARM))
                     progress.stage(name, f"{FAILED_BECAUSE}{fields.get('why', failure)}")
+            for note in filter(Code.ACCELERATOR_UNUSED.matches, status.reasons):
+                if note not in failures:
+                    failures.add(note)
+                    progress.end(NPU, f"{RULED_OUT}{fields_of(note).get('why', note)}")
             step_name, stage_text = _describe_stage(status, farm.url)
             if last_stages.get(step_name) != stage_text:
                 progress.stage(step_name, stage_text)

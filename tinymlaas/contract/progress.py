@@ -9,6 +9,9 @@ from typing import Protocol
 
 FAILED_BECAUSE = "failed: "
 """Begins the last stage of a candidate that has failed; its reason follows."""
+NPU = "NPU"
+RULED_OUT = "ruled out: "
+"""Begins the end of the step `NPU` once the board's NPU cannot be used; the reason follows."""
 InputListener = Callable[[int, int], None]
 _input_listener: ContextVar[InputListener] = ContextVar("inputs", default=lambda *_: None)
 

@@ -80,7 +80,7 @@ def test_failure_is_printed_before_the_next_variant_runs(tmp_path, monkeypatch, 
         raise run.RunFailed("the module crashed")
 
     monkeypatch.setattr(run, "call_shared", fail)
-    progress = CondensedProgress(LineProgress(), repeat=False)
+    progress = CondensedProgress(LineProgress(once=True), is_live=False)
     with pytest.raises(Failure):
         tinymlaas.compile(
             save_convolutions(tmp_path, 5),

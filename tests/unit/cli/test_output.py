@@ -1,6 +1,7 @@
 import io
 import json
 import sys
+import threading
 from collections.abc import Callable
 
 import pytest
@@ -8,6 +9,8 @@ from rich.console import Console
 from rich.progress import Progress as Bar
 
 from tinymlaas.cli.output import Output
+from tinymlaas.cli.progress import LineProgress
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.progress import PrefixedProgress
 from tinymlaas.reports.progress.spinner import _SpinnerProgress
 from tinymlaas.targets.catalog import BoardList
@@ -96,8 +99,53 @@ def test_progress_timer_stops_with_its_stage_and_old_rows_are_hidden() -> None:
         clock[0] += 1
         spinners.end(name, "verified")
     clock[0] += 100
-    assert {task.finished_time for task in bar.tasks} == {1.0}
-    assert sum(task.visible for task in bar.tasks) == 10
+    idle, *candidates = bar.tasks
+    assert {task.finished_time for task in candidates} == {1.0}
+    assert sum(task.visible for task in candidates) == 10
+    assert (idle.description, idle.visible) == ("working", True)
+
+
+def test_a_long_silence_repeats_the_latest_stage(stderr: Callable[[bool], Stream]) -> None:
+    said = stderr(False)
+    clock = [0.0]
+    lines = LineProgress(once=True, now=lambda: clock[0])
+    clock[0] = 8
+    assert lines.remind_if_silent() == 8
+    for stage in ("linking", "packing", "linking"):
+        lines.stage("candidates", stage)
+    clock[0] = 13
+    assert lines.remind_if_silent() == 3
+    clock[0] = 16
+    lines.remind_if_silent()
+    assert said.getvalue().splitlines() == [
+        "still working after 8 s",
+        "candidates: linking",
+        "candidates: packing",
+        "candidates: linking (still working after 16 s)",
+    ]
+
+
+def test_a_command_that_reports_no_stage_is_not_silent(
+    monkeypatch: pytest.MonkeyPatch, stderr: Callable[[bool], Stream]
+) -> None:
+    monkeypatch.setattr("tinymlaas.cli.progress.MAX_SILENT_SECONDS", 0.01)
+    said = stderr(False)
+    flushed = threading.Event()
+    said.flush = flushed.set
+    with Output().progress():
+        assert flushed.wait(60)
+    assert said.getvalue().startswith("still working after ")
+
+
+def test_the_inputs_of_all_candidates_are_added_up(stderr: Callable[[bool], Stream]) -> None:
+    said = stderr(False)
+    with Output().progress(details=False) as progress:
+        for name, done in (("a", 8), ("b", 3), ("c", 0), ("a", 2), ("b", 1000)):
+            progress.stage(name, f"running, {Code.INPUTS_DONE(done=done, total=1200)}")
+    assert said.getvalue().splitlines() == [
+        f"candidates: running, {count} inputs done"
+        for count in ("8 of 1,200", "11 of 2,400", "11 of 3,600", "1,008 of 3,600")
+    ]
 
 
 def test_progress_is_silent_with_json_and_no_terminal(

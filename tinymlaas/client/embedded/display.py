@@ -10,10 +10,10 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable
 
-from tinymlaas.contract.codes import Code
+from tinymlaas.contract.codes import Code, fields_of
 from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
-from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent
+from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, RULED_OUT, Progress, Silent
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -21,7 +21,9 @@ from tinymlaas.contract.results.report import (
     name_of,
 )
 from tinymlaas.scheduler.dispatch.telemetry import NullJobObserver
+from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs.job import FarmJob, plan_of
+from tinymlaas.scheduler.rules.missed_candidates import why_npu_is_ruled_out
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 
 
@@ -35,6 +37,7 @@ class BuildProgressReporter(NullJobObserver):
         self._open: set[str] = set()  # the candidates whose end has not been reported yet
         self._positions: dict[str, int] = {}  # by action; see `request_position`
         self._count = itertools.count()
+        self._without_npu: set[JobKey] = set()  # the jobs whose NPU was reported as ruled out
 
     def request_position(self, action: str) -> int:
         """Return the position in which the scheduler requested a task; the lowest runs first."""
@@ -69,15 +72,21 @@ class BuildProgressReporter(NullJobObserver):
 
     def on_stored_result_found(self, job: FarmJob, item: WorkItem, report: CandidateReport) -> None:
         """Report a candidate with a stored result; see `JobObserver.on_stored_result_found`."""
-        self._register_candidate(job, item)
+        self.progress.expect([self._register_candidate(job, item)])
         self._on_built(job, item, report)
+
+    def on_candidates_recorded(self, job: FarmJob) -> None:
+        """Say once that the board's NPU is ruled out; see `JobObserver.on_candidates_recorded`."""
+        if job.key not in self._without_npu and (note := why_npu_is_ruled_out(plan_of(job))):
+            self._without_npu.add(job.key)
+            self.progress.end(NPU, f"{RULED_OUT}{fields_of(note)['why']}")
 
     def on_task_requested(self, job: FarmJob, item: WorkItem) -> None:
         """Record a new task's order and display name; see `JobObserver.on_task_requested`."""
         self._positions[item.digest] = next(self._count)
         if item.runs_compiler:
             # A candidate that was held back at first was not announced with the plan.
-            self._register_candidate(job, item)
+            self.progress.expect([self._register_candidate(job, item)])
         else:
             # A task that runs a module on samples is shown under that candidate's name.
             judged_rows = plan_of(job).rows_by_judge.get(item.digest, [])
@@ -97,6 +106,7 @@ class BuildProgressReporter(NullJobObserver):
 
     def on_job_ending(self, job: FarmJob, event: JobEnded) -> None:
         """When a job ends, report the candidate builds that have not been reported yet."""
+        self._without_npu.discard(job.key)
         result = event.data.result
         for report in result.candidates if result is not None else ():
             self._report_candidate_end(name_of(report), report)

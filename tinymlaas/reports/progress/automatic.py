@@ -22,7 +22,7 @@ def open_progress(progress: Progress | bool | None) -> Iterator[Progress]:
         yield Silent()
         return
     with display as live_display:
-        yield CondensedProgress(live_display, repeat=True)
+        yield CondensedProgress(live_display, is_live=True)
 
 
 def _choose_display() -> contextlib.AbstractContextManager[Progress] | None:

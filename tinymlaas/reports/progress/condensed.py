@@ -6,16 +6,20 @@ names a candidate or a step of the job, `what` the stage that it begins, and `ho
 
 from __future__ import annotations
 
+import re
 import threading
 from collections import defaultdict
 from collections.abc import Iterable
 
-from tinymlaas.contract.progress import FAILED_BECAUSE, Progress
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, Progress
 
 # The steps of a job that report progress under a name of their own. All other names are candidates.
 _JOB_STEPS = frozenset(
-    {"model", "quantise", "compress", "train", "original", "samples", "farm", "board"}
+    {"model", "quantise", "compress", "train", "original", "samples", "farm", "board", NPU}
 )
+# A stage that ends in `Code.INPUTS_DONE`.
+_COUNTED_STAGE = re.compile(r"(.*), ([\d,]+) of ([\d,]+) inputs done")
 
 
 class CandidateCount:
@@ -49,17 +53,17 @@ class CandidateCount:
 class CondensedProgress:
     """A progress display that shows all candidates of a compile as one item, without their names.
 
-    With `repeat`, every stage is passed on, as a live display needs. Without it, a stage is passed
-    on only when the first candidate reaches it, which keeps logs short.
+    A display that `is_live` replaces its lines, so each also says how many candidates are done.
+    The inputs that the candidates have run are added up, so that their count only rises.
     """
 
-    def __init__(self, progress: Progress, *, repeat: bool) -> None:
+    def __init__(self, progress: Progress, *, is_live: bool) -> None:
         self._progress = progress
-        self._repeat = repeat
+        self._is_live = is_live
         # The key is the name of the displayed item, of which there is one for each board.
         self._counts: defaultdict[str, CandidateCount] = defaultdict(CandidateCount)
-        # The pairs of item and stage that were passed on already.
-        self._shown: set[tuple[str, str]] = set()
+        # For each item, the inputs that are done and all inputs, by candidate and stage.
+        self._inputs: defaultdict[str, dict[tuple[str, str], tuple[int, int]]] = defaultdict(dict)
         self._lock = threading.Lock()  # candidates are built on several threads
 
     def expect(self, names: Iterable[str]) -> None:
@@ -76,12 +80,23 @@ class CondensedProgress:
                 self._progress.stage(who, what)
             elif what.startswith(FAILED_BECAUSE):
                 self._progress.end(who, what)
-            elif self._repeat:
+            else:
                 count = self._counts[item]
-                self._progress.stage(item, what if count.is_complete else f"{count} done; {what}")
-            elif (item, what) not in self._shown:
-                self._shown.add((item, what))
-                self._progress.stage(item, what)
+                prefix = f"{count} done; " if self._is_live and not count.is_complete else ""
+                self._progress.stage(item, prefix + self._add_up_inputs(item, who, what))
+
+    def _add_up_inputs(self, item: str, who: str, what: str) -> str:
+        """Return the stage `what`, with the inputs of all candidates in place of one's count."""
+        match = _COUNTED_STAGE.fullmatch(what)
+        if match is None:
+            return what
+        stage_text = match[1]
+        done, total = (int(number.replace(",", "")) for number in (match[2], match[3]))
+        runs = self._inputs[item]
+        # A stage may run the module twice, and then counts from the start again.
+        runs[who, stage_text] = max((done, total), runs.get((who, stage_text), (0, 0)))
+        all_done, all_inputs = map(sum, zip(*runs.values(), strict=True))
+        return f"{stage_text}, {Code.INPUTS_DONE(done=all_done, total=all_inputs)}"
 
     def end(self, who: str, how: str) -> None:
         """Show how a step of the job has ended, or how many candidates are done."""

@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Iterator
 
 from tinymlaas.contract.errors import one_line
-from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent
+from tinymlaas.contract.progress import FAILED_BECAUSE, RULED_OUT, Progress, Silent
 from tinymlaas.reports.report_text import format_duration
 
 _REFRESH_SECONDS = 0.5  # Jupyter stops forwarding a kernel's messages if they come too fast
@@ -60,7 +60,7 @@ class _ProgressLine(Silent):
         self._stages[who] = what
 
     def end(self, who: str, how: str) -> None:
-        if how.startswith(FAILED_BECAUSE):
+        if how.startswith((FAILED_BECAUSE, RULED_OUT)):
             self._stages[who] = how
         else:
             self._stages.pop(who, None)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Iterable, Iterator
 
 from rich.console import Console, RenderableType
@@ -10,7 +11,7 @@ from rich.progress import Progress as Bar
 from rich.progress import SpinnerColumn, Task, TaskID, TextColumn, TimeElapsedColumn
 from rich.text import Text
 
-from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.progress import RULED_OUT, Progress
 from tinymlaas.reports.progress.condensed import CandidateCount
 
 _ENDED_SHOWN = 10  # finished lines to keep; with the running ones they fit on 24 lines
@@ -21,6 +22,7 @@ def open_spinner_display(console: Console, *, capture_output: bool = True) -> It
     """Yield a live progress display with spinners on `console`, which is erased at the end.
 
     With `capture_output`, what the program prints meanwhile goes above it, on the same console.
+    Output to a file or a pipe stays there.
     """
     columns = (
         _Spinner(),
@@ -32,7 +34,7 @@ def open_spinner_display(console: Console, *, capture_output: bool = True) -> It
         *columns,
         console=console,
         transient=True,
-        redirect_stdout=capture_output,
+        redirect_stdout=capture_output and sys.stdout is not None and sys.stdout.isatty(),
         redirect_stderr=capture_output,
     ) as bar:
         yield _SpinnerProgress(bar)
@@ -48,7 +50,8 @@ class _Spinner(SpinnerColumn):
 class _SpinnerProgress:
     """Shows the current build stage of each candidate on its own line, with the elapsed time.
 
-    Finished lines stay, with their clocks stopped, as long as there is room for them.
+    Finished lines stay, with their clocks stopped, as long as there is room for them. While no
+    stage is running, a line of its own has the spinner.
     """
 
     def __init__(self, bar: Bar) -> None:
@@ -57,6 +60,7 @@ class _SpinnerProgress:
         self._ended: list[TaskID] = []
         self._count = CandidateCount()
         self._header: TaskID | None = None
+        self._idle = bar.add_task("working", total=None, what="", mark="")
 
     def expect(self, names: Iterable[str]) -> None:
         self._count.expect(names)
@@ -68,11 +72,13 @@ class _SpinnerProgress:
         if who not in self._tasks:
             self._tasks[who] = self._bar.add_task(who, total=None, what=what, mark="")
         self._bar.update(self._tasks[who], what=what)
+        self._bar.update(self._idle, visible=False)
 
     def end(self, who: str, how: str) -> None:
         self.stage(who, how)
         row = self._tasks.pop(who)
         self._bar.update(row, total=1, completed=1, mark=_result_symbol(how))
+        self._bar.update(self._idle, visible=not self._tasks)
         if self._count.end(who):
             self._update_header()
         self._ended.append(row)
@@ -88,5 +94,5 @@ def _result_symbol(outcome: str) -> str:
     """Return the tick, cross or dash for a finished step, given the text of how it ended."""
     from tinymlaas.contract.results.report import NOT_APPLICABLE, CandidateStatus
 
-    bad = (CandidateStatus.REJECTED, CandidateStatus.FAILED, CandidateStatus.SKIPPED)
+    bad = (CandidateStatus.REJECTED, CandidateStatus.FAILED, CandidateStatus.SKIPPED, RULED_OUT)
     return "–" if outcome == NOT_APPLICABLE else "✗" if outcome.startswith(bad) else "✓"
