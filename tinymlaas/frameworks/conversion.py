@@ -68,6 +68,7 @@ class Conversion:
     `notes` are for the user, as when the comparison was weak.
     For those of Keras see `keras_names`. A traced model `is_keras`, and takes calibration samples
     as a Keras file does, unless it `is_quantised` by its training.
+    It `is_reusable` unless it depends on the user's code, which can change without the file.
     """
 
     model: bytes
@@ -77,3 +78,4 @@ class Conversion:
     notes: tuple[str, ...] = ()
     is_keras: bool = False
     is_quantised: bool = False
+    is_reusable: bool = False

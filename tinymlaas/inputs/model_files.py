@@ -17,6 +17,7 @@ from tinymlaas.frameworks import dispatch as frameworks
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.frameworks.model_folders import find_model
 from tinymlaas.frameworks.plain_models import read_plain_model
+from tinymlaas.inputs.stored_conversions import convert_file_once
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.zip_formats import is_zipped_folder
 from tinymlaas.system import guardian
@@ -136,7 +137,7 @@ def _read(
     data = read_input(path, "model", limit)
     if not is_folder and is_zipped_folder(data, path.name):
         return _read_zipped(data, path.name, limit, samples), data
-    converted = frameworks.convert_file(data, path.name, samples, named_by_user=not is_folder)
+    converted = convert_file_once(data, path.name, samples, named_by_user=not is_folder)
     return converted or Conversion(read_plain_model(path, limit, data)), data
 
 
@@ -151,7 +152,7 @@ def _serialise(model: object, example: object, samples: _Samples) -> Conversion:
         data = bytes(model)
         if is_zipped_folder(data):
             return _read_zipped(data, "model", MAX_FILE_BYTES, samples)
-        converted = frameworks.convert_file(data, "model", samples)
+        converted = convert_file_once(data, "model", samples)
         return converted or Conversion(extract_tflite(data, "model") or data)
     if callable(serialise := getattr(model, "SerializeToString", None)):
         return Conversion(bytes(serialise()))

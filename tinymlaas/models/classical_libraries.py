@@ -18,6 +18,8 @@ LIGHTGBM = "lightgbm"
 CATBOOST = "catboost"
 # Boosters come first, as their estimators also derive from scikit-learn's.
 TITLES = {XGBOOST: "XGBoost", LIGHTGBM: "LightGBM", CATBOOST: "CatBoost", SKLEARN: "scikit-learn"}
+PICKLED_PACKAGES = (*TITLES, "imblearn", "numpy", "pandas", "scipy")
+"""The packages whose classes and functions an ordinary model consists of."""
 CATBOOST_BINARY = b"CBM1"
 _MODEL_CLASSES = ("BaseEstimator", "Booster", "CatBoost", "XGBModel", "LGBMModel")
 # A pickle of the protocols 2 to 5 begins with the byte 0x80 and that number.

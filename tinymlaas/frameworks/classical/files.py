@@ -7,8 +7,10 @@ import io
 import json
 import pickle
 import re
+import sys
 import tempfile
 import warnings
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -33,9 +35,32 @@ def convert_file(data: bytes, name: str, samples: UserSamples) -> Conversion:
     try:
         with warnings.catch_warnings(action="ignore"), suppress_output():
             model = _load_file(data)
-        return convert_model(model, samples)
+        return replace(convert_model(model, samples), is_reusable=not _holds_users_code(model))
     except Rejection as error:
         raise type(error)(*(f"{name}: {reason}" for reason in error.reasons)) from None
+
+
+class _PackageLister(pickle.Pickler):
+    """Collects the `packages` of all classes and functions that an object refers to."""
+
+    def __init__(self) -> None:
+        super().__init__(io.BytesIO())
+        self.packages: set[str] = set()
+
+    def reducer_override(self, obj: Any) -> Any:
+        if callable(obj) and (module := getattr(obj, "__module__", None)):
+            self.packages.add(module.partition(".")[0])
+        return NotImplemented
+
+
+def _holds_users_code(model: Any) -> bool:
+    """Return whether `model` may use a class or function from outside the usual libraries."""
+    lister = _PackageLister()
+    try:
+        lister.dump(model)
+    except Exception:  # a user's class can raise anything
+        return True
+    return not lister.packages <= {*classical_libraries.PICKLED_PACKAGES, *sys.stdlib_module_names}
 
 
 def _load_file(data: bytes) -> Any:
