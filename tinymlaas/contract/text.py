@@ -11,7 +11,6 @@ from collections.abc import Iterable
 
 # In the order of preference. UTF-16 and UTF-32 need a byte order mark, and Latin-1 fits any bytes.
 _DETECTED_ENCODINGS = ["utf_8", "utf_32", "utf_16", "cp1252", "latin_1"]
-_MAX_CHAOS = 0.2  # charset-normalizer's own limit for the share of implausible characters
 _WIDE_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
 _MAX_CUT_BYTES = 4096
 ZEROS_CAUSE = "it has zero bytes, so it is binary, or UTF-16 without a byte order mark"
@@ -23,12 +22,17 @@ ENCODINGS = (
 """A pattern for the encodings that editors save files in. Python has others, some very slow."""
 
 
-def decode_text(data: bytes, encoding: str | None = None, *, any_bytes: bool = False) -> str:
+def decode_text(
+    data: bytes, encoding: str | None = None, *, any_bytes: bool = False, max_chaos: float = 0.2
+) -> str:
     """Return the text of a user's file, without its byte order mark.
 
-    Unless its `encoding` is stated, the file is Unicode or Windows-1252. `any_bytes` is for files
-    that matter for their ASCII, such as tables of numbers and source code. Nothing is then refused,
-    so the text may hold zeros, and wrong letters for those of another code page.
+    Unless its `encoding` is stated, the file is Unicode or Windows-1252. Nearly any bytes are
+    valid in that code page, so it is refused from `max_chaos` on, which is charset-normalizer's
+    measure of implausible characters.
+
+    `any_bytes` is for files that matter for their ASCII, such as tables of numbers and source code.
+    Nothing is then refused, so the text may hold zeros, and wrong letters for another code page's.
 
     Raises:
         UnicodeError: it is no such text; the message gives the cause.
@@ -44,12 +48,19 @@ def decode_text(data: bytes, encoding: str | None = None, *, any_bytes: bool = F
         return data.decode()
     from charset_normalizer import from_bytes
 
+    # Judging plausibility is most of the work, and `any_bytes` does not ask for it.
+    steps, chunk_size = (1, 16) if any_bytes else (5, 512)
     # The library's own ranking and limit would take some valid UTF-8 for Windows-1252.
     matches = from_bytes(
-        data, cp_isolation=_DETECTED_ENCODINGS, threshold=math.inf, preemptive_behaviour=False
+        data,
+        steps,
+        chunk_size,
+        cp_isolation=_DETECTED_ENCODINGS,
+        threshold=math.inf,
+        preemptive_behaviour=False,
     )
     match = min(matches, key=lambda match: _DETECTED_ENCODINGS.index(match.encoding))
-    is_western = match.encoding == "cp1252" and match.chaos < _MAX_CHAOS and b"\0" not in data
+    is_western = match.encoding == "cp1252" and match.chaos < max_chaos and b"\0" not in data
     if not (any_bytes or is_western or match.encoding.startswith("utf")):
         raise UnicodeError("it is not UTF-8, UTF-16 or Windows-1252 text")
     return str(match)

@@ -224,13 +224,19 @@ def test_list_of_labels_in_an_unknown_encoding_is_not_passed_over(folder):
         read(folder)
 
 
-def test_another_code_page_is_refused_only_where_it_garbles_labels(folder):
-    rows = "run/1.csv,бег,run\nwalk/2.csv,ходьба,walk\n"
-    index = IndexFile("index.csv", f"file,comment,class\n{rows}".encode("cp1251"))
-    assert list_classes(read(folder, index=index)) == ["run", "walk"]
-    index = IndexFile("index.csv", f"file,class,comment\n{rows}".encode("cp1251"))
+@pytest.mark.parametrize("labels", [("não", "ação"), ("créé", "fermé")])
+def test_western_labels_with_many_accents_are_read(labels):
+    rows = "".join(f"{number}.csv,{labels[number % 2]}\n" for number in range(20))
+    index = parse_index(IndexFile("index.csv", f"file,class\n{rows}".encode("cp1252")))
+    assert {row.label for row in index.rows} == set(labels)
+
+
+def test_another_code_page_is_refused_only_where_it_garbles_labels():
+    rows = "".join(f"{number}.csv,ходьба,walk\n" for number in range(20))
+    index = parse_index(IndexFile("index.csv", f"file,comment,class\n{rows}".encode("cp1251")))
+    assert {row.label for row in index.rows} == {"walk"}
     with pytest.raises(UsageError, match='Windows-1252 text: save it as "CSV UTF-8"'):
-        read(folder, index=index)
+        parse_index(IndexFile("index.csv", f"file,class,comment\n{rows}".encode("cp1251")))
 
 
 @pytest.mark.parametrize(

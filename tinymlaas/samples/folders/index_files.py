@@ -23,6 +23,8 @@ from tinymlaas.samples.tables.table_dialect import SEPARATORS, split_line
 from tinymlaas.samples.tables.table_text import HEAD_LINES
 
 MAX_INDEX_BYTES = 64 << 20
+# Labels repeat, so Western ones with many accents, such as "ação" and "créé", reach 0.4.
+_MAX_CHAOS = 0.5
 _MAX_NAME_CHARS = 200
 # What may follow "start" or "end" in a heading. The group captures a unit other than seconds.
 _SECONDS = f"(?:time)?{CLOCK_WORDS}(?:in)?(?:s|secs?|seconds?|(ms|samples?))?"
@@ -229,7 +231,7 @@ def _check_labels_encoding(file: IndexFile, rows: list[IndexRow]) -> None:
     """Refuse another code page if it garbles labels. In a column of comments it does no harm."""
     if not all((row.label or "").isascii() for row in rows):
         try:
-            decode_text(file.data)
+            decode_text(file.data, max_chaos=_MAX_CHAOS)
         except UnicodeError as error:
             raise UnknownEncoding(f'{file.name}: {error}: save it as "CSV UTF-8"') from None
 

@@ -12,6 +12,7 @@ from tinymlaas.contract.errors import Failure, UsageError
 
 _MAX_PORT = 65535
 _DEFAULT_BAUD = 115_200
+_MAX_BAUD = 12_000_000
 _TCP_BAUD = 9_600  # the speed of a UART behind a TCP connection is unknown, so assume a slow one
 _BITS_PER_BYTE = 10  # for each byte on the line: start bit, 8 data bits, stop bit
 _TCP = ("tcp://", "socket://")
@@ -133,7 +134,7 @@ def _open_serial_port(address: str) -> _SerialLink:
         path = address
         speed = str(_DEFAULT_BAUD)
     baud = int(speed)
-    if not 0 < baud <= max(serial.Serial.BAUDRATES):
+    if not 0 < baud <= _MAX_BAUD:
         raise UsageError(f"--serial {address}: {speed} is not a supported baud rate")
     try:
         return _SerialLink(address, serial.Serial(path, baud, timeout=0), baud)
