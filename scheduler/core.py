@@ -16,7 +16,7 @@ workers. A job's *record* is its stored end. A *token* acknowledges one message 
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 
 from tinymlaas.contract.codes import Code
@@ -111,6 +111,7 @@ class Term:
         unfinished: Counts and lists the `jobs`.
         heard_workers: The time of each worker's last heartbeat.
         silent_workers: The workers whose heartbeats had stopped at the last check.
+        early_queries: The status queries for jobs whose requests may not be delivered again yet.
     """
 
     began_at: float
@@ -126,6 +127,7 @@ class Term:
     unfinished: UnfinishedJobs
     heard_workers: SilentProcesses
     silent_workers: tuple[str, ...] = ()
+    early_queries: list[tuple[JobName, Reply]] = field(default_factory=list)
 
 
 class Core:
@@ -440,6 +442,8 @@ class Core:
             description_to_store = None
         elif self._may_predate_upgrade(heartbeat, now):
             description_to_store = None
+        elif heartbeat.worker in workers.list_ailing():
+            description_to_store = None  # it may never do a task that is planned for its version
         else:
             if self.known.contradicts_store(heartbeat):
                 self._term.lifecycle.discard_candidates(heartbeat.pool)
@@ -542,6 +546,9 @@ class Core:
         )
         self._term.lifecycle.tick()
         self.actions.kill_unwanted(now, self._all_planned)
+        queries, self._term.early_queries = self._term.early_queries, []
+        for name, reply in queries:
+            self.answer_status_query(name, reply)
 
     def _count_waiting_time(self, now: float) -> None:
         """Add the time since the last tick to each job that needs a worker, and has none."""
@@ -554,14 +561,16 @@ class Core:
 
     def _all_planned(self) -> bool:
         """Return whether all jobs that can be planned now have asked for their builds."""
-        expects_redeliveries = self._clock.seconds() < self._term.began_at + _REDELIVERY_SECONDS
         if (
-            expects_redeliveries
+            self._expects_redeliveries()
             or self._term.planning_queue.has_pending_store_reads()
             or self.actions.has_work(PREPARE_POOL)
         ):
             return False
         return not any(job.phase in _BEFORE_BUILDS for job in self._term.jobs.values())
+
+    def _expects_redeliveries(self) -> bool:
+        return self._clock.seconds() < self._term.began_at + _REDELIVERY_SECONDS
 
     def answer_status_query(self, name: JobName, reply: Reply | None) -> None:
         """Answer a status query, if it says where to.
@@ -572,8 +581,10 @@ class Core:
             return
         key = name.tenant, name.job_id
         job = self._term.jobs.get(key)
-        if job is None or job.is_end_stored:
-            reasons = self._term.intake.find_busy_reasons(key)
+        reasons = self._term.intake.find_busy_reasons(key)
+        if job is None and not reasons and self._policy.patient and self._expects_redeliveries():
+            self._term.early_queries.append((name, reply))  # its request may be on its way back
+        elif job is None or job.is_end_stored:
             self._status.answer_unknown_job(name, reply, reasons)
         else:
             self._status.answer_query(

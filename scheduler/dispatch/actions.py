@@ -289,6 +289,8 @@ class Actions:
         status = end.status
         pool = self.pool(end.pool)
         pool.workers.mark_task_finished(end.worker, digest)
+        if status is not TaskStatus.STALE and digest != WAKE_ACTION and not end.cached:
+            pool.workers.on_task_tried(end.worker, lacked_service=bool(end.waits_for))
         self._copies.on_task_end(end)
         if digest == WAKE_ACTION:
             self._on_wake_call_taken(pool, end.task_id, now)

@@ -85,6 +85,7 @@ class LiveWorkers:
         # Looked up for each task and each job, which must not take longer with more workers.
         self._by_action: dict[str, dict[str, LiveWorker]] = {}
         self._blocked: dict[str, str] = {}  # what each of these workers waits for
+        self._lacking: set[str] = set()  # the workers whose last task lacked a service
         self._last_join = 0.0  # when the newest worker was first heard
         # The workers that cannot reach the store, each with its last heartbeat and the time of
         # that. Those that are idle do not count as workers.
@@ -128,6 +129,7 @@ class LiveWorkers:
 
     def _remove(self, name: str) -> None:
         self._blocked.pop(name, None)
+        self._lacking.discard(name)
         if (worker := self._workers.pop(name, None)) is not None:
             self._reindex(name, worker.action, None)
 
@@ -217,6 +219,17 @@ class LiveWorkers:
     def other_capable_workers(self, item: WorkItem, *excluded: str) -> list[LiveWorker]:
         """Return the pool's workers, other than `excluded`, that can run the task `item`."""
         return [w for name, w in self._workers.items() if name not in excluded and w.can_do(item)]
+
+    def on_task_tried(self, worker: str, *, lacked_service: bool) -> None:
+        """Record whether the last task that `worker` has tried lacked a service."""
+        if not lacked_service:
+            self._lacking.discard(worker)
+        elif worker in self._workers:
+            self._lacking.add(worker)
+
+    def list_ailing(self) -> frozenset[str]:
+        """Return the workers that lack a service, unless all do: then it is away for everybody."""
+        return frozenset(self._lacking if len(self._lacking) < len(self._workers) else ())
 
     def mark_task_finished(self, worker: str, action: str) -> None:
         """Record that `worker` has finished a task, before its next heartbeat says so."""

@@ -91,7 +91,8 @@ class Retries:
             return False
         workers = self._pools[action.item.pool].workers
         may_resend = action.misdelivered < _MAX_MISDELIVERIES + workers.count()
-        return may_resend and bool(self._other_capable_workers(action, end.worker))
+        ailing_workers = workers.list_ailing()
+        return may_resend and bool(self._other_capable_workers(action, end.worker, *ailing_workers))
 
     def _other_capable_workers(self, action: Action, *excluded: str) -> list[LiveWorker]:
         """Return the workers besides `excluded` that can do `action`, and may soon be free."""

@@ -330,14 +330,27 @@ def test_status_says_what_a_job_waits_for() -> None:
     for number in range(4):
         world.submit(request("a", f"{number}", name=f"n{number}"))
     world.settle()
-    for number in (*range(4), 9):
+    for number in range(4):
         world.core.answer_status_query(JobName(tenant="a", job_id=f"{number}"), Reply("reply.me"))
     world.settle()
     told = [event.data for reply, event in world.replies if reply == "reply.me"]
-    assert [each.state for each in told] == ["compiling", "compiling", "queued", "queued", None]
+    assert [each.state for each in told] == ["compiling", "compiling", "queued", "queued"]
     assert [each.position for each in told[1:4]] == [0, 0, 1]
     assert told[0].waits_for == ("pool cc, which is working on it",)
     assert told[1].waits_for == ("pool cc, whose worker is busy; it is the tenant's next job",)
+
+
+def test_a_new_leader_waits_for_redeliveries_before_it_calls_a_job_unknown() -> None:
+    world = World()
+    for job_id in ("delivered-again", "never-sent"):
+        world.core.answer_status_query(JobName(tenant="a", job_id=job_id), Reply("reply.me"))
+    world.submit(request("a", "delivered-again"))
+    world.settle()
+    world.now += 1
+    world.core.tick()
+    world.settle()
+    states = [event.data.state for reply, event in world.replies if reply == "reply.me"]
+    assert states == ["compiling", None]
 
 
 def test_job_is_not_reported_ended_before_its_record_is_stored() -> None:

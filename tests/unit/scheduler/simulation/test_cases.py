@@ -300,6 +300,8 @@ def test_a_sleeping_pool_is_woken_for_a_task_that_its_queue_has_lost(deleted_at:
         pytest.param(7300590, id="a repeated request meets a wrong one"),
         pytest.param(7300654, id="a deadly task meets two versions"),
         pytest.param(7301211, id="the same with three workers"),
+        pytest.param(8801272, id="the only worker of the planned version has no signer"),
+        pytest.param(8802058, id="a query reaches a new leader before its job"),
     ],
 )
 def test_a_seed_that_once_failed_passes(seed: int) -> None:
