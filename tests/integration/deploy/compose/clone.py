@@ -30,9 +30,9 @@ from tinymlaas.signing.provenance import pool_builder
 
 COMPOSE = {"podman": "podman-compose", "docker": "docker compose"}
 JOB_SECONDS = 900.0
-RELEASE = "0.6.0"
+# The version and commit from which each engine upgrades. The volumes of 0.6.0 have no marks.
+RELEASES = {"podman": ("0.6.0", "58d50336e"), "docker": ("0.7.0", "ed11fbc95")}
 RELEASE_TAG = "released"
-_RELEASE_COMMIT = "58d50336e"
 _MANUAL = ROOT / "docs" / "compose.md"
 _WITHOUT_GRAFANA = "services: {grafana: {profiles: [unused]}}\n"
 _RELEASE_DOCKERFILE = """\
@@ -54,8 +54,9 @@ class Clone:
     summary: str = ""
 
     def check_out_release(self) -> None:
-        """Fill the clone with the last release."""
-        command = ["git", "archive", _RELEASE_COMMIT, "--", ".", ":!tests"]
+        """Fill the clone with its engine's release."""
+        _, commit = RELEASES[self.host.name]
+        command = ["git", "archive", commit, "--", ".", ":!tests"]
         archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
         if archive.returncode:
             pytest.skip(optional("needs the repository's history"))

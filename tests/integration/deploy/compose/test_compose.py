@@ -29,7 +29,7 @@ from botocore.exceptions import ClientError
 from deploy.build_images import FARM_IMAGES, LOCAL_REGISTRY
 from deploy.secrets import POOLS
 from tests.integration.deploy.compose import engine
-from tests.integration.deploy.compose.clone import COMPOSE, RELEASE, RELEASE_TAG, Clone, get
+from tests.integration.deploy.compose.clone import COMPOSE, RELEASE_TAG, RELEASES, Clone, get
 from tests.integration.deploy.images.buildah import Builder
 from tests.integration.deploy.images.default_images import build_default_images
 from tests.integration.deploy.images.job_kinds import JOB_KINDS, FarmUser
@@ -37,6 +37,7 @@ from tests.integration.deploy.node import registry
 from tests.integration.deploy.node.node import wait_for
 from tests.support.optional import optional
 from tests.support.project.project import DIGITS, ROOT
+from tinymlaas import __version__
 from tinymlaas.system import files, guardian
 
 pytestmark = pytest.mark.slow
@@ -101,7 +102,7 @@ def test_the_build_says_what_each_pool_gives(build_output):
 
 def test_a_farm_lives_through_an_upgrade_a_reboot_and_a_restore(farm):
     for step in (
-        install_the_last_release,
+        install_a_release,
         refuse_a_second_clone,
         upgrade,
         run_each_kind_of_job,
@@ -125,19 +126,20 @@ def test_a_farm_lives_through_an_upgrade_a_reboot_and_a_restore(farm):
         print(f"{step.__name__}: {time.monotonic() - began:.0f} s", flush=True)
 
 
-def install_the_last_release(farm: Clone) -> None:
+def install_a_release(farm: Clone) -> None:
     farm.check_out_release()
     farm.leave_out_grafana()
     farm.build_release_images()
     farm.shell(f"TAG={RELEASE_TAG} make compose")
-    assert RELEASE in farm.run_in("scheduler", "python -m tinymlaas --version")
+    version, _ = RELEASES[farm.host.name]
+    assert version in farm.run_in("scheduler", "python -m tinymlaas --version")
     farm.client().submit(MODEL, BOARD, job_id="first", name="first", compiler="native")
     assert farm.verify("first", "native") == "verified"
     shutil.copytree(farm.folder / "fetched" / "first", farm.host.folder / "first")
 
 
 def refuse_a_second_clone(farm: Clone) -> None:
-    """The volumes have no mark yet. The second clone has no keys at first, and then its own."""
+    """The second clone has no keys at first, and then its own."""
     other = Clone(farm.host, farm.host.folder / "second clone")
     other.check_out_this_version()
     other.leave_out_grafana()
@@ -166,7 +168,7 @@ def upgrade(farm: Clone) -> None:
     farm.check_out_this_version()
     farm.follow_manual("make compose BACKUP=../before-the-upgrade")
     farm.follow_manual("make compose")
-    assert RELEASE not in farm.run_in("scheduler", "python -m tinymlaas --version")
+    assert __version__ in farm.run_in("scheduler", "python -m tinymlaas --version")
     assert PROXY in farm.run_in("worker-tvm", "env")
     assert farm.shell(f"{farm.host.name} volume ls --quiet | sort") == volumes
     assert farm.read_variables()["TINYMLAAS_API_TOKEN"] == token
