@@ -6,6 +6,7 @@ a float network, and trains on recordings. It needs nothing but what the README'
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 import sys
@@ -27,7 +28,7 @@ def run_example(readme: Path) -> None:
 def compile_and_predict(model: object, rows: np.ndarray) -> np.ndarray:
     import tinymlaas
 
-    module = tinymlaas.compile(model, BOARD, first=True, sandbox=False, progress=False)
+    module = tinymlaas.compile(model, BOARD, first=True, progress=False)
     assert module.report.verdict == "verified", module
     return np.asarray(module.predict(rows))
 
@@ -75,12 +76,13 @@ def check_training() -> None:
             readings = np.sin(turn * np.arange(64) + random.uniform(0, 7))
             np.savetxt(folder / f"{number}.csv", readings, "%.3f", header="accX", comments="")
     quick = "--rate 50 --window 16 --effort 0.1 --first"
-    words = f"-X utf8 -m tinymlaas train recordings/ --board {BOARD} --no-sandbox {quick}".split()
+    words = f"-X utf8 -m tinymlaas train recordings/ --board {BOARD} {quick}".split()
     printed = subprocess.check_output([sys.executable, *words], encoding="utf-8")
     assert "verified" in printed, printed
 
 
 if __name__ == "__main__":
+    os.environ["TINYMLAAS_NO_SANDBOX"] = "1"  # as the README says for machines that cannot have it
     run_example(Path(sys.argv[1]))
     check_pipeline()
     check_layer_normalisation()
