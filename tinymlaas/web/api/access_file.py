@@ -12,7 +12,7 @@ created = 2026-11-02T09:30:00Z
 issuer = "https://token.actions.githubusercontent.com"
 audience = "tinymlaas"
 tenant = "acme"            # or tenant_claim = "tenant"
-claims = { repository = "acme/*" }
+claims = { repository_owner_id = "65" }
 scopes = ["jobs:write"]
 """
 

@@ -83,7 +83,8 @@ def test_documented_github_actions_sign_in_works(
     assert HttpClient().tenant == "acme"
     assert granted(file, provider.token(GITHUB, aud=url, ref="refs/tags/v1"))
     assert not granted(file, provider.token(GITHUB, aud=url, ref="refs/pull/7/merge"))
-    assert not granted(file, provider.token(GITHUB, aud=url, repository="acme-fork/pump"))
+    # A stranger who has taken over the name `acme` has another id.
+    assert not granted(file, provider.token(GITHUB, aud=url, repository_owner_id="66"))
     monkeypatch.setenv("TINYMLAAS_API_AUDIENCE", "api://a&b")
     with pytest.raises(UsageError, match=r"GitHub Actions for the audience api://a&b: .*audience"):
         _ = HttpClient().tenant
