@@ -49,16 +49,14 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.updatable.architecture import renumber
 from tinymlaas.compiler.updatable.layout import lay_out_block
 from tinymlaas.compiler.update_limits import find_conflicts
-from tinymlaas.contract.device import CapabilityClass, MemoryKind
+from tinymlaas.contract.device import CapabilityClass, MemoryKind, Mve
 from tinymlaas.contract.errors import TooBigToAddress, UnsupportedModel
+from tinymlaas.contract.module.planned_sizes import stack_reserve
 from tinymlaas.targets import msp430_multiplier
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
-_STACK = 256  # bytes that a module needs beside its arena on a small core, at most
-# The same on other microcontrollers, and under Linux.
-_LARGE_STACK = 512
-_HOSTED_STACK = 4096
+_USUAL_STACK = 320  # bytes, on a microcontroller without vector registers
 _STRIPS_STACK = 128  # bytes of stack that strips and fast kernels may add
 # Outputs are copied into place only if that saves more than this many bytes of RAM. The copy takes
 # about as many bytes of flash.
@@ -188,7 +186,7 @@ def _assemble_with_bands(
 
 
 def _has_ram_for(arena_bytes: int, target: CapabilityClass, switches: Switches) -> bool:
-    ram_bytes = arena_bytes + (_STACK if record_of(target.core).small else _stack_bytes(target))
+    ram_bytes = arena_bytes + stack_reserve(target.core)
     return ram_bytes <= (switches.ram or ram_bytes) and has_room(target.memory, ram=ram_bytes)
 
 
@@ -227,13 +225,19 @@ def _assemble(
     if chooses_kernels and switches.resident:
         from tinymlaas.compiler.memory.resident_constants import copy_constants_to_arena
 
-        spare = (_ram_budget(target, switches) or sys.maxsize) - _stack_bytes(target) - layout.size
+        spare = (
+            (_ram_budget(target, switches) or sys.maxsize)
+            - stack_reserve(target.core)
+            - layout.size
+        )
         program, codes = copy_constants_to_arena(program, codes, spare)
         layout = plan_arena(program, codes, switches)
     if switches.fast_ram and not with_debug_copies:
         from tinymlaas.compiler.memory.two_memories import plan_arena_and_fast_ram
 
-        layout = plan_arena_and_fast_ram(program, codes, switches, layout)
+        reserve = stack_reserve(target.core)
+        room = available_bytes(target.memory, MemoryKind.RAM, layout.size + reserve) - reserve
+        layout = plan_arena_and_fast_ram(program, codes, switches, layout, room)
     check_layout(program, codes, layout, overlap=switches.overlap)
     debug_copies, size = (
         reserve_copies(program, layout) if with_debug_copies else ((), layout.arena_bytes)
@@ -328,8 +332,9 @@ def _ram_budget(target: CapabilityClass, switches: Switches) -> int | None:
     return min((limit for limit in limits if limit is not None), default=None)
 
 
-def _stack_bytes(target: CapabilityClass) -> int:
-    return _HOSTED_STACK if target.core.hosted else _LARGE_STACK
+def _usual_stack_bytes(target: CapabilityClass) -> int:
+    is_scalar = target.mve is Mve.NONE and not target.core.hosted
+    return _USUAL_STACK if is_scalar else stack_reserve(target.core)
 
 
 def _fastest_fitting_schedule(
@@ -341,7 +346,8 @@ def _fastest_fitting_schedule(
 ) -> tuple[Program, Sequence[KernelCode]]:
     """Return the fastest schedule of a program that fits the RAM.
 
-    If none fits, or the objective is RAM, return the schedule with the smallest arena.
+    Slow kernels are taken only if no schedule of fast ones fits, and then only for the layers at
+    the peak of memory. If nothing fits, or the objective is RAM, return the smallest schedule.
     """
     unlimited = not target.memory and switches.ram is None and not switches.least_ram
     if not codes or not switches.is_on("in-place") or unlimited:
@@ -349,9 +355,9 @@ def _fastest_fitting_schedule(
     size = plan_arena(program, codes, switches).size
     room = 0
     if not switches.least_ram:
-        ram_bytes = size + _stack_bytes(target)
+        ram_bytes = size + stack_reserve(target.core)
         allowed = ram_bytes if switches.ram is None else min(ram_bytes, switches.ram)
-        room = available_bytes(target.memory, MemoryKind.RAM, allowed) - _stack_bytes(target)
+        room = available_bytes(target.memory, MemoryKind.RAM, allowed) - stack_reserve(target.core)
     if size <= room:
         return program, codes
     from tinymlaas.compiler.memory.schedule import MemoryScheduler
@@ -360,12 +366,27 @@ def _fastest_fitting_schedule(
     # `room` is the bytes that the arena may take. It is 0 if the objective is RAM.
     if room > 0 and (fitting := scheduler.fastest_schedule(room)):
         return fitting
+    smallest = scheduler.min_ram_schedule()
+    smallest_size = plan_arena(*smallest, switches).size
+    # Slower kernels can save no more than the scratch of the fast ones.
+    max_saving = max(code.scratch_bytes for code in smallest[1])
+    has_slower_kernels = switches.is_on("specialise") and any(x.scratch_bytes for x in codes)
+    # Rather than slow a layer down, assume the stack that most modules take. If one takes more, the
+    # race still has the variant with generic kernels.
+    tight_room = room + stack_reserve(target.core) - _usual_stack_bytes(target)
+    if room > 0 and has_slower_kernels and tight_room < smallest_size <= tight_room + max_saving:
+        scheduler = MemoryScheduler(program, codes, target, switches, slow_kernels=True)
+        if fitting := scheduler.fastest_schedule(tight_room):
+            return fitting
+        slowest = scheduler.min_ram_schedule()
+        if (slowest_size := plan_arena(*slowest, switches).size) < smallest_size:
+            smallest = slowest
+            smallest_size = slowest_size
     if switches.is_on("specialise") and switches.for_speed:
         frugal = replace(switches, least_ram=True)
         plain = generic_kernels(program, entry, target, switches)
         codes = KernelChooser(program, plain, KernelContext(target, frugal)).choose()
-    smallest = scheduler.min_ram_schedule()
-    saved = plan_arena(program, codes, switches).size - plan_arena(*smallest, switches).size
+    saved = plan_arena(program, codes, switches).size - smallest_size
     return smallest if saved > _STRIPS_STACK else (program, codes)
 
 
@@ -395,7 +416,8 @@ def _min_ram_variant(
             for step, code in zip(program.steps, codes, strict=True)
         ]
     best = (program, codes)
-    room = 0 if switches.least_ram else (_ram_budget(target, switches) or _ADDRESSES) - _STACK
+    budget = _ram_budget(target, switches) or _ADDRESSES
+    room = 0 if switches.least_ram else budget - stack_reserve(target.core)
     if not codes or ram(best) <= room or not switches.is_on("in-place") or switches.stepwise:
         return best
     from tinymlaas.compiler.memory.schedule import MemoryScheduler

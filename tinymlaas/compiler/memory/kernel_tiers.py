@@ -40,6 +40,7 @@ _WINOGRAD = 0.7
 _CRAMPED = 1.08
 _SPECIALISED = 1.35
 _GENERIC = 3.0
+_LAST_RESORT = 7.0  # a generic kernel in place of all others, as measured on Arm's dual MAC
 _SMALLER_TILE = 1.25  # a further factor for each specialised variant with less scratch
 # The same multiples for the vector units of the ESP32-S3 and P4.
 _VECTOR_UNIT = 0.2
@@ -64,9 +65,13 @@ class KernelTier:
 
 @dataclass(frozen=True)
 class KernelTiers:
-    """Lists a layer's kernel options, from fast with much scratch to slow with little."""
+    """Lists a layer's kernel options, from fast with much scratch to slow with little.
+
+    With `slow_kernels`, the list goes on down to the generic kernel, however little each saves.
+    """
 
     context: KernelContext
+    slow_kernels: bool = False
 
     def tiers(self, layer: Layer, function: str, *, large: bool, strip: bool) -> list[KernelTier]:
         """Return the kernel options of `layer`, the fastest first.
@@ -74,8 +79,8 @@ class KernelTiers:
         `large` says that the whole layer is worth a fast scalar kernel, and `strip` that `layer` is
         only a strip of its rows.
 
-        A strip of many pixels has no kernel slower than a fast one, whose scratch is a small part
-        of the arena.
+        Without `slow_kernels`, a strip of many pixels has no kernel slower than a fast one, whose
+        scratch is a small part of the arena.
         """
         context = self.context
         if code := self._find_wanted(layer, function, KernelFamily.SMALL_CORE):
@@ -89,12 +94,15 @@ class KernelTiers:
             has_many_pixels = (
                 not isinstance(layer, Convolution) or prod(layer.output_shape[:3]) >= _FEW
             )
-            if not (strip and has_many_pixels and any(tier.fast for tier in options)):
+            stays_fast = strip and has_many_pixels and any(tier.fast for tier in options)
+            if self.slow_kernels or not stays_fast:
                 options += self._specialised_tiers(layer, function)
         # A strip always gets a scalar kernel to fall back on.
         if strip and not any(tier.slowness >= 1 for tier in options):
             code = generic_kernel(layer, function, context)
             options.append(KernelTier(code, _GENERIC if options else 1))
+        elif self.slow_kernels and options and all(tier.code.scratch_bytes for tier in options):
+            options.append(KernelTier(generic_kernel(layer, function, context), _LAST_RESORT))
         return [*self._vector_unit_tiers(layer, function, strip=strip), *options]
 
     def with_larger_tiles(self, layer: Layer, tier: KernelTier, spare: int) -> KernelCode:
@@ -174,12 +182,13 @@ class KernelTiers:
         """Yield specialised kernels with ever less scratch, until that is small enough."""
         slowness = _SPECIALISED
         smallest_scratch = UNLIMITED_BYTES
+        small_enough = 0 if self.slow_kernels else max(_LITTLE, im2col_buffer_bytes(layer))
         for code in specialised_kernels(layer, function, self.context):
             if code.scratch_bytes < smallest_scratch:
                 yield KernelTier(code, slowness)
                 slowness = slowness * _SMALLER_TILE
                 smallest_scratch = code.scratch_bytes
-            if smallest_scratch <= max(_LITTLE, im2col_buffer_bytes(layer)):
+            if smallest_scratch <= small_enough:
                 return
 
 

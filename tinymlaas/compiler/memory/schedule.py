@@ -48,6 +48,7 @@ _MAX_CASCADE_STEPS = 40  # steps in a cascade
 # Between two strips, the rows that a buffer still needs slide to its start.
 _COPY_CYCLES_PER_BYTE = 0.7  # cycles for each byte that slides
 _MAX_FIT_ATTEMPTS = 4  # free bytes may not lie side by side
+_MAX_SLOW_FIT_ATTEMPTS = 8
 
 
 @dataclass(frozen=True, eq=False)
@@ -98,7 +99,8 @@ class _ScheduledUnit:
 class MemoryScheduler:
     """Trades speed for RAM by choosing kernels and fusing layers into cascades that run in strips.
 
-    `codes` are the kernels that the program would use with unlimited RAM.
+    `codes` are the kernels that the program would use with unlimited RAM. For `slow_kernels`, see
+    `KernelTiers`.
     """
 
     def __init__(
@@ -107,6 +109,8 @@ class MemoryScheduler:
         codes: Sequence[KernelCode],
         target: CapabilityClass,
         switches: Switches,
+        *,
+        slow_kernels: bool = False,
     ) -> None:
         """Work out the memory and the kernel options of each step when it runs unfused."""
         self._program = program
@@ -114,7 +118,7 @@ class MemoryScheduler:
         self._target = target
         self._switches = switches
         self._context = KernelContext(target, switches)
-        self._kernel_tiers = KernelTiers(self._context)
+        self._kernel_tiers = KernelTiers(self._context, slow_kernels)
         steps = program.steps
         without_in_place = replace(switches, off=switches.off | {"in-place"})
         # For each step, the bytes of the tensors that are already live when it starts.
@@ -151,18 +155,25 @@ class MemoryScheduler:
         """Return the fastest schedule whose arena has at most `room` bytes, or None."""
         budget = room - sum(v.nbytes for v in self._program.values.values() if v.has_own_memory)
         runs = self._candidate_units(budget, budget)
-        for _ in range(_MAX_FIT_ATTEMPTS):
+        # With slow kernels, the least RAM of every run would make every layer slow.
+        is_slow = self._kernel_tiers.slow_kernels
+        for _ in range(_MAX_SLOW_FIT_ATTEMPTS if is_slow else _MAX_FIT_ATTEMPTS):
             if (schedule := _fastest(runs, budget)) is None:
                 break
-            size, form = self._fit_arena(schedule, budget, room)
+            size, form = self._fit_arena(schedule, budget, room, tries_least=not is_slow)
             if size <= room:
                 return form
+            if is_slow and schedule[-1].in_place and not self._switches.overlap:
+                # Runs in place may link input and output, which the layout must then keep apart.
+                runs[-1] = [run for run in runs[-1] if not run.in_place]
+                continue
             peak = max(
                 (c.bytes_needed(c.fastest(budget)) for run in schedule for c in run.calls),
                 default=0,
             )
             # Gaps in the layout made the arena too large, so try again with that much less.
-            budget = min(budget, peak) - (size - room)
+            # Each step down costs much time with slow kernels, so these take half steps.
+            budget = min(budget, peak) - (-(-(size - room) // 2) if is_slow else size - room)
         return None
 
     def min_ram_schedule(self) -> Form:
@@ -186,7 +197,7 @@ class MemoryScheduler:
         return self._fit_arena(schedule, peaks[-1], peaks[-1] + state)[1]
 
     def _fit_arena(
-        self, runs: Sequence[_ScheduledUnit], budget: int, room: int
+        self, runs: Sequence[_ScheduledUnit], budget: int, room: int, *, tries_least: bool = True
     ) -> tuple[int, Form]:
         """Build the schedule `runs`, shrinking kernel scratch until the arena fits `room` bytes.
 
@@ -194,11 +205,10 @@ class MemoryScheduler:
         """
         attempts = []
         # Try the fastest kernels with enlarged tiles, then as they are, then those of least RAM.
-        for limits, widen in (
-            ([budget] * len(runs), True),
-            ([budget] * len(runs), False),
-            ([run.least for run in runs], False),
-        ):
+        choices = [([budget] * len(runs), True), ([budget] * len(runs), False)]
+        if tries_least:
+            choices.append(([run.least for run in runs], False))
+        for limits, widen in choices:
             pairs = [
                 self._build_step(run, limit, widen=widen)
                 for run, limit in zip(runs, limits, strict=True)

@@ -24,7 +24,11 @@ _ALIGNMENT = 16
 
 
 def plan_arena_and_fast_ram(
-    program: Program, codes: Sequence[KernelCode], switches: Switches, single: Layout
+    program: Program,
+    codes: Sequence[KernelCode],
+    switches: Switches,
+    single: Layout,
+    max_arena_bytes: int,
 ) -> Layout:
     """Divide the tensors between the fast RAM and the arena, to minimise accesses to the arena.
 
@@ -32,9 +36,17 @@ def plan_arena_and_fast_ram(
     fast RAM, or hold the input. So unless RAM is limited, two more layouts are tried, in which a
     result gets its own buffer if it fits the fast RAM, or half of it. These are taken only if their
     arena is no larger than `single`, the layout for one memory.
+
+    If the arena would exceed `max_arena_bytes`, the fast RAM takes the largest buffers instead.
     """
     room = switches.fast_ram
     best, least_traffic = _split_layout(collect_buffers(program, codes, switches), codes, room)
+    if best.arena_bytes > max_arena_bytes:
+        needed = collect_buffers(program, codes, switches)
+        by_size = _split_layout(needed, codes, room, by_size=True)
+        best, least_traffic = min(
+            (best, least_traffic), by_size, key=lambda split: split[0].arena_bytes
+        )
     if switches.least_ram or switches.ram is not None:
         return best
     for max_result_bytes in (room // 2, room):
@@ -47,14 +59,19 @@ def plan_arena_and_fast_ram(
         layout, traffic = _split_layout(
             collect_buffers(program, separate_codes, switches), codes, room
         )
-        if traffic < least_traffic and layout.arena_bytes <= single.size:
+        if traffic < least_traffic and layout.arena_bytes <= min(single.size, max_arena_bytes):
             best = layout
             least_traffic = traffic
     return best
 
 
-def _split_layout(needed: Buffers, codes: Sequence[KernelCode], room: int) -> tuple[Layout, int]:
-    """Return a layout with at most `room` bytes of fast RAM, and the traffic of its arena."""
+def _split_layout(
+    needed: Buffers, codes: Sequence[KernelCode], room: int, *, by_size: bool = False
+) -> tuple[Layout, int]:
+    """Return a layout with at most `room` bytes of fast RAM, and the traffic of its arena.
+
+    The fast RAM takes the busiest buffers first, or with `by_size` the largest.
+    """
     program = needed.program
     buffers = needed.buffers
     traffic = _traffic_per_buffer(needed, codes)
@@ -70,6 +87,8 @@ def _split_layout(needed: Buffers, codes: Sequence[KernelCode], room: int) -> tu
         lambda n: -traffic[n] / (buffers[n].size * (buffers[n].last - buffers[n].first + 1)),
         lambda n: -traffic[n],
     )
+    if by_size:
+        orders = (lambda n: -buffers[n].size,)
     fast = max(
         (_fill_fast_ram(buffers, sorted(candidates, key=order), room) for order in orders),
         key=lambda offsets: sum(traffic[n] for n in offsets),

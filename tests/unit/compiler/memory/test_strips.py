@@ -14,7 +14,9 @@ from tests.support.compiler.operators.networks import KIND, conv, weights_of
 from tests.support.compiler.operators.schema import Model, T
 from tinymlaas.compiler import estimate
 from tinymlaas.compiler.built_module import BuiltModule
+from tinymlaas.compiler.cycle_estimate import list_priced_layers
 from tinymlaas.compiler.emit.layer_list import layer_list
+from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.memory import debug_copies, schedule
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
@@ -114,6 +116,29 @@ def test_ram_limit_gets_a_strip_schedule_that_fits(tmp_path: Path) -> None:
     assert all(a.arena_bytes <= b.arena_bytes for a, b in pairwise(modules))
     assert modules[-1].source == whole.source
     check(network, modules[1], tmp_path)
+
+
+@pytest.mark.parametrize("target", TARGETS[:2], ids=lambda target: target.core)
+def test_a_limit_below_the_fast_kernels_slows_only_some_layers(
+    target: CapabilityClass, tmp_path: Path
+) -> None:
+    network = Network(0)
+    network.model = Model()
+    x = network.model.input(network.tensor(1, 12, 12, 8))
+    for channels in (32, 8, 8):
+        x = network.conv(x, channels, 3)
+    network.model.outputs.append(x)
+    data = network.model.to_bytes()
+    fast = built(data, target, objective="ram")
+    generic = built(data, target, objective="ram", specialise="off")
+    assert generic.arena_bytes < fast.arena_bytes
+    for room in np.linspace(fast.arena_bytes, generic.arena_bytes, 5).astype(int)[1:-1]:
+        module = built(data, target, max_ram=room + 320)
+        assert module.arena_bytes <= room
+        tiers = {layer.tier for layer in list_priced_layers(module)}
+        assert Tier.FAST in tiers
+        assert Tier.GENERIC not in tiers
+    check(network, module, tmp_path)
 
 
 def test_small_board_gets_strips_and_the_estimate_includes_them() -> None:

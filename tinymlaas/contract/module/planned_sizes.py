@@ -1,0 +1,33 @@
+"""Judges whether a module that our own compiler has planned will fit, before it is built.
+
+Such an estimate has the exact bytes of the arena and the constants as its lower bounds. Only the
+code and the stack are guessed.
+"""
+
+from __future__ import annotations
+
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.module.compiler import Estimate
+
+# The bytes that the planner leaves beside the arena for the stack: on a core with 16-bit pointers,
+# on other microcontrollers, and under Linux.
+_SMALL_STACK = 256
+_STACK = 512
+_HOSTED_STACK = 4096
+_CODE_FACTOR = 1.5  # by which linked code may be larger or smaller than its estimate
+
+
+def stack_reserve(core: Core) -> int:
+    """Return the bytes of RAM that the planner of memory leaves free beside the arena."""
+    if core.small:
+        return _SMALL_STACK
+    return _HOSTED_STACK if core.hosted else _STACK
+
+
+def flash_range(estimate: Estimate) -> tuple[int, int]:
+    """Return the least and the most flash that a planned module is expected to take when linked."""
+    code_bytes = estimate.flash_bytes - estimate.flash_at_least
+    return (
+        estimate.flash_at_least + round(code_bytes / _CODE_FACTOR),
+        estimate.flash_at_least + round(code_bytes * _CODE_FACTOR),
+    )
