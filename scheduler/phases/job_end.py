@@ -38,7 +38,9 @@ from tinymlaas.scheduler.jobs.job import FarmJob, read_order
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.ports import Clock
+from tinymlaas.scheduler.rules.faster_modules import faster_module_notes
 from tinymlaas.scheduler.rules.header_notes import header_notes
+from tinymlaas.scheduler.rules.memory_misses import explain_memory_miss
 from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
 from tinymlaas.scheduler.rules.nearest_miss import (
     report_loss_or_nearest_miss,
@@ -84,8 +86,10 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     result = result.with_compared_samples(plan.model.compared_samples)
     if plan.has_loss_limit:
         result = report_loss_or_nearest_miss(plan, result)
-    elif result.chosen is None and not plan.model.trained:  # a training has no such limit
-        plan.notes += suggest_int8_weights(plan, result) + suggest_max_loss(plan, result)
+    elif result.chosen is None:
+        result = explain_memory_miss(plan, result).model_copy(update={"ways": plan.ways})
+        if not plan.model.trained:  # a training has no such limit
+            plan.notes += suggest_int8_weights(plan, result) + suggest_max_loss(plan, result)
     if result.chosen is not None:
         module = reports[result.chosen].module_digest
         path = module_key(plan.order.tenant, module) if module else None
@@ -151,6 +155,7 @@ def end_event(
         notes = (*unrun_wrapper_notes(job.plan, result), *notes)
         estimated = job.plan.left_out.estimated
         notes += tuple(smaller_module_notes(result, job.plan.order.race.limits, estimated))
+        notes += tuple(faster_module_notes(job.plan, result))
         notes += tuple(slow_flash_notes(job.plan, result))
     notes = with_default_code((*own_defect_notes(result), *notes), "job-note")
     end = JobEnd(

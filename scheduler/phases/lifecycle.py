@@ -38,6 +38,7 @@ from tinymlaas.scheduler.phases.builds import BuildCandidates, TimeOnWorker
 from tinymlaas.scheduler.phases.compression import Compress
 from tinymlaas.scheduler.phases.finishing import SignWinner
 from tinymlaas.scheduler.phases.listing import ListCandidates, WaitForPools
+from tinymlaas.scheduler.phases.planning_ways import PlanWays
 from tinymlaas.scheduler.phases.preparation import (
     CheckOrder,
     CompareWithFramework,
@@ -74,6 +75,9 @@ SEQUENCE = {
     Phase.TIMING_ON_WORKER: Step(TimeOnWorker),
     Phase.COMPRESSING: Step(Compress, lambda plan: plan.has_loss_limit),
     Phase.TIMING_ON_BOARD: Step(TimeOnBoard, lambda plan: bool(plan.order.measure)),
+    Phase.PLANNING_WAYS: Step(
+        PlanWays, lambda plan: not (plan.has_loss_limit or plan.model.trained)
+    ),
     Phase.FINISHING: Step(SignWinner),
 }
 _FOLLOWING = dict(pairwise(SEQUENCE))

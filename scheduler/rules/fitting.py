@@ -1,8 +1,9 @@
 """Estimates on which boards a model fits, the smallest board first.
 
-`ESTIMATE_ERROR` is the relative error that an estimate may have. A model `FITS` if it has that much
-room to spare, and is `TIGHT` if it is within that error of the board's memory. A larger one is
-`UNLIKELY`, or gets `NO` if even its lower bound is too large.
+A model `FITS` if it does so at the largest error of its estimate, and gets `NO` if even its lower
+bound is too large. In between it is `TIGHT`, or `UNLIKELY` if it is too large by more than that
+error. For a compiler that plans its memory, only the code and the stack are uncertain. Any other
+estimate may be off by `ESTIMATE_ERROR` as a whole.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from dataclasses import dataclass
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR, Estimate
 from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.planned_sizes import flash_range, stack_reserve
 from tinymlaas.contract.module.timing import ModuleProfile
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.contract.results.report import (
@@ -31,11 +33,21 @@ _ORDER = {verdict: rank for rank, verdict in enumerate(Verdict)}  # the best fir
 
 @dataclass(frozen=True)
 class CandidateEstimate:
-    """A candidate with its compiler's estimate, or with the reasons why it cannot be built."""
+    """A candidate with its compiler's estimate, or with the reasons why it cannot be built.
+
+    `ram_may_shrink` says that the compiler was not asked to save RAM, since flash lacks anyway.
+    """
 
     candidate: Candidate
     estimate: Estimate | None = None
     reasons: tuple[str, ...] = ()
+    ram_may_shrink: bool = False
+
+
+def plans_memory(candidate: Candidate) -> bool:
+    """Return whether a candidate's compiler plans the arena for the board before it builds."""
+    abilities = candidate.compiler.can
+    return abilities.ram_limit and candidate.kernels not in abilities.spare_kernels
 
 
 def fit(profile: DeviceProfile, candidates: Sequence[CandidateEstimate]) -> BoardFit:
@@ -63,18 +75,23 @@ def fit(profile: DeviceProfile, candidates: Sequence[CandidateEstimate]) -> Boar
         )
         verdict = Verdict.TIGHT if lacks_estimate else Verdict.NO
         return _bare_fit(profile, verdict, tuple(dict.fromkeys(reasons)))
-    verdict = min((capacity.verdict(size) for _, size in estimated), key=_ORDER.__getitem__)
+    verdict = min((capacity.verdict(*pair) for pair in estimated), key=_ORDER.__getitem__)
     if verdict in _ABLE:
-        estimated = [
-            (candidate, size) for candidate, size in estimated if capacity.verdict(size) is verdict
-        ]
+        estimated = [pair for pair in estimated if capacity.verdict(*pair) is verdict]
     best, estimate = min(estimated, key=lambda pair: capacity.used_fraction(pair[1]))
     if verdict not in _ABLE:
         uncertain = lacks_estimate or verdict is Verdict.UNLIKELY
         is_far_too_large = capacity.min_used_fraction(estimate) > 1 + ESTIMATE_ERROR
-        verdict = Verdict.UNLIKELY if uncertain and not is_far_too_large else Verdict.NO
+        if not uncertain or is_far_too_large:
+            verdict = Verdict.NO
+        elif capacity.used_fraction(estimate) <= 1 + ESTIMATE_ERROR:
+            verdict = Verdict.TIGHT
+        else:
+            verdict = Verdict.UNLIKELY
     else:
         best, estimate = next(pair for pair in estimated if _differ_only_in_options(pair[0], best))
+    if best.ram_may_shrink:
+        estimate = estimate.model_copy(update={"ram_bytes": 0, "ram_at_least": 0})
     return _bare_fit(profile, verdict, capacity.shortage_reasons(estimate)).model_copy(
         update={
             "level": Level.ESTIMATED,
@@ -82,7 +99,7 @@ def fit(profile: DeviceProfile, candidates: Sequence[CandidateEstimate]) -> Boar
             "kernels": best.candidate.kernels,
             "options": best.candidate.options,
             "flash_bytes": estimate.flash_bytes,
-            "ram_bytes": estimate.ram_bytes,
+            "ram_bytes": None if best.ram_may_shrink else estimate.ram_bytes,
         }
     )
 
@@ -221,6 +238,7 @@ class _MemoryCapacity:
 
     total: tuple[int, int]
     largest: tuple[int, int]
+    stack_bytes: int  # that a planner of memory leaves free
 
     @staticmethod
     def from_profile(profile: DeviceProfile) -> _MemoryCapacity:
@@ -229,7 +247,9 @@ class _MemoryCapacity:
             [region.length for region in profile.memory if region.kind is kind] or [0]
             for kind in (MemoryKind.FLASH, MemoryKind.RAM)
         )
-        return _MemoryCapacity((sum(flash), sum(ram)), (max(flash), max(ram)))
+        return _MemoryCapacity(
+            (sum(flash), sum(ram)), (max(flash), max(ram)), stack_reserve(profile.core)
+        )
 
     def used_fraction(self, estimate: Estimate) -> float:
         """Return the used share of flash or RAM, whichever is larger."""
@@ -241,13 +261,17 @@ class _MemoryCapacity:
         """
         return _usage((estimate.flash_at_least, estimate.ram_at_least), self.total)
 
-    def verdict(self, estimate: Estimate) -> Verdict:
+    def verdict(self, answer: CandidateEstimate, estimate: Estimate) -> Verdict:
         """Return whether a module of the estimated size fits, allowing for the estimate's error."""
-        needed = (estimate.flash_bytes, estimate.ram_bytes)
-        if _usage(needed, self.largest) <= 1 - ESTIMATE_ERROR:
-            return Verdict.FITS
         if self.min_used_fraction(estimate) > 1:
             return Verdict.NO
+        if plans_memory(answer.candidate):
+            min_flash, max_flash = flash_range(estimate)
+            if _usage((max_flash, estimate.ram_at_least + self.stack_bytes), self.largest) <= 1:
+                return Verdict.FITS
+            return Verdict.TIGHT if min_flash <= self.total[0] else Verdict.UNLIKELY
+        if _usage((estimate.flash_bytes, estimate.ram_bytes), self.largest) <= 1 - ESTIMATE_ERROR:
+            return Verdict.FITS
         likely = self.used_fraction(estimate) <= 1 + ESTIMATE_ERROR
         return Verdict.TIGHT if likely else Verdict.UNLIKELY
 
@@ -257,11 +281,17 @@ class _MemoryCapacity:
             max(estimate.flash_bytes, estimate.flash_at_least),
             max(estimate.ram_bytes, estimate.ram_at_least),
         )
-        return tuple(
+        reasons = tuple(
             f"needs {size:,} B {memory_name} of {room:,} B (estimated)"
             for memory_name, size, room in zip(("flash", "RAM"), needed, self.total, strict=True)
             if size > room
         )
+        if not reasons and estimate.ram_at_least > self.largest[1]:
+            return (
+                f"needs {needed[1]:,} B RAM, and its largest region has {self.largest[1]:,} B "
+                "(estimated); a compile says whether two memories hold it",
+            )
+        return reasons
 
 
 def _usage(needed: tuple[int, int], capacities: tuple[int, int]) -> float:

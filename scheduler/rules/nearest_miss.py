@@ -26,6 +26,7 @@ from tinymlaas.contract.results.report import (
     name_of,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.scheduler.rules.memory_misses import list_memory_misses
 from tinymlaas.scheduler.rules.plan import COMPRESS, CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 
@@ -35,6 +36,7 @@ _FLAG_OF_SIZE = {
     "instructions": "--max-instructions",
 }
 _TIME = "milliseconds"
+_MAX_WEIGHTS_PER_BYTE = 16  # of flash; pruning and packing have reached about four
 # A *form* is one compressed variant of the model.
 _WON_BY_LOSS = "of the compressed forms that fit, it has the least expected loss"
 _WON_BY_SPEED = "the fastest compressed form whose expected and measured loss are within the limit"
@@ -224,9 +226,24 @@ def _format_sizes(report: CandidateReport) -> str:
 def suggest_max_loss(plan: Plan, result: CompileResult) -> tuple[str, ...]:
     """Return a note that suggests ``--max-loss`` if a job failed only because of size limits."""
     stays_float = any(row.summary and row.summary.stays_float for row in plan.table)
-    if stays_float or plan.order.against_max_loss:
+    if stays_float or plan.order.against_max_loss or _is_beyond_compression(plan):
         return ()
     return (suggest_compressing(),) if needs_smaller_model(result, plan.order.race.limits) else ()
+
+
+def _is_beyond_compression(plan: Plan) -> bool:
+    """Return whether the model's inputs and outputs, or its weights, are far too large."""
+    misses = list_memory_misses(plan, plan.order.race.limits)
+    if not misses or (model := misses[0].row.summary) is None:
+        return False
+    room = misses[0].room
+    # Quantising leaves a byte of each value, unless a front end reads it.
+    input_bytes = sum(spec.nbytes if model.front_end else spec.size for spec in model.inputs)
+    output_bytes = sum(spec.size for spec in model.outputs)
+    return (
+        input_bytes + output_bytes > room.ram_bytes
+        or model.parameters > _MAX_WEIGHTS_PER_BYTE * room.flash_bytes
+    )
 
 
 def suggest_int8_weights(plan: Plan, result: CompileResult) -> tuple[str, ...]:

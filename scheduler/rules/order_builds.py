@@ -24,7 +24,7 @@ from tinymlaas.contract.models.heads import Head, find_binary_head
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.anomaly import AnomalyScore, find_reconstruction_output
 from tinymlaas.contract.module.compiler import CompilerDescription
-from tinymlaas.contract.module.variants import needs_much_ram
+from tinymlaas.contract.module.variants import has_convolution, needs_much_ram
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.results.report import CandidateReport
@@ -203,8 +203,12 @@ def _ram_size_matters(order: CompileOrder, summary: ModelSummary, device: Device
         return True
     if order.first:  # --first asks for any usable module soon, not for the best one
         return False
-    if order.race.limits.ram_bytes is not None:  # `make_candidate_jobs` adds builds for that limit
-        return False
+    # `make_candidate_jobs` adds builds for a limit. They leave spare RAM for the stack, and so may
+    # have slow kernels where the schedule for the least RAM meets the limit without them.
+    if (limit := order.race.limits.ram_bytes) is not None:
+        return (
+            limit < summary.estimated_ram_bytes and summary.quantised and has_convolution(summary)
+        )
     return needs_much_ram(summary, device.capability_class())
 
 

@@ -30,6 +30,7 @@ from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.scheduler.rules.quality import QualityChecks
 from tinymlaas.scheduler.rules.race_rules import EarlyEndRules, broken_limits, tag_quantised
 from tinymlaas.scheduler.work_items import WorkItem
@@ -57,6 +58,7 @@ class Phase(Enum):
     TIMING_ON_WORKER = auto()
     COMPRESSING = auto()
     TIMING_ON_BOARD = auto()
+    PLANNING_WAYS = auto()
     FINISHING = auto()
     ENDING = auto()
 
@@ -220,6 +222,7 @@ class Plan:
         rows_by_build: the candidates that are not held back, by the action that builds each.
         rows_by_judge: the candidates that are being run on samples, by the action that runs them.
         core: the kind of core, for the race history; empty until a worker is asked for a build.
+        ways: the ways in which the model would fit, if it is too large.
         awaited_tasks: the actions that the job waits for, each with the callback for its end.
         progress: the last report of each action that has begun, the most recent one last.
         store_read: the request to the store whose answer the job waits for, if any.
@@ -242,6 +245,7 @@ class Plan:
     rows_by_judge: dict[str, list[CandidateRow]] = field(default_factory=dict)
     left_out: LeftOut = field(default_factory=LeftOut)
     core: str = ""
+    ways: tuple[WayToFit, ...] = ()
 
     awaited_tasks: dict[str, OnTaskEnd] = field(default_factory=dict)
     progress: dict[str, TaskStanding] = field(default_factory=dict)

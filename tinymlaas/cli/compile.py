@@ -128,7 +128,8 @@ def compile(
         from tinymlaas.targets.overrides import Overrides
 
         farm = open_farm_client(farm_url)
-        options = with_class_names(options.checked(flag), output)
+        typed_options = options.checked(flag)
+        options = with_class_names(typed_options, output)
         attached = probe_connection(
             gdb=gdb,
             probe=probe,
@@ -170,7 +171,6 @@ def compile(
         print_and_write_result(output, result, board, details=details, hints=explanation.hints)
     else:
         result = outcome.result
-        from tinymlaas.contract.module.compressed_modules import suggest_compressing
         from tinymlaas.reports.hints import next_steps
         from tinymlaas.reports.summary import notes_to_show
 
@@ -181,15 +181,9 @@ def compile(
             output.notices([*notes, *_ota_warnings(result), *_slot_warnings(result, device)])
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
-        hints = [*next_steps(result, model, options, board)]
-        # The advice to compress was taken out of the notes, since as a hint it follows the reasons.
-        if any(map(Code.TRY_COMPRESSING.matches, outcome.remarks)):
-            hints.append(
-                suggest_compressing(
-                    has_calibration=options.calibration is not None,
-                    has_data=options.data is not None,
-                )
-            )
+        arguments = _write_output_arguments(directory, farm_url, export or ())
+        hints = [*next_steps(result, model, typed_options, board, arguments)]
+        hints += _compression_hints(outcome.remarks, options)
         exports = export_compiled(result, systems, model)
         print_and_write_result(
             output,
@@ -207,6 +201,25 @@ def compile(
             exported=bool(systems),
             misfits=exports.misfits,
         )
+
+
+def _compression_hints(remarks: Sequence[str], options: Options) -> list[str]:
+    """Return the job's advice to compress as a hint, which follows the reasons."""
+    from tinymlaas.contract.module.compressed_modules import suggest_compressing
+
+    if not any(map(Code.TRY_COMPRESSING.matches, remarks)):
+        return []
+    has_calibration = options.calibration is not None
+    return [suggest_compressing(has_calibration=has_calibration, has_data=options.data is not None)]
+
+
+def _write_output_arguments(
+    directory: Path, farm_url: str | None, systems: Sequence[str]
+) -> list[str]:
+    """Return the arguments that say where a module is built, and where and how it is written."""
+    arguments = [] if directory == Path() else ["-o", str(directory)]
+    arguments += ["--farm", farm_url] if farm_url else []
+    return [*arguments, *(word for system in systems for word in ("--export", system))]
 
 
 def _confirm_board_use(
@@ -356,7 +369,8 @@ def print_and_write_result(
 def _point_to_details(result: CompileResult) -> str:
     """Return the last note of a refusal, which also explains any names before its reasons."""
     advice = "--details shows the result of each build that was tried"
-    if len({candidate.compiler for candidate in result.candidates}) > 1:
+    has_one_cause = any(map(Code.MISSES_BOARD.matches, result.reasons))
+    if len({candidate.compiler for candidate in result.candidates}) > 1 and not has_one_cause:
         return f"a name before a reason is that of a compiler (native is our own); {advice}"
     return advice
 

@@ -34,6 +34,9 @@ def fit(
             help="Compile and run the model for the N smallest boards that it can be linked for.",
         ),
     ] = 0,
+    int8: Annotated[
+        bool, typer.Option("--int8", help="Answer for a float model as int8; needs no samples.")
+    ] = False,
     compare: Annotated[
         bool, typer.Option("--compare", help="Time, memory and energy on a board of each class.")
     ] = False,
@@ -50,7 +53,7 @@ def fit(
     """
     if model.is_file():
         preload.preload_estimator()
-    from tinymlaas.checks.fit.estimates import find_board_fits
+    from tinymlaas.checks.fit.estimates import find_board_fits, to_int8
     from tinymlaas.contract.results.fit import Verdict
     from tinymlaas.model_preparation.this_machine import LocalMachine
     from tinymlaas.reports.render.fit import board_fits
@@ -63,14 +66,17 @@ def fit(
     if compare or board is not None:
         if verify:
             raise UsageError("leave --verify out: a comparison compiles for all of its boards")
+        if int8:
+            raise UsageError("leave --int8 out: compare the model that 'tinymlaas quantize' writes")
         _compare_boards(model, options, board, output)
         return
     with output.progress() as progress:
         machine = LocalMachine(progress)
-        report = find_board_fits(machine, model, options, verify, progress)
+        form, form_options = to_int8(machine, model, options) if int8 else (model, options)
+        report = find_board_fits(machine, form, form_options, verify, progress)
         inspection = machine.inspect(model, options)
     output.notices(inspection.notes)
-    quantisable = inspection.summary.is_float and not inspection.summary.stays_float
+    quantisable = inspection.summary.is_float and not inspection.summary.stays_float and not int8
     boards = report.boards
     if as_json:
         output.json(report)
@@ -87,8 +93,9 @@ def fit(
             command += (
                 [] if raw_options.signature is None else ["--signature", raw_options.signature]
             )
-            for name in ("clock", "max_time"):
-                command += [] if raw_options[name] is None else [flag(name), raw_options[name]]
+            for name in ("clock", "max_time", "features"):
+                command += [] if raw_options[name] is None else [flag(name), str(raw_options[name])]
+            command += [] if form is model else ["--int8", "--calibration", "SAMPLES.npz"]
             for name, arguments in (
                 ("--shape", raw_options.shapes),
                 ("--option", raw_options.options),

@@ -51,6 +51,7 @@ from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Fpu, Timing
 from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
+from tinymlaas.contract.module.timing import LINE_BYTES
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.pipelines import CortexM3, CortexM33
@@ -170,6 +171,28 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     ):  # it is read once
         cycles += code_bytes / timing.line_bytes * timing.wait_states
     return round(cycles * timing.correction)
+
+
+def estimate_ram_waits(built: BuiltModule, timing: Timing | None) -> int:
+    """Estimate the cycles that a module with two memories waits for the slow one, its arena.
+
+    Each step is taken to pass its tensors there through the data cache once. A fast depthwise layer
+    works channel by channel, and so does that about once for every two channels in a cache line.
+    """
+    layout = built.layout
+    if not (timing and built.switches.fast_ram) or layout.arena_bytes <= timing.data_cache_bytes:
+        return 0
+    line_bytes = LINE_BYTES[-1]
+    traffic_bytes = 0
+    for _, step, code in built.module.live_steps():
+        by_channel = isinstance(step.layer, layers.DepthwiseLayer) and code.tier is Tier.FAST
+        for number in (*step.inputs, *step.outputs):
+            if number in layout.values and layout.values[number] not in layout.fast:
+                value = built.program.values[number]
+                is_repeated = by_channel and value.nbytes > timing.data_cache_bytes
+                passes = -(-min(value.depth, line_bytes) // 2) if is_repeated else 1
+                traffic_bytes += passes * value.nbytes
+    return round(traffic_bytes / line_bytes * timing.ram_wait_states * timing.correction)
 
 
 def _estimate_missed_bytes(weights: float, read: float, timing: Timing) -> float:

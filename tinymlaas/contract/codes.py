@@ -199,6 +199,10 @@ class Code(Enum):
         "the module takes {share:.0%} of the board's {memory}; {candidate} takes {needed_bytes:,} "
         "B, in {slowdown:.2f} times the cycles: add {option}"
     )
+    FASTER_MODULE = (
+        "with more RAM a module would be {speedup:.1f} times as fast, and take {time} (estimated): "
+        "give --max-ram {ram_bytes}"
+    )
     SMALLER_VARIANT = (
         "{candidate} takes {needed_bytes:,} B of flash instead of {used_bytes:,}, in "
         "{slowdown:.2f} times the cycles ({basis}): add {option}"
@@ -659,6 +663,7 @@ class Code(Enum):
         "machines or recordings, the loss on new ones may be higher"
     )
     NOT_COMPRESSED = "the module is not compressed: {why}"
+    MISSES_BOARD = _Stops("the model misses {board} by {shortage}")
     NEAREST_MISS = "no module meets the limits; the nearest is {candidate}: {why}"
     CANCELLED = _Stops("cancelled")
     # A job's progress; see `progress_codes` before you reword these
@@ -670,21 +675,14 @@ class Code(Enum):
     # Hints
     TRY_COMPRESSING = "compressed it may fit: add {options}"
     MAY_WORK_AS_INT8 = "it may work as int8: {advice}"
-    MAY_FIT_AS_INT8 = "a float model may fit as int8: {advice}"
-    FITS_AS_INT8 = "as int8 it takes {needs}: {advice}"
-    TOO_LARGE_AS_INT8 = "as int8 it is too large for {board}, too: it takes {needs}"
-    TRY_OTHER_BOARDS = "'{command}' lists the boards that have room"
-    TRY_OTHER_BOARDS_AS_INT8 = (
-        "'tinymlaas fit' lists the boards that have room for a quantised model, "
-        "which 'tinymlaas quantize' writes"
+    WAY_TO_FIT = (
+        "it fits {how}, with {flash_bytes:,} B of flash and {ram_bytes:,} B of RAM{time} "
+        "(estimated): {advice}"
     )
+    TRY_OTHER_BOARDS = "'{command}' lists the boards that have room"
     TRY_LARGER_FPGA = (
         "take a board with a larger FPGA ('tinymlaas boards' lists them) or a smaller model; if it "
         "lacks LUTs or multipliers, try fewer, as in --option multipliers=4"
-    )
-    TRY_EXTERNAL_MEMORY = (
-        "the module needs more {memory}; if your board has more outside the chip, add its size, as "
-        "in {board}"
     )
     RUN_DOCTOR = "'tinymlaas doctor' lists what this machine is missing, and how to install it"
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from tinymlaas import sandbox
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import sha256
@@ -126,12 +127,13 @@ class LocalMachine:
 
     def estimate_sizes(
         self, model: Path | UserFile, options: Options, groups: Sequence[Sequence[DeviceProfile]]
-    ) -> list[list[CandidateEstimate]]:
-        """Estimate each candidate's flash and RAM, for each group of boards with the same core.
+    ) -> dict[str, list[CandidateEstimate]]:
+        """Estimate each candidate's flash and RAM, by board. A group's boards have the same core.
 
         Raises:
             Rejection: the model is not accepted.
         """
+        from tinymlaas.inputs.feature_files import read_features
         from tinymlaas.model_preparation.size_estimates import CandidateEstimator
 
         compilers = self._registry.select_compilers(options.compiler).values()
@@ -140,6 +142,29 @@ class LocalMachine:
         inspection = self.inspect(model, options)
         data = self._store.get(keys.blob(inspection.static_digest))
         name = symbol_prefix(module_name(Path(model.name).stem))
-        return CandidateEstimator(self._registry, options, inspection, data, name).estimate(
-            descriptions, groups
+        features = None if options.features is None else read_features(options.features)
+        estimator = CandidateEstimator(self._registry, options, inspection, features, data, name)
+        return estimator.estimate(descriptions, groups)
+
+    def quantise_for_sizes(self, model: Path | UserFile, options: Options) -> Path | UserFile:
+        """Return a float model as int8, with scales that are good only for its sizes.
+
+        A model that has integer layers already is returned as it is.
+
+        Raises:
+            Rejection: the model is not accepted, or has no integer form.
+        """
+        inspection = self.inspect(model, options)
+        if inspection.summary.quantised:
+            return model
+        self._progress.stage("model", "quantising")
+        data: bytes = sandbox.call(
+            "tinymlaas.quantise.sizing_model:quantise_for_sizes",
+            self._store.get(keys.blob(inspection.static_digest)),
+            inspection.summary.format,
+            returns=bytes,
+            step=sandbox.WorkKind.QUANTISE,
+            what="quantising",
         )
+        self._progress.end("model", "quantised")
+        return UserFile.of(data, model.name)

@@ -1,30 +1,27 @@
-"""Suggests what to try if no module fits the board: int8 (with a size estimate), other boards."""
+"""Suggests what to try if a job has no module: the ways that fit, other boards, int8."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from importlib.util import find_spec
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tinymlaas.contract.accelerators import FPGA
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.errors import ReasonCode, TinymlaasError
+from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.quoting import command_line
-from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.requests.options import BOARD, OPTIONS, Options, to_arguments
 from tinymlaas.contract.text import path_text
-from tinymlaas.settings.sandbox import has_job_runner
 from tinymlaas.system.addresses import find_address
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.job.job_status import JobStatus
-    from tinymlaas.contract.models.model import ModelSummary
     from tinymlaas.contract.results.report import CandidateReport, CompileResult
+    from tinymlaas.contract.results.ways import WayToFit
     from tinymlaas.user_files.excerpts import UserFile
 
-_TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
-_FLOAT32_BYTES = 4  # a float32 tensor takes four times the bytes of an int8 tensor
+_SAMPLES = "SAMPLES.npz"
+_TRY_INT8 = f"add --int8 --calibration {_SAMPLES}"
 
 
 def hints_for_failed_job(job: JobStatus) -> Iterator[str]:
@@ -34,9 +31,10 @@ def hints_for_failed_job(job: JobStatus) -> Iterator[str]:
     causes = {report.cause for report in job.candidates}
     if job.status is JobState.FAILED and ReasonCode.NOT_INSTALLED in causes:
         yield Code.RUN_DOCTOR()
+    yield from (_describe_way(way, _write_changes(way)) for way in job.ways)
     if job.status is JobState.REJECTED and ReasonCode.TOO_LARGE in causes:
         on_fpga = _exceeds_fpga(job.candidates)
-        yield Code.TRY_LARGER_FPGA() if on_fpga else _fit_command_hint(Path("MODEL"))
+        yield Code.TRY_LARGER_FPGA() if on_fpga else _fit_command_hint(Path("MODEL"), Options())
 
 
 def _exceeds_fpga(reports: Sequence[CandidateReport]) -> bool:
@@ -45,16 +43,26 @@ def _exceeds_fpga(reports: Sequence[CandidateReport]) -> bool:
     return any(chip is not None and chip.name == FPGA for chip in chips)
 
 
-def _fit_command_hint(model: Path) -> str:
-    return Code.TRY_OTHER_BOARDS(
-        command=command_line(["tinymlaas", "fit", find_address(model) or path_text(model)])
-    )
+def _fit_command_hint(model: Path, options: Options) -> str:
+    values = {name: options[name] for name in ("shapes", "signature", "features")}
+    if not isinstance(values["features"], str | Path):
+        del values["features"]
+    int8 = ["--int8"] if options.calibration is not None else []
+    words = ["tinymlaas", "fit", _name_file(model), *_write_options(values), *int8]
+    return Code.TRY_OTHER_BOARDS(command=command_line(words))
 
 
 def next_steps(
-    result: CompileResult, model: Path | UserFile, options: Options, board: str
+    result: CompileResult,
+    model: Path | UserFile,
+    options: Options,
+    board: str,
+    arguments: Sequence[str] | None = None,
 ) -> Iterator[str]:
-    """Yield hints on what to try when a compile gave no module. `options` must be checked."""
+    """Yield hints on what to try when a compile gave no module. `options` must be checked.
+
+    The command line gives its further `arguments`, and gets each way that fits as a whole command.
+    """
     from tinymlaas.contract.results.report import ResultStatus
 
     quantised = options.calibration is not None
@@ -70,62 +78,75 @@ def next_steps(
         return
     if not quantised and causes - {ReasonCode.OTHER_FORMAT} == {ReasonCode.NEEDS_INT8}:
         yield Code.MAY_WORK_AS_INT8(advice=_TRY_INT8)
-    if ReasonCode.TOO_LARGE not in causes:
-        return
-    if _exceeds_fpga(result.candidates):
-        yield Code.TRY_LARGER_FPGA()
-        return
-    yield from _external_memory_hints(result, options, board)
-    if not has_job_runner() or find_spec("onnx") is None:  # a farm has read the model; we cannot
-        if not quantised:
-            yield Code.MAY_FIT_AS_INT8(advice=_TRY_INT8)
-        return
-    from tinymlaas.contract.tensors import DType
-    from tinymlaas.model_preparation.this_machine import LocalMachine
-    from tinymlaas.targets import catalog
-    from tinymlaas.targets.overrides import Overrides
-
-    if quantised:  # `fit` does not quantise, so it would judge the much larger float model
-        yield Code.TRY_OTHER_BOARDS_AS_INT8()
-        return
-    try:
-        machine = LocalMachine()
-        if isinstance(model, Path):
-            summary = machine.inspect(model, options).summary
+    file = (model if isinstance(model, Path) else getattr(model, "origin", None)) or Path("MODEL")
+    for way in _for_board_as_typed(result.ways, board):
+        if arguments is None:
+            yield _describe_way(way, _write_changes(way))
         else:
-            summary = machine.inspect_content(model.data or b"", model.name, options).summary
-        device = catalog.get(board, Overrides.of(options))
-    except TinymlaasError:  # what is wrong with either was already reported
-        return
-    if summary.dtype is DType.FLOAT32 and not summary.stays_float:
-        yield _int8_size_hint(summary, device)
-    file = model if isinstance(model, Path) else getattr(model, "origin", None)
-    yield _fit_command_hint(file or Path("MODEL"))
+            yield _describe_way(way, _write_command(way, file, options, board, arguments))
+    if ReasonCode.TOO_LARGE in causes:
+        on_fpga = _exceeds_fpga(result.candidates)
+        yield Code.TRY_LARGER_FPGA() if on_fpga else _fit_command_hint(file, options)
 
 
-def _external_memory_hints(result: CompileResult, options: Options, board: str) -> Iterator[str]:
-    from tinymlaas.targets import catalog, external_memory, profile_files
-    from tinymlaas.targets.overrides import Overrides
+def _for_board_as_typed(ways: Iterable[WayToFit], board: str) -> Iterator[WayToFit]:
+    """Yield the ways, with external memory added to the user's own name for the `board`."""
+    from tinymlaas.contract.results.ways import EXTERNAL_MEMORY
+    from tinymlaas.targets import external_memory, profile_files
 
-    if profile_files.file_of(board) or external_memory.psram_bytes(board):
-        return  # nothing can be added to a file, and that PSRAM was tried
-    device = catalog.get(board, Overrides.of(options))
-    for kind in external_memory.find_lacking_memory(result.candidates, device):
-        for name in external_memory.list_additions(device, kind):
-            larger = command_line(["--board", f"{board}+{name}=8M"])
-            yield Code.TRY_EXTERNAL_MEMORY(memory="RAM" if kind == "ram" else kind, board=larger)
+    for way in ways:
+        if way.kind != EXTERNAL_MEMORY:
+            yield way
+        elif not profile_files.file_of(board):  # nothing can be added to a file
+            _, additions = external_memory.split_additions(way.board or "")
+            suffix = "".join(f"+{memory}={size}" for memory, size in additions.items())
+            yield way.model_copy(update={"board": board + suffix})
 
 
-def _int8_size_hint(summary: ModelSummary, device: DeviceProfile) -> str:
-    from tinymlaas.contract.device import MemoryKind
+def _describe_way(way: WayToFit, advice: str) -> str:
+    time = "" if way.milliseconds is None else f", in {float(f'{way.milliseconds:.2g}'):,g} ms"
+    return Code.WAY_TO_FIT(
+        how=way.describe(),
+        flash_bytes=way.flash_bytes,
+        ram_bytes=way.ram_bytes,
+        time=time,
+        advice=advice,
+        kind=way.kind,
+    )
 
-    flash = summary.parameters  # one byte each as int8
-    ram = -(-summary.estimated_ram_bytes // _FLOAT32_BYTES)
-    target = device.capability_class()
-    rooms = (target.capacity(MemoryKind.FLASH), target.capacity(MemoryKind.RAM))
-    needs = f"{flash:,} B of flash for weights and {ram:,} B of RAM (estimated)"
-    if any(
-        room is not None and used > room for used, room in zip((flash, ram), rooms, strict=True)
-    ):
-        return Code.TOO_LARGE_AS_INT8(board=device.name, needs=needs)
-    return Code.FITS_AS_INT8(needs=needs, advice=_TRY_INT8)
+
+def _write_changes(way: WayToFit) -> str:
+    """Return what to change in a job whose whole command is not known."""
+    words = ["--board", way.board] if way.board else []
+    words += ["--int8", "--calibration", _SAMPLES] if way.int8 else []
+    return f"give {command_line([*words, *_write_options({'options': way.options})])}"
+
+
+def _write_command(
+    way: WayToFit, model: Path, options: Options, board: str, arguments: Sequence[str]
+) -> str:
+    """Return the job's command, with the changes of `way`."""
+    from tinymlaas.contract.results.ways import OTHER_BOARD
+
+    # The clock and the sizes that the user has set describe only the job's own board.
+    values = {
+        name: options[name]
+        for name, option in OPTIONS.items()
+        if name != "deadline" and (way.kind != OTHER_BOARD or option.group != BOARD)
+    }
+    values["options"] = {**(options["options"] or {}), **way.options}
+    if way.int8:
+        values |= {"quantised_only": True, "calibration": _SAMPLES}
+    words = ["tinymlaas", "compile", _name_file(model), "--board", way.board or board]
+    return command_line([*words, *_write_options(values), *arguments])
+
+
+def _write_options(values: Mapping[str, Any]) -> Iterator[str]:
+    return to_arguments(
+        {name: _name_file(x) if isinstance(x, Path) else x for name, x in values.items()}
+    )
+
+
+def _name_file(file: Path) -> str:
+    name = find_address(file) or path_text(file)
+    return f"./{name}" if name.startswith("-") else name

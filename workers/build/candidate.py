@@ -236,6 +236,7 @@ def _estimate_fields(estimate: Estimate | None) -> dict[str, object]:
     return {
         "estimated_flash_bytes": estimate.flash_bytes,
         "estimated_ram_bytes": estimate.ram_bytes,
+        "comparable_cycles": estimate.comparable_cycles,
     }
 
 

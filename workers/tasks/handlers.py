@@ -10,6 +10,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
+from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.job import task_kinds as kinds
@@ -37,10 +38,12 @@ from tinymlaas.contract.job.task_kinds import (
 )
 from tinymlaas.contract.job.training import TrainedModel, TrainingOutcome
 from tinymlaas.contract.job.unpacking import UnpackedFile, UnpackTask
+from tinymlaas.contract.job.way_plans import PlanWaysTask
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.module.board_times import BoardTimes
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationOutcome
+from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.contract.tensors import DType
 from tinymlaas.frameworks import libraries
 from tinymlaas.storage import keys
@@ -57,6 +60,7 @@ from tinymlaas.workers.tasks.stored_results import TaskPlan, plan_by_declaration
 Handler = Callable[[Inputs, PoolTask, BuildTools], Result]
 Planner = Callable[[Inputs, PoolTask, BuildTools], TaskPlan[Result]]
 HANDLERS: dict[TaskKind[Any, Any], Planner[Any, Any]] = {}
+_WAYS_SECONDS = 300.0  # a rejection waits no longer for its advice
 
 
 def handles(
@@ -251,6 +255,24 @@ def _compress(work: CompressTask, task: PoolTask, tools: BuildTools) -> Compress
     student = _load_file(compression.student, tools) if compression.student else None
     files = _load_file(work.model, tools), _load_file(work.samples, tools), data, student
     return compress_model(work, compression, files, task.service, task.seconds, tools)
+
+
+@handles(kinds.PLAN_WAYS)
+def _plan_ways(work: PlanWaysTask, _: PoolTask, tools: BuildTools) -> tuple[WayToFit, ...]:
+    model = _file_bytes(_load_file(work.model, tools))
+    activity = "planning the ways that fit"
+    tools.progress.stage("memory", activity)
+    ways: tuple[WayToFit, ...] = sandbox.call(
+        "tinymlaas.workers.build.models.way_planning:plan_ways",
+        work,
+        model,
+        returns=tuple[WayToFit, ...],
+        step=sandbox.WorkKind.QUANTISE,
+        seconds=_WAYS_SECONDS,
+        what=activity,
+    )
+    tools.progress.end("memory", f"{len(ways)} found")
+    return ways
 
 
 @plans(kinds.JUDGE)

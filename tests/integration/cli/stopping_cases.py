@@ -119,6 +119,7 @@ def write_dense_layer(cli: Cli, width: int) -> None:
     (cli.home / "net.onnx").write_bytes(chain_model([("Gemm", weights, weights[0])], width, width))
 
 
+@provokes(Code.MISSES_BOARD)
 @provokes(Code.ESTIMATED_TOO_LARGE)
 def exceed_the_flash(cli: Cli) -> Case:
     write_dense_layer(cli, 400)

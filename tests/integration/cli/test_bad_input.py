@@ -1,5 +1,6 @@
 """Bad input: a one-line reason, exit status 2, and nothing left behind."""
 
+import re
 from pathlib import Path
 
 import jsonschema
@@ -155,4 +156,8 @@ def test_far_too_large_model_is_rejected_before_compiling(cli: Cli, tmp_path: Pa
     assert ran.status == 2
     told = [c for c in ran.json["candidates"] if c["compiler"] == "native"]
     assert all(c["level"] is None for c in told)
-    assert ran.json["reasons"] == ["needs 313 kB RAM of 16 kB (estimated)"]
+    headline, reason = ran.json["reasons"]
+    assert re.fullmatch(
+        r"the model misses \S+ by 30\d,\d+ B of RAM .* and has 16,384 B\)", headline
+    )
+    assert reason == "needs 313 kB RAM of 16 kB (estimated)"

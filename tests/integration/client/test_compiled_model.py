@@ -344,9 +344,9 @@ def test_a_model_that_is_too_large_is_rejected_with_next_steps(tmp_path):
     large = make_network(np.random.default_rng(0).normal(size=(64, 32)).astype(np.float32))
     with pytest.raises(tinymlaas.Rejection) as raised:
         tinymlaas.compile(large, M4, tmp_path, flash_size="4k", **NATIVE)
-    cause, *_, int8, boards = raised.value._render_traceback_()
-    assert cause.startswith("Rejection: needs ")
-    assert "calibration=X_train" in int8
+    cause, *_, way, boards = raised.value._render_traceback_()
+    assert cause.startswith(f"Rejection: the model misses {M4} by ")
+    assert re.search(r'it fits on .*: give board="nucleo-', way)
     assert "'tinymlaas fit MODEL'" in boards
     assert raised.value.__notes__ == list(raised.value.hints)
 

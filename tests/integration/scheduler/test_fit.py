@@ -1,12 +1,17 @@
 """The inverse question: which boards can run this model."""
 
+import shlex
 from pathlib import Path
 
+import numpy as np
 import pytest
 
+from tests.fuzz import fitting
 from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net
 from tests.support.project.project import DIGITS
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.quantise.sizing_model import quantise_for_sizes
 
 
 @pytest.mark.slow
@@ -53,3 +58,103 @@ def test_fit_refuses_a_model_that_no_compiler_supports(cli: Cli, tmp_path: Path)
     ran = cli("fit", bad, "--json")
     assert ran.status == 2
     assert "PNG" in ran.json["reasons"][0]
+
+
+def write_wide_network(folder: Path) -> Path:
+    """Write a float network whose first result takes 147 kB, but only if it is stored whole."""
+    net = Net(1, 1, 48, 48)
+    x = net("Relu", net.conv("x", 16, 1, 3, 3, pads=[1] * 4))
+    x = net("MaxPool", x, kernel_shape=[2, 2], strides=[2, 2])
+    x = net("GlobalAveragePool", net.conv(x, 8, 16, 3, 3, pads=[1] * 4))
+    (model := folder / "net.onnx").write_bytes(net.model(x))
+    return model
+
+
+def test_fit_counts_strips_of_rows_and_answers_for_int8(cli: Cli, tmp_path: Path) -> None:
+    model = write_wide_network(tmp_path)
+    ran = cli("fit", model, "--compiler", "native", "--int8", "--json")
+    assert ran.status == 0, ran.err
+    by_name = {board["board"]: board for board in ran.json["boards"]}
+    whole_result_bytes = 48 * 48 * 16
+    assert whole_result_bytes < by_name["nucleo-l4r5zi"]["ram_bytes"] < 2 * whole_result_bytes
+    assert by_name["frdm-kl25z"]["verdict"] == "fits"
+    assert by_name["frdm-kl25z"]["ram_bytes"] < 16 << 10
+    assert by_name["arduino-uno"]["verdict"] == "no"
+
+
+@pytest.mark.slow
+def test_fit_counts_a_cameras_frame(cli: Cli, tmp_path: Path) -> None:
+    camera = tmp_path / "camera.toml"
+    camera.write_text('kind = "image"\nformat = "rgb565-be"\nwidth = 320\nheight = 240\n')
+    ran = cli("fit", write_wide_network(tmp_path), "--features", camera, "--json")
+    assert ran.status == 0, ran.err
+    by_name = {board["board"]: board for board in ran.json["boards"]}
+    assert by_name["nucleo-l4r5zi"]["ram_bytes"] > 320 * 240 * 2
+    assert by_name["nucleo-f446re"]["verdict"] == "no"
+
+
+@pytest.mark.parametrize(
+    "seed", [1, *(pytest.param(n, marks=pytest.mark.slow) for n in range(2, 9))]
+)
+def test_fit_agrees_with_compile_near_a_boards_limit(
+    seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))
+    monkeypatch.setenv("TINYMLAAS_KEYS", str(tmp_path / "keys"))
+    ending, line = fitting.check_case(seed, tmp_path)
+    assert ending != fitting.WRONG, line
+
+
+def reject_for_one_region(cli: Cli) -> dict:
+    """Return the result for a model whose two tensors of 270 kB no region of the H743 holds."""
+    net = Net(1, 260, 4)
+    products = [net("MatMul", "x", net.weights(4, 260)) for _ in range(2)]
+    maximum = net("ReduceMax", net("Mul", *products), axes=[2], keepdims=0)
+    (cli.home / "net.onnx").write_bytes(net.model(maximum))
+    ran = cli("compile", "net.onnx", "--board", "nucleo-h743zi", "--json")
+    assert ran.status == 2, ran.err
+    return ran.json
+
+
+def test_a_rejection_for_memory_lists_the_planned_ways(cli: Cli) -> None:
+    result = reject_for_one_region(cli)
+    assert result["reasons"][0].startswith("the model misses nucleo-h743zi by ")
+    two_memories, int8, external, *boards = result["ways"]
+    assert two_memories["options"] == {"memories": "two", "fast-region": "sram_d2"}
+    assert int8["ram_bytes"] < two_memories["ram_bytes"] / 3
+    assert external["board"] == "nucleo-h743zi+sdram=8M"
+    assert external["milliseconds"] > two_memories["milliseconds"]
+    assert boards[0]["board"] == "nucleo-l4r5zi"
+
+
+@pytest.mark.slow
+def test_the_commands_of_a_rejection_give_modules_of_the_stated_size(cli: Cli) -> None:
+    result = reject_for_one_region(cli)
+    np.savez(cli.home / "SAMPLES.npz", x=np.random.default_rng(0).random((20, 1, 260, 4), "f4"))
+    for way, hint in zip(result["ways"][:4], result["hints"], strict=False):
+        _, *words = shlex.split(hint.partition("(estimated): ")[2])
+        ran = cli(*words, "--first", "--json")
+        assert ran.status == 0, ran.err
+        winner = ran.json["candidates"][ran.json["chosen"]]
+        assert winner["ram_bytes"] == pytest.approx(way["ram_bytes"], rel=0.02)
+
+
+@pytest.mark.slow
+def test_a_limit_that_leaves_only_generic_kernels_names_the_faster_module(cli: Cli) -> None:
+    net = Net(1, 8, 12, 12)
+    x = net("Relu", net.conv("x", 32, 8, 3, 3, pads=[1] * 4))
+    x = net.conv(x, 8, 32, 3, 3, pads=[1] * 4, strides=[2, 2])
+    (cli.home / "net.tflite").write_bytes(quantise_for_sizes(net.model(x), ModelFormat.ONNX))
+
+    def compile_model(*options: str) -> tuple[dict, dict]:
+        board = ("--board", "nucleo-h743zi", "--compiler", "native")
+        ran = cli("compile", "net.tflite", *board, *options, "--json")
+        assert ran.status == 0, ran.err
+        return ran.json, ran.json["candidates"][ran.json["chosen"]]
+
+    _, generic = compile_model("--objective", "ram", "--option", "specialise=off")
+    result, slow = compile_model("--max-ram", str(generic["ram_bytes"]))
+    (note,) = (entry["fields"] for entry in result["codes"] if entry["code"] == "faster-module")
+    _, fast = compile_model("--max-ram", str(note["ram_bytes"]))
+    assert 2 * fast["cycles"] < slow["cycles"]
+    assert fast["cycles"] == pytest.approx(note["cycles"], rel=0.4)

@@ -55,7 +55,7 @@ def test_rejection_names_the_external_flash_with_which_the_export_links(cli: Cli
     net = Net(1, 256)
     (cli.home / "net.onnx").write_bytes(net.model(net.dense("x", 160, 256)))
     said = " ".join(cli(*ORDER, "--board", "STM32H750VB").err.split())
-    assert "needs more flash" in said
+    assert re.search(r"misses \S+ by [\d,]+ B of flash", said)
     assert "--board STM32H750VB+flash=8M" in said
     assert "sdram" not in said
 

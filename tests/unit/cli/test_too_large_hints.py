@@ -8,10 +8,11 @@ import pytest
 
 from tests.support.cli.large_results import LARGE, ended
 from tests.support.cli.models import small_onnx, write
-from tests.support.models.tflite.unusual_files import signed
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CompileResult
+from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.reports import hints as compile_hints
 from tinymlaas.targets import profile_files
 
@@ -28,35 +29,57 @@ from tinymlaas.targets import profile_files
         (ended("failed", {}), None),
         # as versions without codes report them
         (ended("rejected", {"reasons": ("does not read onnx models",)}), "may work as int8"),
-        (ended("rejected", {"estimated_flash_bytes": 9}), "may fit as int8"),
+        (ended("rejected", {"estimated_flash_bytes": 9}), "lists the boards"),
     ],
 )
-def test_reason_code_selects_the_next_step_hint(
-    result: CompileResult, step: str | None, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(compile_hints, "has_job_runner", lambda: False)  # where no model is read
-    told = [*compile_hints.next_steps(result, Path("m"), Options(), "host")]
-    assert [step in each for each in told] == [True] * bool(step)
+def test_reason_code_selects_the_next_step_hint(result: CompileResult, step: str | None) -> None:
+    hints = [*compile_hints.next_steps(result, Path("m"), Options(), "host")]
+    assert [step in hint for hint in hints] == [True] * bool(step)
     quantised = Options(calibration=b"")
-    assert "int8" not in "".join(compile_hints.next_steps(result, Path("m"), quantised, "host"))
+    assert "as int8" not in "".join(compile_hints.next_steps(result, Path("m"), quantised, "host"))
 
 
-def test_oversized_float_model_gets_two_suggestions(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))
-    model = write(tmp_path, "large.onnx", small_onnx().SerializeToString())
-    small = tmp_path / "small.toml"
-    text = (profile_files.PROFILES / "nucleo-l4r5zi.toml").read_text()
-    small.write_text(text.replace('"640 KiB"', '"8 B"'))
-    int8, fit = compile_hints.next_steps(LARGE, model, Options(), "nucleo-l4r5zi")
-    assert "B of flash for weights and" in int8
-    assert "(estimated): add --int8 --calibration" in int8
-    assert fit == f"'tinymlaas fit {model}' lists the boards that have room"
-    too_small, _ = compile_hints.next_steps(LARGE, model, Options(), str(small))
-    assert too_small.startswith("as int8 it is too large for nucleo-l4r5zi, too")
-    (only,) = compile_hints.next_steps(LARGE, model, Options(calibration=b""), "nucleo-l4r5zi")
-    assert only.endswith("a quantised model, which 'tinymlaas quantize' writes")
+def list_commands(board: str, options: Options, *ways: WayToFit) -> list[str]:
+    result = LARGE.model_copy(update={"ways": ways})
+    hints = compile_hints.next_steps(result, Path("my net.onnx"), options.checked(), board, ())
+    return [hint.partition("(estimated): ")[2] for hint in hints if Code.WAY_TO_FIT.matches(hint)]
+
+
+def make_way(kind: str, **changes: object) -> WayToFit:
+    return WayToFit(kind=kind, flash_bytes=9000, ram_bytes=7000, milliseconds=12.3, **changes)
+
+
+def test_a_way_repeats_the_jobs_options_with_its_own_changes() -> None:
+    options = Options(options={"fma": "off"}, clock="80MHz", max_flash="1M")
+    commands = list_commands(
+        "STM32H743ZI",
+        options,
+        make_way("two-memories", options={"memories": "two"}),
+        make_way("external-memory", board="stm32h743zi+sdram=8M"),
+        make_way("other-board", board="nucleo-l4r5zi"),
+        make_way("int8", int8=True),
+    )
+    start = "tinymlaas compile 'my net.onnx' --board"
+    limit = "--max-flash 1048576"
+    assert commands == [
+        f"{start} STM32H743ZI --option fma=off --option memories=two {limit} --clock 80MHz",
+        f"{start} STM32H743ZI+sdram=8M --option fma=off {limit} --clock 80MHz",
+        f"{start} nucleo-l4r5zi --option fma=off {limit}",
+        f"{start} STM32H743ZI --option fma=off --calibration SAMPLES.npz --int8 {limit} "
+        "--clock 80MHz",
+    ]
+
+
+def test_no_memory_is_added_to_a_profile_in_a_file() -> None:
+    board = str(profile_files.PROFILES / "nucleo-h743zi.toml")
+    way = make_way("external-memory", board="nucleo-h743zi+sdram=8M")
+    assert list_commands(board, Options(), way) == []
+
+
+def test_the_command_that_lists_boards_describes_the_same_model() -> None:
+    options = Options(calibration=b"", features=Path("camera.toml"), signature="infer")
+    (hint,) = compile_hints.next_steps(LARGE, Path("m"), options, "nucleo-l4r5zi")
+    assert hint.startswith("'tinymlaas fit m --signature infer --features camera.toml --int8'")
 
 
 @pytest.mark.parametrize(
@@ -72,20 +95,6 @@ def test_the_hint_to_compress_asks_only_for_what_is_missing(options: Options, mi
     calibration, data = options.calibration is not None, options.data is not None
     hint = suggest_compressing(has_calibration=calibration, has_data=data)
     assert hint == f"compressed it may fit: add --max-loss 1%{missing}"
-
-
-def test_the_estimate_is_of_the_signature_that_was_chosen(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))
-    model = write(tmp_path, "two.tflite", signed(train="ADD", infer="MUL"))
-
-    def told(signature: str) -> list[str]:
-        steps = compile_hints.next_steps(LARGE, model, Options(signature=signature), "host")
-        return [*steps]
-
-    assert len(told("infer")) == 2
-    assert told("neither") == []
 
 
 def test_json_holds_the_hint_for_a_model_whose_path_is_not_utf8(

@@ -3,6 +3,7 @@ import pytest
 from tests.support.scheduler.candidate_reports import BUILT, REJECTED, VERIFIED, report
 from tests.support.scheduler.facts import BOARD, compiler
 from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.module.abilities import Abilities
 from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.fit import Verdict
@@ -57,6 +58,30 @@ def test_fit_verdict_allows_for_estimation_error(flash: int, ram: int, verdict: 
     assert len(found.reasons) == (flash > 1000) + (ram > 1000)
 
 
+@pytest.mark.parametrize(
+    ("weights", "code", "arena", "verdict"),
+    [
+        (940, 40, 488, Verdict.FITS),
+        (940, 42, 488, Verdict.TIGHT),
+        (0, 800, 1, Verdict.TIGHT),
+        (0, 1600, 1, Verdict.UNLIKELY),
+        (0, 1, 489, Verdict.TIGHT),
+        (0, 1, 1000, Verdict.TIGHT),
+        (0, 1, 1001, Verdict.NO),
+        (1001, 1, 1, Verdict.NO),
+    ],
+)
+def test_of_a_planned_module_only_code_and_stack_are_uncertain(
+    weights: int, code: int, arena: int, verdict: Verdict
+) -> None:
+    planner = compiler().model_copy(update={"abilities": Abilities(ram_limit=True)})
+    estimate = Estimate(
+        flash_bytes=weights + code, ram_bytes=arena + 99, flash_at_least=weights, ram_at_least=arena
+    )
+    answer = CandidateEstimate(Candidate(planner, "generated"), estimate)
+    assert fit(PROFILE, [answer]).verdict is verdict
+
+
 def test_uncertain_oversize_estimate_is_unlikely_not_impossible() -> None:
     guess = Estimate(flash_bytes=9000, ram_bytes=9000, ram_at_least=1000)
     found = fit(PROFILE, [CandidateEstimate(Candidate(compiler(), "generated"), guess)])
@@ -73,7 +98,7 @@ def test_board_is_ruled_out_only_if_no_candidate_can_fit() -> None:
     assert fit(PROFILE, both[:1]).verdict is Verdict.NO
     assert (fit(PROFILE, both).verdict, fit(PROFILE, both).compiler) == (Verdict.TIGHT, "b")
     silent = CandidateEstimate(Candidate(compiler("y"), "generated"))
-    assert fit(PROFILE, [both[0], silent]).verdict is Verdict.UNLIKELY
+    assert fit(PROFILE, [both[0], silent]).verdict is Verdict.TIGHT
 
 
 def test_smallest_candidate_is_reported_when_none_fits() -> None:
@@ -88,7 +113,7 @@ def test_smallest_candidate_is_reported_when_none_fits() -> None:
 
     for others in ([unsure], [silent], [unsure, silent]):
         near, far = (fit(PROFILE, [sure(ram), *others]) for ram in (1100, 1200))
-        assert (near.verdict, near.compiler, near.ram_bytes) == (Verdict.UNLIKELY, "cc", 1100)
+        assert (near.verdict, near.compiler, near.ram_bytes) == (Verdict.TIGHT, "cc", 1100)
         assert (far.verdict, far.compiler, far.ram_bytes) == (Verdict.NO, "cc", 1200)
     assert fit(PROFILE, [unsure, sure(9500)]).verdict is Verdict.UNLIKELY
 

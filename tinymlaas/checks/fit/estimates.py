@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.contract.device import DeviceProfile
@@ -47,6 +48,16 @@ def find_board_fits(
     return FitReport(model=model.name or "model", boards=tuple(boards))
 
 
+def to_int8(
+    machine: LocalMachine, model: Path | UserFile, options: Options
+) -> tuple[Path | UserFile, Options]:
+    """Return the int8 form of a float model, and the options without those that it has applied."""
+    int8_model = machine.quantise_for_sizes(model, options)
+    if int8_model is model:
+        return model, options
+    return int8_model, replace(options, shapes=None, signature=None)
+
+
 def _estimate_board_fits(
     machine: LocalMachine, model: Path | UserFile, options: Options
 ) -> list[BoardFit]:
@@ -56,13 +67,10 @@ def _estimate_board_fits(
         if not profile.memory or profile.accelerator or profile.capability_class().custom_core:
             continue  # nothing is estimated for these
         by_core.setdefault(core_group_key(profile), []).append(profile)
-    # The boards of a group share their estimates. `judged` compares them with one board's memory.
-    groups = [*by_core.values()]
+    estimates = machine.estimate_sizes(model, options, [*by_core.values()])
     return [
-        apply_clock_requirement(judged(profile, size_estimates), profile, options["clock"])
-        for group, size_estimates in zip(
-            groups, machine.estimate_sizes(model, options, groups), strict=True
-        )
+        apply_clock_requirement(judged(profile, estimates[profile.name]), profile, options["clock"])
+        for group in by_core.values()
         for profile in group
     ]
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Unpack
 
-from tinymlaas.checks.fit.estimates import find_board_fits
+from tinymlaas.checks.fit.estimates import find_board_fits, to_int8
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, load_job_model
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.python_interface import python_interface, read_keywords, warn
-from tinymlaas.contract.quantities import parse, parse_count
+from tinymlaas.contract.quantities import on_off, parse, parse_count
 from tinymlaas.contract.requests.options import FITTING
 from tinymlaas.contract.results.fit import FitReport
 from tinymlaas.model_preparation.this_machine import LocalMachine
@@ -39,18 +39,22 @@ def fit(
         example: An example input, for a framework's model in memory.
         progress: False hides the progress.
         sandbox: False turns the sandbox off.
-        keywords: `compiler`, `shapes`, `options`, `signature`, `clock` and `max_time`.
+        keywords: `compiler`, `shapes`, `options`, `signature`, `features`, `clock` and `max_time`.
+            `int8=True` answers for a float model as int8, and needs no samples.
 
     Raises:
         Rejection: the model or an argument is not acceptable.
         Failure: something broke on this machine.
     """
+    as_int8 = parse(on_off, keywords.pop("int8", False), "int8")
     options = read_keywords(keywords, FITTING, "fit")
     count = parse(lambda value: parse_count(value, 1 << 16), verify, "verify")
     require_job_runner()
     loaded = load_job_model(model, options, example)
     with open_progress(progress) as display:
-        return find_board_fits(LocalMachine(display), loaded, options, count, display)
+        machine = LocalMachine(display)
+        form, options = to_int8(machine, loaded, options) if as_int8 else (loaded, options)
+        return find_board_fits(machine, form, options, count, display)
 
 
 def boards() -> tuple[DeviceProfile, ...]:

@@ -32,11 +32,13 @@ from tinymlaas.contract.job.pool_messages import (
 )
 from tinymlaas.contract.job.training import TrainingGoal, TrainingOutcome
 from tinymlaas.contract.job.unpacking import UnpackedFile, UnpackTask
+from tinymlaas.contract.job.way_plans import PlanWaysTask
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.module.board_times import BoardTimes, MeasureTask
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.results.quantisation import QuantisationOutcome
+from tinymlaas.contract.results.ways import WayToFit
 
 Inputs = TypeVar("Inputs", bound=Model)
 Result = TypeVar("Result")
@@ -198,6 +200,7 @@ RUN_ORIGINAL = declare(
 COMPRESS = declare(
     TaskKind("compress", CompressTask, CompressionOutcome, lane="long", label=_compression_label)
 )
+PLAN_WAYS = declare(TaskKind("plan-ways", PlanWaysTask, tuple[WayToFit, ...]))
 BUILD = declare(
     TaskKind(
         "build",

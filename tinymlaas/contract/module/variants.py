@@ -62,7 +62,7 @@ def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:
     That is more than 24 KiB, or more than half of the `target`'s RAM.
     """
     room = target.capacity(MemoryKind.RAM)
-    if room is None or not _has_operator(summary, "conv"):
+    if room is None or not has_convolution(summary):
         return False
     return summary.estimated_ram_bytes > min(_MUCH_RAM_BYTES, room // 2)
 
@@ -81,6 +81,11 @@ def _has_costly_strips(task: CompileTask) -> bool:
     )
 
 
+def has_convolution(summary: ModelSummary) -> bool:
+    """Return whether the model has a convolution, and so may save RAM in strips of rows."""
+    return _has_operator(summary, "conv")
+
+
 def _has_operator(summary: ModelSummary, part_of_name: str) -> bool:
     return any(part_of_name in use.name.lower() for use in summary.operators)
 
@@ -90,4 +95,4 @@ def _may_ignore_objective(task: CompileTask) -> bool:
     summary = task.summary
     if task.target.core.small:  # 8- and 16-bit cores have only one set of integer kernels
         return True
-    return summary.quantised and (summary.macs < _FEW_MACS or not _has_operator(summary, "conv"))
+    return summary.quantised and (summary.macs < _FEW_MACS or not has_convolution(summary))

@@ -98,7 +98,7 @@ TRAINING = (
     *("updatable", "capacity"),
 )
 """The options that `train` takes; the others are about a given model."""
-FITTING = ("compiler", "shapes", "options", "signature", "clock", "max_time")
+FITTING = ("compiler", "shapes", "options", "signature", "clock", "max_time", "features")
 """The options that `fit` takes."""
 QUANTISING = (
     "shapes",

@@ -271,6 +271,8 @@ class CandidateReport(CodedModel):
     estimated_flash_bytes: int | None = None
     # The RAM, as predicted before compiling.
     estimated_ram_bytes: int | None = None
+    # The predicted cycles of the layers that have a cost model, to compare a compiler's variants.
+    comparable_cycles: int = omittable(0)
     # Whether it is Pareto-optimal in flash, RAM and speed.
     pareto: bool = False
     # Why it was not chosen.

@@ -53,10 +53,7 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
             "boards to be sure"
         )
     if unable and quantisable:
-        yield Text(
-            "this is for the float model; as int8 it may fit more boards: convert it with "
-            "'tinymlaas quantize' and run 'fit' on the result"
-        )
+        yield Text("this is for the float model; as int8 it may fit more boards: add --int8")
 
 
 def _format_time_and_energy(board: BoardFit) -> str:

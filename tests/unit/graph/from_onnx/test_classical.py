@@ -7,16 +7,13 @@ import onnx
 import pytest
 from onnx import helper
 
-from tests.support.cli.large_results import LARGE
 from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.models.classes import find_classification_output
-from tinymlaas.contract.requests.options import Options
 from tinymlaas.models import class_names
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.reports import hints
 from tinymlaas.samples.labels.class_labels import accuracy, read_labels
 from tinymlaas.workers.compilers.native.compile_model import build
 
@@ -292,11 +289,8 @@ def test_anomaly_score_is_not_taken_for_a_probability():
     assert find_classification_output(found.summary, 2) is None
 
 
-def test_an_svm_that_is_too_large_is_not_sent_to_the_quantiser(tmp_path, monkeypatch):
-    monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))
-    onnx.save(exported(svm.SVR(), Z), file := tmp_path / "m.onnx")
-    (step,) = hints.next_steps(LARGE, file, Options(), "arduino-uno")
-    assert "lists the boards" in step
+def test_an_svm_that_is_too_large_is_not_sent_to_the_quantiser():
+    assert inspect(exported(svm.SVR(), Z).SerializeToString(), "m.onnx").summary.stays_float
 
 
 def test_knn_imputer_is_refused_by_name():

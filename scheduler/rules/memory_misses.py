@@ -1,0 +1,101 @@
+"""Finds how far a job that has no module is from the memory of its board, and says so."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.compiler_names import FAST_RAM
+from tinymlaas.contract.device import DeviceProfile, MemoryKind
+from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.job.way_plans import Room
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.report import CandidateReport, CompileResult, ResultStatus
+from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
+
+_UNLIMITED = 1 << 50
+
+
+def find_room(board: DeviceProfile, limits: Limits, fast_bytes: int = 0) -> Room:
+    """Return what a module may take of `board`, with `fast_bytes` of a second RAM.
+
+    The arena must lie in one region.
+    """
+    flash, ram = (
+        [region.length for region in board.memory if region.kind is kind] or [_UNLIMITED]
+        for kind in (MemoryKind.FLASH, MemoryKind.RAM)
+    )
+    return Room(
+        flash_bytes=min(sum(flash), limits.flash_bytes or _UNLIMITED),
+        arena_bytes=max(ram),
+        ram_bytes=min(max(ram) + fast_bytes, limits.ram_bytes or _UNLIMITED),
+    )
+
+
+@dataclass(frozen=True)
+class MemoryMiss:
+    """A candidate that needs more than its `room`, with its linked or else its estimated bytes."""
+
+    row: CandidateRow
+    report: CandidateReport
+    board: DeviceProfile
+    room: Room
+    flash_bytes: int
+    ram_bytes: int
+
+    @property
+    def excess(self) -> float:
+        """The share of its room that it takes, of flash or RAM, whichever is larger."""
+        return max(self.flash_bytes / self.room.flash_bytes, self.ram_bytes / self.room.ram_bytes)
+
+
+def list_memory_misses(plan: Plan, limits: Limits) -> list[MemoryMiss]:
+    """Return the candidates that are too large for the board or the `limits`, the nearest first.
+
+    Those for an accelerator are left out, since it may have memory of its own.
+    """
+    misses = []
+    for row in plan.table:
+        report = row.report
+        if report is None or row.board is None or report.chip or report.own_memory:
+            continue
+        room = find_room(row.board, limits, int(report.options.get(FAST_RAM, 0)))
+        flash_bytes = report.flash_bytes or report.estimated_flash_bytes or 0
+        ram_bytes = report.ram_bytes or report.estimated_ram_bytes or 0
+        misses.append(MemoryMiss(row, report, row.board, room, flash_bytes, ram_bytes))
+    return sorted((miss for miss in misses if miss.excess > 1), key=lambda miss: miss.excess)
+
+
+def explain_memory_miss(plan: Plan, result: CompileResult) -> CompileResult:
+    """Let the reasons of a job that is too large for its board begin with the bytes that it lacks.
+
+    Only the nearest candidate's own reasons follow. Those of the others stay in their reports.
+    """
+    misses = list_memory_misses(plan, Limits())
+    # Any other candidate with a size fits the board, and only breaks a limit of the job.
+    sized = [x for x in result.candidates if x.lost or x.flash_bytes or x.estimated_flash_bytes]
+    fits_board = len(sized) > len(misses)
+    if result.status is not ResultStatus.REJECTED or fits_board or not misses:
+        return result
+    miss = misses[0]
+    if miss.report.cause is not ReasonCode.TOO_LARGE or miss.board.accelerator:
+        return result  # on such a board it matters most why the accelerator was not used
+    regions = sum(region.kind is MemoryKind.RAM for region in miss.board.memory)
+    where = " in one region" if regions > 1 and FAST_RAM not in miss.report.options else ""
+    shortages = (
+        f"{needed - room:,} B of {memory} (it needs {needed:,} B, and has {room:,} B{place})"
+        for memory, needed, room, place in (
+            ("flash", miss.flash_bytes, miss.room.flash_bytes, ""),
+            ("RAM", miss.ram_bytes, miss.room.ram_bytes, where),
+        )
+        if needed > room
+    )
+    headline = Code.MISSES_BOARD(
+        board=miss.board.name,
+        shortage=" and ".join(shortages),
+        missing_flash_bytes=max(0, miss.flash_bytes - miss.room.flash_bytes),
+        missing_ram_bytes=max(0, miss.ram_bytes - miss.room.ram_bytes),
+    )
+    # Why the model was not quantised, as the user has asked, explains its size.
+    unquantised = plan.model.not_quantised.reasons if plan.model.not_quantised else ()
+    return result.model_copy(update={"reasons": (headline, *miss.report.reasons, *unquantised)})
