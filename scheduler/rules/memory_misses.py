@@ -67,19 +67,40 @@ def list_memory_misses(plan: Plan, limits: Limits) -> list[MemoryMiss]:
 
 
 def explain_memory_miss(plan: Plan, result: CompileResult) -> CompileResult:
-    """Let the reasons of a job that is too large for its board begin with the bytes that it lacks.
+    """Reduce the reasons of a job that lacks memory to those of the nearest candidate.
 
-    Only the nearest candidate's own reasons follow. Those of the others stay in their reports.
+    If the board is too small, they begin with the bytes that it lacks. The other candidates'
+    reasons stay in their reports.
     """
-    misses = list_memory_misses(plan, Limits())
-    # Any other candidate with a size fits the board, and only breaks a limit of the job.
-    sized = [x for x in result.candidates if x.lost or x.flash_bytes or x.estimated_flash_bytes]
-    fits_board = len(sized) > len(misses)
-    if result.status is not ResultStatus.REJECTED or fits_board or not misses:
+    if result.status is not ResultStatus.REJECTED:
         return result
-    miss = misses[0]
-    if miss.report.cause is not ReasonCode.TOO_LARGE or miss.board.accelerator:
-        return result  # on such a board it matters most why the accelerator was not used
+    # Why the model was not quantised, as the user has asked, explains its size.
+    unquantised = plan.model.not_quantised.reasons if plan.model.not_quantised else ()
+    for limits, cause in (
+        (Limits(), ReasonCode.TOO_LARGE),
+        (plan.order.race.limits, ReasonCode.OVER_LIMIT),
+    ):
+        miss = _find_common_miss(plan, result, limits)
+        # On a board with an accelerator, it matters most why that was not used.
+        if miss is not None and miss.report.cause is cause and not miss.board.accelerator:
+            headline = [_describe_shortage(miss)] if cause is ReasonCode.TOO_LARGE else []
+            reasons = (*headline, *miss.report.reasons, *unquantised)
+            return result.model_copy(update={"reasons": reasons})
+    return result
+
+
+def _find_common_miss(plan: Plan, result: CompileResult, limits: Limits) -> MemoryMiss | None:
+    """Return the nearest miss, if every candidate with a known size lacks memory."""
+    misses = list_memory_misses(plan, limits)
+    sized = [
+        report
+        for report in result.candidates
+        if report.lost or report.ram_bytes or report.estimated_ram_bytes
+    ]
+    return misses[0] if misses and len(misses) >= len(sized) else None
+
+
+def _describe_shortage(miss: MemoryMiss) -> str:
     regions = sum(region.kind is MemoryKind.RAM for region in miss.board.memory)
     where = " in one region" if regions > 1 and FAST_RAM not in miss.report.options else ""
     shortages = (
@@ -90,12 +111,9 @@ def explain_memory_miss(plan: Plan, result: CompileResult) -> CompileResult:
         )
         if needed > room
     )
-    headline = Code.MISSES_BOARD(
+    return Code.MISSES_BOARD(
         board=miss.board.name,
         shortage=" and ".join(shortages),
         missing_flash_bytes=max(0, miss.flash_bytes - miss.room.flash_bytes),
         missing_ram_bytes=max(0, miss.ram_bytes - miss.room.ram_bytes),
     )
-    # Why the model was not quantised, as the user has asked, explains its size.
-    unquantised = plan.model.not_quantised.reasons if plan.model.not_quantised else ()
-    return result.model_copy(update={"reasons": (headline, *miss.report.reasons, *unquantised)})

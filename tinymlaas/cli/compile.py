@@ -369,8 +369,8 @@ def print_and_write_result(
 def _point_to_details(result: CompileResult) -> str:
     """Return the last note of a refusal, which also explains any names before its reasons."""
     advice = "--details shows the result of each build that was tried"
-    has_one_cause = any(map(Code.MISSES_BOARD.matches, result.reasons))
-    if len({candidate.compiler for candidate in result.candidates}) > 1 and not has_one_cause:
+    prefixes = tuple(f"{candidate.compiler}: " for candidate in result.candidates)
+    if any(reason.startswith(prefixes) for reason in result.reasons):
         return f"a name before a reason is that of a compiler (native is our own); {advice}"
     return advice
 

@@ -28,6 +28,7 @@ from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,
     JudgeTask,
+    NamedTask,
     PoolDescription,
     PoolTask,
     QuantiseTask,
@@ -106,6 +107,7 @@ class World:
     judged: dict[str, Any] = field(default_factory=lambda: {"accuracy": 0.95})
     compared: dict[str, Any] = field(default_factory=lambda: {"compared_samples": 7})
     described: Callable[[str], CompilerDescription] = compiler
+    named_result: str | None = None  # the JSON of a `NamedTask`; None fails it, as 0.7 does
 
     def __post_init__(self) -> None:
         self.now = 0.0
@@ -411,6 +413,10 @@ class World:
             digest = sha256(task.work.model.digest.encode())
             done = QuantisationOutcome(model_digest=digest, report=quantisation(0.03))
             self.end(worker, TaskStatus.DONE, **(self.quantised or {"quantisation": done}))
+        elif isinstance(task.work, NamedTask) and self.named_result is None:
+            self.end(worker, TaskStatus.FAILED, reasons=(f"cannot do {task.work.name!r}",))
+        elif isinstance(task.work, NamedTask):
+            self.end(worker, TaskStatus.DONE, result=self.named_result)
         elif task.work.compare_on:
             self.end(worker, TaskStatus.DONE, **self.compared)
         else:

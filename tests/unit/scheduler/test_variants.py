@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from tests.support.scheduler import world as simulated
@@ -45,6 +47,15 @@ def test_ram_limit_variant_is_built_only_if_the_default_exceeds_the_limit() -> N
     assert chosen(world, "again", 5000).cached
     assert world.compiled.total() == 2
     assert chosen(world, "hopeless", 2000) is None
+
+
+@pytest.mark.parametrize("kinds", [["int8"], None], ids=["planned", "by a worker of 0.7"])
+def test_a_job_that_lacks_memory_is_rejected_with_the_ways_that_were_planned(kinds) -> None:
+    ways = [{"kind": kind, "flash_bytes": 9, "ram_bytes": 7} for kind in kinds or ()]
+    world = farm(pools=("native",), named_result=kinds and json.dumps(ways))
+    assert chosen(world, "hopeless", 2000) is None
+    result = world.records["t", "hopeless"].data.result
+    assert (result.status, [way.kind for way in result.ways]) == ("rejected", kinds or [])
 
 
 def test_reported_options_reproduce_the_same_module() -> None:
