@@ -14,8 +14,9 @@ import sys
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import NotInstalled, TinymlaasError
-from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, configure_sandbox, is_disabled
+from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.system.host import NeedsLinux
+from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE, is_disabled
 
 
 def lack() -> NotInstalled | NeedsLinux | None:

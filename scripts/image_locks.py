@@ -52,7 +52,7 @@ IMAGES[PRIVATE_FARM] = (*IMAGES["worker-prepare"], "apache-tvm", "tflite", *_DEV
 # The private farm is for 64-bit Arm too, and goes without what has no wheel there.
 _X86_ONLY = re.compile(r"^((?:tflite-micro|tensorflow-cpu)==\S+)", re.MULTILINE)
 # It reads neither samples nor objects, and these would be a quarter of its image.
-WITHOUT = {"scheduler": ("numpy", "pyelftools")}
+WITHOUT = {"scheduler": ("numpy", "pyelftools", "soundfile", "soxr")}
 # The same version without kernels for graphics cards.
 _SMALLER = {"tensorflow": "tensorflow-cpu"}
 # TensorFlow requires it, and its converter never imports it.

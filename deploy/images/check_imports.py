@@ -25,7 +25,7 @@ _KERAS = ("tensorflow", "google", "keras", "tf_keras", "h5py")
 # The libraries that only some images need, and the patterns of these images' names.
 # All images need a library that is not named here, so that a new one cannot be overlooked.
 _IMAGES_BY_LIBRARIES: Mapping[tuple[str, ...], tuple[str, ...]] = {
-    ("numpy", "elftools"): ("worker-*", "devices", _PRIVATE_FARM),
+    ("numpy", "elftools", "soundfile", "soxr"): ("worker-*", "devices", _PRIVATE_FARM),
     ("onnx", "onnxruntime", "PIL"): ("worker-*", _PRIVATE_FARM),
     ("ai_edge_litert", "flatbuffers", "tflite_micro"): ("worker-*", _PRIVATE_FARM),
     (*_KERAS, "scipy", "sklearn", "threadpoolctl"): ("worker-prepare", _PRIVATE_FARM),

@@ -10,7 +10,7 @@ import os
 import pytest
 
 from tinymlaas import sandbox
-from tinymlaas.settings.sandbox import UNSAFE_VARIABLE
+from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE
 
 VARIABLES = {UNSAFE_VARIABLE: "1"} if os.environ.get(UNSAFE_VARIABLE) == "1" else {}
 """What a test adds to an environment that it makes for one of our programs."""

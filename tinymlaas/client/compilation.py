@@ -47,9 +47,10 @@ from tinymlaas.outputs.written_modules import OutputGuard
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.settings import Settings, api_url, from_environment
-from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
+from tinymlaas.settings.sandbox import has_job_runner, require_job_runner
 from tinymlaas.system import extras, sandbox_choice
 from tinymlaas.system.addresses import find_address, is_address
+from tinymlaas.system.sandbox_choice import is_disabled
 from tinymlaas.targets import catalog, external_memory
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.external_memory import find_lacking_memory

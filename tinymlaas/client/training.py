@@ -58,8 +58,8 @@ from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.scheduler.rules.nearest_miss import needs_smaller_model
 from tinymlaas.scheduler.rules.training import list_shortfalls, make_training_goal
-from tinymlaas.settings.sandbox import is_disabled
 from tinymlaas.system import guardian, sandbox_choice
+from tinymlaas.system.sandbox_choice import is_disabled
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.user_files.excerpts import UserFile

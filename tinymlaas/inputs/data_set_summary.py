@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 
 _DATA_SUFFIXES = file_types.ARRAY_SUFFIXES + file_types.list_suffixes(
-    file_types.TABLE, file_types.TEXT, file_types.OTHER_TEXT, file_types.WAV
+    file_types.TABLE, file_types.TEXT, file_types.OTHER_TEXT, file_types.SOUND
 )
 # These include recordings that must be converted first: reading them as a data set says how.
 _SAMPLE_SUFFIXES = _DATA_SUFFIXES + file_types.list_suffixes(

@@ -102,7 +102,7 @@ def compute_features(
     Audio is [..., samples], as int16 or as floats from −1 to 1. Motion is [..., samples, axes], as
     the sensor's int16 or in real units; a `UserWarning` names the axes that had to be clipped.
 
-    `signal` may also be the path of a WAV file or of a sensor's log, or a DataFrame with a log.
+    `signal` may also be the path of a sound file or of a sensor's log, or a DataFrame with a log.
     These are read as by `run`, whose notes, such as which `columns` were used, become warnings.
 
     For an image, `signal` has the bytes of frames, or is the path of a PNG or JPEG file, and the
@@ -182,7 +182,7 @@ def read_recording(
     columns: Sequence[str | int] | str | None,
     max_samples: int | None = None,
 ) -> tuple[Array, Sequence[str]]:
-    """Return up to `max_samples` of a WAV file or a sensor's log, and notes for the user.
+    """Return up to `max_samples` of a sound file or a sensor's log, and notes for the user.
 
     `source` is a path, or a DataFrame for which `is_log` holds.
     The samples are at the rate of the `features`: [samples] for audio, [samples, axes] for motion.
@@ -192,16 +192,16 @@ def read_recording(
     """
     from tinymlaas.contract.requests.options import Options, flag
     from tinymlaas.samples.formats.python_objects import pack_samples
-    from tinymlaas.samples.formats.wav import is_wav_file, resampled_note
+    from tinymlaas.samples.formats.sound import is_sound_file, resampled_note
     from tinymlaas.samples.recordings import read_log
     from tinymlaas.samples.tables.parsed_table import ColumnSelection
     from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
 
     frame = None if isinstance(source, str | PathLike) else pack_samples(source, "signal")
     path = Path(frame.name if frame else source)
-    if frame is None and is_wav_file(path):
+    if frame is None and is_sound_file(path):
         if features.kind == "motion":
-            raise UsageError(f"{path}: features of motion need a log or an array, not a WAV file")
+            raise UsageError(f"{path}: features of motion need a log or an array, not sound")
         samples, rate = _read_wav(path, features.sample_rate, max_samples)
         if rate != features.sample_rate:
             return samples, [f"{path}: {resampled_note(rate, features.sample_rate)}"]
@@ -220,8 +220,9 @@ def read_recording(
 def read_wav(
     path: str | PathLike[str], sample_rate: float | None = None, *, resample: bool = False
 ) -> tuple[Array, int]:
-    """Return a WAV file's samples, as float32 from −1 to 1, and their rate. Channels are averaged.
+    """Return the samples of a WAV, FLAC or Ogg file, as float32 from −1 to 1, and their rate.
 
+    Channels are averaged.
     With `resample`, a file at another rate than `sample_rate` is converted as `tinymlaas run` does.
 
     Raises:
@@ -243,9 +244,7 @@ def _read_wav(
     path: Path, target_rate: float | None, max_samples: int | None = None
 ) -> tuple[Array, int]:
     """Return a file's samples at `target_rate`, and the rate that it was recorded at."""
-    import numpy as np
+    from tinymlaas.samples.formats.sound import open_sound
 
-    from tinymlaas.samples.formats.wav import open_wav
-
-    with open_wav(path) as wav:
-        return np.concatenate(list(wav.mono_blocks(target_rate, max_samples))), wav.rate
+    with open_sound(path) as wav:
+        return wav.read_resampled(target_rate, max_samples), wav.rate

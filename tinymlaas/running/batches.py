@@ -26,7 +26,7 @@ from tinymlaas.samples import ModelTensors, Samples
 from tinymlaas.samples.folder_samples import (
     AT_ONCE,
     open_samples,
-    open_sound,
+    open_sound_part,
     pack_folder,
 )
 from tinymlaas.samples.folders.index_files import IndexFile
@@ -277,7 +277,7 @@ class BatchRunner:
         if not self.manifest.is_streaming or first.frames <= AT_ONCE:
             return self._run_on_file(pack_folder(piece, padded=False), report)
         # So long a recording is a piece of its own, and is read in parts like a single file.
-        outcome = self._run_on_file(open_sound(first), report, aligned=True)
+        outcome = self._run_on_file(open_sound_part(first), report, aligned=True)
         file_samples = outcome.loaded
         last = len(outcome.ran.outputs) - 1
         remarks = (

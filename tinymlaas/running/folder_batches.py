@@ -1,4 +1,4 @@
-"""Divides a folder of WAV files or pictures into batches that fit into memory."""
+"""Divides a folder of sound files or pictures into batches that fit into memory."""
 
 from __future__ import annotations
 
@@ -17,19 +17,20 @@ from tinymlaas.samples.folders.sample_folders import (
     MAX_PICTURE_BYTES,
     Folder,
     PictureFolder,
-    WavEntry,
+    SoundEntry,
 )
 from tinymlaas.samples.formats.clips import RATE, CutSettings, check_one_rate
-from tinymlaas.samples.formats.wav import check_channels
+from tinymlaas.samples.formats.sound import check_channels
 from tinymlaas.samples.naming import ANONYMOUS, LABELS, OMISSIONS
+from tinymlaas.samples.resampling import FILTER_REACH
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 _SAMPLE_BYTES_AT_ONCE = 2 * AT_ONCE
-_MARGIN = 100  # samples after a clip, for the resampler and to see that the recording is longer
+_MARGIN = FILTER_REACH  # samples after a clip, which also show that the recording is longer
 
 
 def split_sounds(folder: Folder, tensors: ModelTensors, cut: CutSettings) -> Iterator[Folder]:
-    """Split the folder's WAV files into unlabelled batches of about `AT_ONCE` samples.
+    """Split the folder's sound files into unlabelled batches of about `AT_ONCE` samples.
 
     Unless the module is a stream, only the beginning of each file is read.
     """
@@ -41,7 +42,7 @@ def split_sounds(folder: Folder, tensors: ModelTensors, cut: CutSettings) -> Ite
         check_one_rate(folder.path.resolve().name, sorted({file.rate for file in folder.files}))
     # The audio samples that one inference needs, at the model's rate.
     needed = window.length if window else max((spec.size for spec in tensors.inputs), default=1)
-    group = list[WavEntry]()
+    group = list[SoundEntry]()
     group_samples = 0.0
     for full_file in folder.files:
         ratio = full_file.rate / rate if rate else 1

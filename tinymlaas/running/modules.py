@@ -50,7 +50,7 @@ from tinymlaas.samples.labels.class_labels import class_warning, predictions
 from tinymlaas.samples.labels.foreign_labels import UNJUDGED
 from tinymlaas.samples.tables.logs import describe_use_by_position
 from tinymlaas.settings import KEYRING_VARIABLE, Settings, from_environment
-from tinymlaas.settings.sandbox import configure_sandbox, is_disabled
+from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing import key_folder, known_farms
 from tinymlaas.signing.bundle import (
     MAX_BUNDLE_BYTES,
@@ -66,7 +66,7 @@ from tinymlaas.signing.trust import Trust, default_trust, key_trust, keyring_tru
 from tinymlaas.signing.verify import verify_module
 from tinymlaas.system.host import is_linux
 from tinymlaas.system.inputs import read_input
-from tinymlaas.system.sandbox_choice import FLAG, takes_choice
+from tinymlaas.system.sandbox_choice import FLAG, is_disabled, takes_choice
 from tinymlaas.verify.board.harness_export import Transport, write_harness_export
 from tinymlaas.verify.replay import archive_run, detection
 from tinymlaas.verify.replay.evaluating import (

@@ -76,7 +76,7 @@ def load_as_features(
         try:
             # `step` is the number of values in a time step. Setting it tells `load` that the
             # samples are pieces of a recording. Audio has one value in a step, so the user's
-            # --rate is then the sample rate of a WAV file.
+            # --rate is then the sample rate of a sound file.
             window_tensors = tensors if hop is None else replace(tensors, step=1)
             return load(file, name, window_tensors, limit, spread=True, readings=False)
         except UsageError as as_windows:

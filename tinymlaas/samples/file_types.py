@@ -1,7 +1,7 @@
 """Declares each format of samples once: its suffixes, and the first bytes that identify it.
 
 Suffixes select the files of a folder. The first bytes decide how a file is opened; text has none.
-To read a new format, declare it here, and give it an opener in `readers.formats.file_formats`.
+To read a new format, declare it here, and give it an opener in `formats.file_formats`.
 """
 
 from __future__ import annotations
@@ -45,6 +45,11 @@ def _advise_saving(array: str) -> str:
 NPZ = FileType("NumPy's arrays", (".npz",), rb"PK\x03\x04|PK\x05\x06")
 NPY = FileType("a NumPy array", (".npy",), rb"\x93NUMPY")
 WAV = FileType("a WAV file", (".wav",), rb"(RIFF|RF64)....WAVE")
+SOUND = FileType(
+    "a WAV, FLAC or Ogg file",
+    (*WAV.suffixes, ".flac", ".ogg", ".oga", ".opus"),
+    WAV.signature + rb"|fLaC|OggS",
+)
 PICTURE = FileType(
     "a picture", (".png", ".jpg", ".jpeg", ".jpe", ".jfif"), rb"\x89PNG|\xff\xd8\xff"
 )
@@ -58,9 +63,9 @@ OTHER_PICTURE = FileType(
     (".bmp", ".gif", ".tif", ".tiff", ".webp", ".heic", ".avif", ".ppm", ".pgm"),
 )
 OTHER_AUDIO = FileType(
-    "a recording, but no WAV file",
-    (".m4a", ".mp3", ".flac", ".ogg", ".opus", ".aac", ".aiff", ".webm", ".3gp"),
-    rb"fLaC|OggS|ID3[\x03\x04]|....ftyp(M4A|mp4|3gp|isom)",
+    "a recording, but not WAV, FLAC or Ogg",
+    (".m4a", ".mp3", ".aac", ".aiff", ".webm", ".3gp"),
+    rb"ID3[\x03\x04]|....ftyp(M4A|mp4|3gp|isom)",
     _advise_saving('librosa.load("{}", sr=None)[0]'),
 )
 WORKBOOK = FileType(
@@ -80,7 +85,7 @@ _BINARY = (
     ),
     NPZ,
     NPY,
-    WAV,
+    SOUND,
     PICTURE,
     OTHER_AUDIO,
     FileType("HDF5", (), rb"\x89HDF", _advise_saving('h5py.File("{}")["…"][:]')),

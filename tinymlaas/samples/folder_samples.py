@@ -1,4 +1,4 @@
-"""Packs a folder of WAV recordings, pictures or sensors' logs into one samples file."""
+"""Packs a folder of sound files, pictures or sensors' logs into one samples file."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from tinymlaas.samples.folders.sample_folders import (
     FolderChoice,
     LogFolder,
     PictureFolder,
-    WavEntry,
+    SoundEntry,
 )
 from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.formats.clips import (
@@ -33,7 +33,7 @@ from tinymlaas.samples.formats.clips import (
 )
 from tinymlaas.samples.formats.pictures import LEFT_OUT, NAMES, SIZES
 from tinymlaas.samples.formats.python_objects import encode_npz
-from tinymlaas.samples.formats.wav import STEREO, open_wav
+from tinymlaas.samples.formats.sound import STEREO, SoundFiles, open_sound
 from tinymlaas.samples.loading import (
     MAX_OUT_BYTES,
     MAX_SAMPLES_BYTES,
@@ -162,8 +162,9 @@ def _pack_sounds(folder: Folder, *, padded: bool) -> dict[str, Any]:
     padded = padded and not np.ptp(rates) and 2 * count * longest <= MAX_OUT_BYTES
     steps = np.zeros((count, longest) if padded else lengths.sum(), np.int16)
     offsets = np.arange(count) * longest if padded else lengths.cumsum() - lengths
+    sounds = SoundFiles(folder.paths)
     for file, offset in zip(folder.files, offsets.tolist(), strict=True):
-        _read_recording_into(steps.reshape(-1)[offset : offset + file.frames], file)
+        _read_recording_into(steps.reshape(-1)[offset : offset + file.frames], file, sounds)
     arrays: dict[str, Any] = {ANONYMOUS: steps, RATE: rates[0] if padded else rates}
     if not padded or np.ptp(lengths):
         arrays[LENGTHS] = lengths
@@ -190,13 +191,13 @@ def _pack_pictures(folder: PictureFolder) -> dict[str, Any]:
     return arrays | (folder.annotations.pack(folder.paths) if folder.annotations else {})
 
 
-def open_sound(file: WavEntry) -> UserFile:
-    """Return a WAV file, or the part of it that `file` stands for as a WAV file of its own."""
-    with open_wav(file.path) as wav:
+def open_sound_part(file: SoundEntry) -> UserFile:
+    """Return a sound file, or the part of it that `file` stands for as a sound file of its own."""
+    with open_sound(file.path) as wav:
         if wav.frames == file.frames:
             return UserFile.at(file.path, "recording", MAX_SAMPLES_BYTES)
     steps = np.empty(file.frames, "<i2")
-    _read_recording_into(steps, file)
+    _read_recording_into(steps, file, SoundFiles())
     content = io.BytesIO()
     with wave.open(content, "wb") as part:
         part.setparams((1, steps.itemsize, file.rate, 0, "NONE", ""))
@@ -204,9 +205,9 @@ def open_sound(file: WavEntry) -> UserFile:
     return UserFile.of(content.getvalue(), file.path.name)
 
 
-def _read_recording_into(steps: Array, file: WavEntry) -> None:
+def _read_recording_into(steps: Array, file: SoundEntry, sounds: SoundFiles) -> None:
     """Fill `steps` with the frames of a recording."""
-    with open_wav(file.path) as wav:
+    with sounds.open(file.path) as wav:
         if wav.frames < file.first + len(steps):
             raise UsageError(f"{file.path} was changed while it was read: try again")
         for first in range(0, len(steps), AT_ONCE):

@@ -46,8 +46,8 @@ from tinymlaas.samples.formats.file_formats import (
     column_names as read_headings,
 )
 from tinymlaas.samples.formats.pictures import Pictures, find_pictures
+from tinymlaas.samples.formats.sound import check_channels, is_sound
 from tinymlaas.samples.formats.subsampling import SubsampledArrays
-from tinymlaas.samples.formats.wav import check_channels, is_wav
 from tinymlaas.samples.groups import take_groups
 from tinymlaas.samples.labels.answers import (
     read_answers,
@@ -222,7 +222,7 @@ def load(
     With `spread` they are not the first, but come from all over the file and from every class.
     Refuses pickled objects, and numbers that are not finite in the input's type, except for NaN
     where the model handles missing values. Without `readings`, a table is not taken for a log.
-    `cut` says how WAV files are cut.
+    `cut` says how sound files are cut.
 
     Raises:
         UsageError: the format is not supported, an input is missing, the shapes, numbers or labels
@@ -526,7 +526,9 @@ def prefetch_sampled_rows(file: ExcerptReader, name: str, rows: int) -> None:
     Raises:
         UsageError: see `check_file`.
     """
-    if file.size <= READ_WHOLE or is_wav(file.read(12)):  # the model decides how a WAV file is cut
+    if file.size <= READ_WHOLE or is_sound(
+        file.read(12)
+    ):  # the model decides how a sound file is cut
         file.read_at_offsets([0], min(file.size, _MAX_BYTES // 2))
     file.seek(0)
     arrays = open_arrays(file, name, _line_limit(file, rows))

@@ -142,7 +142,7 @@ class ModelTensors:
 
     @property
     def averages_channels(self) -> bool:
-        """Whether the user allows to average more than two channels of a WAV file."""
+        """Whether the user allows to average more than two channels of a sound file."""
         return self.sensor is not None and self.sensor.averages_channels
 
     @property

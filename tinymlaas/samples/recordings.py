@@ -52,7 +52,7 @@ class Recording(Samples):
 def load_recording_part(
     excerpt: Excerpt, name: str, tensors: ModelTensors, cut: CutSettings
 ) -> LoadResult:
-    """Read a part of a WAV file, or all of any other file; runs in the sandbox.
+    """Read a part of a sound file, or all of any other file; runs in the sandbox.
 
     Raises:
         UsageError: see `load`.

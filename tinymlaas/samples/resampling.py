@@ -1,8 +1,7 @@
-"""Converts evenly spaced samples to another rate, with a low-pass filter against aliasing.
+"""Converts evenly spaced samples to another rate, with the SoX resampler.
 
-The filter is a sinc under a Kaiser window. It keeps frequencies up to 90% of the lower rate's
-Nyquist frequency, and attenuates those above that Nyquist frequency by 75 dB or more.
-It is written here because NumPy has none, and SciPy is no dependency of an installation.
+Its filter keeps frequencies up to 90% of the lower rate's Nyquist frequency within 0.01 dB, and
+removes those above that Nyquist frequency.
 """
 
 from __future__ import annotations
@@ -13,21 +12,14 @@ from functools import lru_cache
 from math import ceil
 
 import numpy as np
-from numpy.lib.stride_tricks import sliding_window_view
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 
 MAX_RATIO = 1000
-# The filter's half width, in samples of the lower rate.
-_REACH = 50
-_CUTOFF = 0.95  # of the lower Nyquist frequency
-_KAISER_BETA = 7.9
-# The most filters for the positions between two samples of the lower rate.
-_PHASES = 8192
-# The size of the table from which Kaiser's window is interpolated.
-_WINDOW_POINTS = 1 << 14
-_BLOCK = 1 << 17  # products that are computed at once
+FILTER_REACH = 200
+"""How far a sample affects the result in each direction, in samples of the lower rate."""
+_BLOCK_SAMPLES = 1 << 16  # at the higher rate
 
 
 @lru_cache(maxsize=16)
@@ -41,6 +33,7 @@ class Resampler:
 
     Time is the first axis, and both signals begin at the same instant. The first and the last
     sample are repeated beyond the ends, so an offset such as gravity does not ring there.
+    The result is computed in fixed blocks, so its bits do not depend on which part is asked for.
     """
 
     def __init__(self, rate: float, target_rate: float, name: str = "the recording") -> None:
@@ -50,11 +43,17 @@ class Resampler:
                 f"{name}: cannot be resampled from {rate:,.10g} Hz to {target_rate:,.10g} Hz: the "
                 f"rates may differ by a factor of at most {MAX_RATIO:,}"
             )
-        self._step = _find_step(float(rate), float(target_rate))
+        # Samples of both signals coincide once in a period, so blocks are made of whole periods.
+        step = _find_step(float(rate), float(target_rate))
+        self._period_in, self._period_out = step.as_integer_ratio()
+        self._reach = ceil(FILTER_REACH * max(step, 1))
+        self._lead = ceil(self._reach / self._period_in) * self._period_in
+        periods = ceil(_BLOCK_SAMPLES / max(self._period_in, self._period_out))
+        self._block = max(periods * self._period_in, self._lead)
 
     def out_length(self, samples: int) -> int:
         """Return the length after resampling of a signal that has `samples` samples."""
-        return -(-samples * self._step.denominator // self._step.numerator)
+        return -(-samples * self._period_out // self._period_in)
 
     def resample_range(
         self, read: Callable[[int, int], Array], length: int, first: int, count: int
@@ -62,46 +61,43 @@ class Resampler:
         """Return `count` samples of the result, from number `first` on, as floats.
 
         `read(start, count)` gives samples of the original, which has `length` in all. It is called
-        once, and the memory that is needed beside its samples and the result is constant.
+        once.
         """
-        if self._step == 1:
-            return _as_float_array(read(first, count))
-        # Output n lies at n × down / up in the input. Read the inputs that the filters reach.
-        phases, taps = _measure_filters(self._step)
-        down, up = self._step.as_integer_ratio()
-        start = first * down // up - taps // 2 + 1
-        stop = (first + max(count, 1) - 1) * down // up + taps // 2 + 1
-        original = _as_float_array(read(max(start, 0), min(stop, length) - max(start, 0)))
-        margins = [(max(-start, 0), max(stop - length, 0)), *[(0, 0)] * (original.ndim - 1)]
-        windows = sliding_window_view(np.pad(original, margins, "edge"), taps, axis=0)
-        # A short recording may have a rate of its own, and needs few of the filters.
-        filters = _polyphase_filters(self._step).astype(original.dtype) if count > phases else None
-        resampled = np.empty((count, *original.shape[1:]), original.dtype)
-        block = max(_BLOCK // max(windows[0].size, 1), 1)
-        for offset in range(0, count, block):
-            numbers = np.arange(first + offset, first + min(offset + block, count), dtype=np.int64)
-            # Each output lies `rest` / `up` of a step after the input sample `before`. `rows` has
-            # the filter that is nearest to that position.
-            before, rest = np.divmod(numbers * down, up)
-            rows = (rest * phases + up // 2) // up
-            if filters is None:
-                weights = _design_filters(self._step, rows).astype(original.dtype)
-            else:
-                weights = filters[rows]
-            around = windows[before - first * down // up]
-            resampled[offset : offset + block] = np.einsum("n...t,nt->n...", around, weights)
-        return resampled
+        if self._period_in == self._period_out or not count:
+            return _as_float_array(read(first if count else 0, count))
+        block_out = self.out_length(self._block)
+        numbers = range(first // block_out, (first + count - 1) // block_out + 1)
+        offset = max(numbers.start * self._block - self._lead, 0)
+        end = min(numbers.stop * self._block + self._reach, length)
+        original = _as_float_array(read(offset, end - offset))
+        blocks = []
+        for number in numbers:
+            start = number * self._block
+            lead = min(self._lead, start)
+            stop = start + self._block + self._reach
+            block = self._convert(original[start - lead - offset : stop - offset])
+            blocks.append(block[self.out_length(lead) :][:block_out])
+        return np.concatenate(blocks)[first % block_out :][:count]
+
+    def _convert(self, samples: Array) -> Array:
+        """Resample `samples` as if the first and the last of them went on."""
+        import soxr
+
+        # The library assumes zeros before the signal, so the signal is shifted to begin at zero.
+        origin = samples[0]
+        padded = np.concatenate([samples, samples[-1:].repeat(self._reach, axis=0)]) - origin
+        return np.asarray(soxr.resample(padded, self._period_in, self._period_out) + origin)
 
 
 def resample(samples: Array, rate: float, target_rate: float, name: str = "the recording") -> Array:
-    """Return `samples`, [time, ...], at the `target_rate`: float64 if they are, or else float32.
+    """Return `samples`, [time] or [time, axes], at the `target_rate`.
+
+    They are float64 if they were, or else float32.
 
     Raises:
         UsageError: see `Resampler`.
     """
     resampler = Resampler(rate, target_rate, name)
-    if not len(samples):
-        return _as_float_array(samples)
     total = resampler.out_length(len(samples))
     return resampler.resample_range(
         lambda start, count: samples[start : start + count], len(samples), 0, total
@@ -110,44 +106,3 @@ def resample(samples: Array, rate: float, target_rate: float, name: str = "the r
 
 def _as_float_array(samples: Array) -> Array:
     return samples if samples.dtype == np.float64 else samples.astype(np.float32, copy=False)
-
-
-@lru_cache(maxsize=8)
-def _polyphase_filters(step: Fraction) -> Array:
-    """Return the polyphase filter bank for `step` input samples per output sample.
-
-    It is [phases + 1, taps]. Row i interpolates at i / phases of the way from one input sample to
-    the next.
-    """
-    return _design_filters(step, np.arange(_measure_filters(step)[0] + 1))
-
-
-def _measure_filters(step: Fraction) -> tuple[int, int]:
-    """Return the phases and the taps of the filter bank for `step`."""
-    scale = min(1 / float(step), 1.0)
-    return min(step.denominator, ceil(_PHASES * scale)), 2 * ceil(_REACH / scale)
-
-
-def _design_filters(step: Fraction, rows: Array) -> Array:
-    """Return these `rows` of `_polyphase_filters`."""
-    phases, taps = _measure_filters(step)
-    half = taps // 2
-    distance = np.arange(1 - half, half + 1) - rows[:, None] / phases
-    shares = np.abs(distance) / half
-    # Bessel's function would take most of the time. Interpolating it errs by 1e-8.
-    if (phases + 1) * taps > _WINDOW_POINTS:
-        window = np.interp(shares, np.linspace(0, 1, _WINDOW_POINTS), _tabulate_window())
-    else:
-        window = _kaiser_window(shares)
-    weights = np.sinc(_CUTOFF * min(1 / float(step), 1.0) * distance) * window
-    return np.asarray(weights / weights.sum(axis=1, keepdims=True))
-
-
-@lru_cache(maxsize=1)
-def _tabulate_window() -> Array:
-    return _kaiser_window(np.linspace(0, 1, _WINDOW_POINTS))
-
-
-def _kaiser_window(shares: Array) -> Array:
-    """Return Kaiser's window at these `shares` of its half width, from 0 to 1."""
-    return np.asarray(np.i0(_KAISER_BETA * np.sqrt(1 - shares**2)))

@@ -6,7 +6,7 @@ import importlib
 import pickle
 
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.sandbox import encoder, error_transfer
+from tinymlaas.sandbox import encoder, error_transfer, inside
 from tinymlaas.sandbox.frames import ERROR, VALUE, JobRequest
 from tinymlaas.sandbox.step_limits import VARIABLE
 from tinymlaas.system import extras
@@ -18,6 +18,7 @@ def compute_answer(order: JobRequest, *, limited: bool = True) -> bytes:
 
     `limited` says that the order's memory limit applies to this process.
     """
+    inside.is_in_job = True
     module, _, name = order.function.partition(":")
     try:
         arguments = pickle.loads(order.arguments)  # noqa: S301 - from outside, our own

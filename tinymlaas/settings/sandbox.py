@@ -8,46 +8,25 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.quantities import on_off, parse
 from tinymlaas.system import sandbox_choice
 from tinymlaas.system.host import NeedsLinux, is_linux, system_name
+from tinymlaas.system.sandbox_choice import (
+    UNSAFE_VARIABLE,
+    find_disabling_variable,
+    is_disabled,
+    is_on,
+)
 
 if TYPE_CHECKING:  # loaded when something is contained: the command line names only the variable
     from tinymlaas import sandbox
 
-# Released names. Unlike `sandbox_choice.FLAG` and `VARIABLE`, they also apply to a farm's workers.
+# Unlike `sandbox_choice.FLAG`, this also applies to a farm's workers.
 UNSAFE_FLAG = "--unsafe-no-sandbox"
-UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_NO_SANDBOX"
 FARM_NO_SANDBOX_HINT = (
     f"only if you trust everybody who can send jobs, add {UNSAFE_FLAG}, or set "
     f"{UNSAFE_VARIABLE}=1: a malicious model can then run code with all the farm's rights"
 )
 """How a farm can go on where there is no sandbox, and at what risk."""
-
-
-def is_disabled() -> bool:
-    """Return whether the user has chosen to go without the sandbox, in this call or for all.
-
-    Raises:
-        UsageError: a variable is malformed.
-    """
-    is_sandbox_wanted = sandbox_choice.get_choice()
-    return (
-        find_disabling_variable() is not None
-        if is_sandbox_wanted is None
-        else not is_sandbox_wanted
-    )
-
-
-def find_disabling_variable() -> str | None:
-    """Return the environment variable that switches the user's sandbox off, if one does.
-
-    Raises:
-        UsageError: a variable is malformed.
-    """
-    names = (sandbox_choice.VARIABLE, UNSAFE_VARIABLE)
-    # A list, so that a malformed second variable is refused even if the first is on.
-    return next(iter([name for name in names if _is_on(name, os.environ)]), None)
 
 
 def has_job_runner() -> bool:
@@ -73,10 +52,6 @@ def ignore_user_choice() -> None:
     os.environ.pop(sandbox_choice.VARIABLE, None)
 
 
-def _is_on(name: str, environment: Mapping[str, str]) -> bool:
-    return parse(on_off, environment.get(name, ""), name)
-
-
 def from_environment(
     environment: Mapping[str, str] = os.environ, memory: int | None = None
 ) -> sandbox.Settings:
@@ -96,7 +71,7 @@ def from_environment(
         wrong += error.reasons
     unsafe = False
     try:
-        unsafe = _is_on(UNSAFE_VARIABLE, environment)
+        unsafe = is_on(UNSAFE_VARIABLE, environment)
     except UsageError as error:
         wrong += error.reasons
     if wrong:

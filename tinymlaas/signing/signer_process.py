@@ -14,7 +14,6 @@ from pathlib import Path
 from tinymlaas.contract.errors import Failure, StoreError, TinymlaasError
 from tinymlaas.observability.log_lines import LOG_FORMAT_VARIABLE
 from tinymlaas.settings import Settings
-from tinymlaas.settings.sandbox import is_disabled
 from tinymlaas.signing.key_folder import public_key_of, signing_key
 from tinymlaas.signing.keys import PublicKey, Signer
 from tinymlaas.signing.provenance import LOCAL_BUILDER
@@ -22,6 +21,7 @@ from tinymlaas.signing.ready import StartReport
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.system import files, guardian
 from tinymlaas.system.host import is_linux, require_linux
+from tinymlaas.system.sandbox_choice import is_disabled
 
 _READY_SECONDS = 30.0
 # The only environment variables that the process gets.

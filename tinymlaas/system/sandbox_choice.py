@@ -1,21 +1,24 @@
-"""Holds the argument `sandbox` of a call of the Python API, for as long as that call lasts.
+"""Tells whether the user wants the sandbox: by the environment, or in a call of the Python API.
 
-It is a context variable, so another thread's call is not affected, and a thread that was not
-given the choice has the sandbox.
+A call's argument `sandbox` is a context variable, so another thread's call is not affected, and a
+thread that was not given the choice has the sandbox.
 """
 
 from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Callable, Iterator
+import os
+from collections.abc import Callable, Iterator, Mapping
 from contextvars import ContextVar
 from typing import ParamSpec, TypeVar, cast
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quantities import on_off, parse
 
 FLAG = "--no-sandbox"
 VARIABLE = "TINYMLAAS_NO_SANDBOX"
+UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_NO_SANDBOX"  # unlike `VARIABLE`, also for a farm's workers
 WAY_ON = (
     f"only for files that you trust, add {FLAG}, or set {VARIABLE}=1: a malicious model can then "
     "run code with all your rights"
@@ -30,6 +33,36 @@ _chosen: ContextVar[bool | None] = ContextVar("sandbox", default=None)
 def get_choice() -> bool | None:
     """Return whether the caller wants the sandbox; None if that is left to the environment."""
     return _chosen.get()
+
+
+def is_disabled() -> bool:
+    """Return whether the user has chosen to go without the sandbox, in this call or for all.
+
+    Raises:
+        UsageError: a variable is malformed.
+    """
+    is_sandbox_wanted = get_choice()
+    return (
+        find_disabling_variable() is not None
+        if is_sandbox_wanted is None
+        else not is_sandbox_wanted
+    )
+
+
+def find_disabling_variable() -> str | None:
+    """Return the environment variable that switches the user's sandbox off, if one does.
+
+    Raises:
+        UsageError: a variable is malformed.
+    """
+    names = (VARIABLE, UNSAFE_VARIABLE)
+    # A list, so that a malformed second variable is refused even if the first is on.
+    return next(iter([name for name in names if is_on(name, os.environ)]), None)
+
+
+def is_on(name: str, environment: Mapping[str, str]) -> bool:
+    """Return whether the variable `name` is on; raise `UsageError` if it is malformed."""
+    return parse(on_off, environment.get(name, ""), name)
 
 
 @contextlib.contextmanager

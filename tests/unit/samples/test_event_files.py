@@ -97,7 +97,7 @@ def _tree(folder: Path, files: dict[str, str]) -> None:
 
 
 def test_recordings_are_found_with_their_folders_and_label_files(tmp_path):
-    names = ("yes/anna/1.WAV", "yes/._1.wav", "tv/a.wav", "tv/b.flac", "day/1.wav", "day/2.wav")
+    names = ("yes/anna/1.WAV", "yes/._1.wav", "tv/a.wav", "tv/b.m4a", "day/1.wav", "day/2.wav")
     _tree(tmp_path, dict.fromkeys(names, "") | {"day/1.txt": AUDACITY, "tv/a.txt": "the news"})
     remarks: list[str] = []
     found = sources.find_recordings([tmp_path, tmp_path / "tv"], None, remarks)
@@ -107,10 +107,10 @@ def test_recordings_are_found_with_their_folders_and_label_files(tmp_path):
         ("tv/a.wav", "tv", 0),
         ("yes/anna/1.WAV", "yes", 0),
     ]
-    assert "b.flac are not WAV files" in remarks[0]
+    assert "b.m4a are not WAV, FLAC or Ogg" in remarks[0]
     assert "a.txt, have no times" in remarks[-1]
-    with pytest.raises(UsageError, match="is not a WAV file: convert"):
-        sources.find_recordings([tmp_path / "tv/b.flac"], None, [])
+    with pytest.raises(UsageError, match="is not WAV, FLAC or Ogg: convert"):
+        sources.find_recordings([tmp_path / "tv/b.m4a"], None, [])
 
 
 def test_one_table_marks_several_recordings(tmp_path):

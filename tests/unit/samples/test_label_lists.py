@@ -157,7 +157,7 @@ def test_a_list_may_name_a_damaged_recording(tmp_path):
     write(tmp_path / "labels.csv", "file,label", *(f"{x}.wav,{'ab'[x % 2]}" for x in range(5)))
     data = read(tmp_path)
     assert list_classes(data) == ["a", "b", "a", "b"]
-    assert any("4.wav: is not a WAV file" in note for note in data.notes)
+    assert any("4.wav: is not a WAV, FLAC or Ogg file" in note for note in data.notes)
 
 
 def test_a_table_beside_the_splits_is_named(tmp_path):

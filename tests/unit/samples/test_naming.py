@@ -88,7 +88,7 @@ def test_several_inputs_need_their_names() -> None:
         (zipped("[Content_Types].xml"), "a.xlsx", "an Excel workbook; save its sheet as CSV"),
         (zipped("a/data.pkl"), "a.pt", r"PyTorch file; np\.savez.*torch\.load"),
         (b"\x80\x04\x95", "a.pkl", "pickle, which is not read"),
-        (b"fLaC1234", "a.flac", r"a recording, but no WAV file; np\.savez"),
+        (b"ID3\x041234", "a.mp3", r"a recording, but not WAV, FLAC or Ogg; np\.savez"),
         (bytes(range(256)), "a.bin", r"np\.savez\(.samples\.npz., x=samples, labels=classes\)"),
         (npy(np.array([{}], object)), "a.npy", r"\.npy: .*pickled Python objects.*np\.savez"),
     ],

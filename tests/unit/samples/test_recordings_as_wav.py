@@ -123,7 +123,8 @@ def test_8_bit_wav_samples_are_unsigned() -> None:
     ("data", "said"),
     [
         (by_scipy(STEPS, 2), "cannot be resampled from 2 Hz to 8,000 Hz"),
-        (riff(form(7, 1), DATA), r"compressed \(µ-law\)"),
+        (riff(form(0x2000, 1), DATA), "is damaged, or no recording that can be read"),
+        (riff(form(7, 2), DATA), "its format makes no sense"),
         (riff(form(1, 5), DATA), "damaged"),
         (riff(stating(16, 4, 1), DATA), "contradicts itself: 1 × 16 bits .* frames of 4 bytes"),
         (riff(stating(16, 1, 1), DATA), "contradicts itself: 1 × 16 bits .* frames of 1 bytes"),

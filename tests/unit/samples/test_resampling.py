@@ -23,7 +23,10 @@ def test_resampled_tones_keep_their_level_and_timing(rate, wanted) -> None:
     hertz = np.linspace(0, 0.9, 7) * min(rate, wanted) / 2
     got = resample(tones(hertz, rate, 3000), rate, wanted)
     assert len(got) == np.ceil(3000 * wanted / rate)
-    assert np.abs(got - tones(hertz, wanted, len(got)))[INNER].max() < 5e-4
+    errors = np.abs(got - tones(hertz, wanted, len(got)))[INNER].max(axis=0)
+    assert errors[:-1].max() < 5e-4
+    # The last tone is at the edge of the band, where soxr.h states a roll-off of up to 0.01 dB.
+    assert errors[-1] < 10 ** (0.01 / 20) - 1
 
 
 @pytest.mark.parametrize(("rate", "wanted"), [each for each in RATES if each[0] > each[1]])
@@ -46,16 +49,25 @@ def test_resampler_matches_scipy(rate, wanted) -> None:
 
 @pytest.mark.parametrize(("rate", "wanted"), [*RATES, (50, 50)])
 def test_resampled_part_equals_the_whole_and_reads_only_nearby_samples(rate, wanted) -> None:
-    signal = np.random.default_rng(1).normal(size=(4000, 3))
+    signal = np.random.default_rng(1).normal(size=(1_300_000, 1))
     whole = resample(signal, rate, wanted)
 
     def read(at: int, count: int) -> np.ndarray:
-        assert count < 1000
+        assert count < 300_000
         return signal[at : at + count]
 
-    for first in (0, 401, len(whole) - 100):
+    for first in (0, 401, len(whole) // 2, len(whole) - 100):
         part = Resampler(rate, wanted).resample_range(read, len(signal), first, 100)
-        np.testing.assert_allclose(part, whole[first : first + 100], atol=1e-12)
+        np.testing.assert_array_equal(part, whole[first : first + 100])
+
+
+@pytest.mark.parametrize(("rate", "wanted"), [*RATES, (16, 16000), (16000, 16)])
+def test_blocks_of_a_long_signal_join_without_a_seam(rate, wanted) -> None:
+    hertz = np.array([0.2, 0.7]) * min(rate, wanted) / 2
+    count = round(600_000 * min(rate / wanted, 1))
+    got = resample(tones(hertz, rate, count), rate, wanted)
+    inner = slice(margin := round(150 * max(wanted / rate, 1)), -margin)
+    assert np.abs(got - tones(hertz, wanted, len(got)))[inner].max() < 5e-4
 
 
 @pytest.mark.parametrize("count", [0, 1, 300])

@@ -19,10 +19,10 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import NotInstalled, TinymlaasError, ToolchainError, UsageError
-from tinymlaas.settings.sandbox import configure_sandbox, find_disabling_variable, has_job_runner
+from tinymlaas.settings.sandbox import configure_sandbox, has_job_runner
 from tinymlaas.system import extras, zig
 from tinymlaas.system import host as host_system
-from tinymlaas.system.sandbox_choice import WAY_ON
+from tinymlaas.system.sandbox_choice import WAY_ON, find_disabling_variable
 from tinymlaas.targets import simulator_choice as choice
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families, record_of

@@ -21,11 +21,11 @@ from tinymlaas.models.quantising import quantised
 from tinymlaas.running.detect.log_takes import LogTake, list_periods, read_takes, split_into_batches
 from tinymlaas.running.detect.sources import RecordingSource
 from tinymlaas.samples import ModelTensors, Samples, file_types
-from tinymlaas.samples.folder_samples import open_samples, open_sound
+from tinymlaas.samples.folder_samples import open_samples, open_sound_part
 from tinymlaas.samples.folders.event_files import MarkedEvent
 from tinymlaas.samples.folders.index_files import IndexRow
 from tinymlaas.samples.formats.clips import check_one_rate, needs_no_resampling
-from tinymlaas.samples.formats.wav import check_channels, open_wav, resampled_note
+from tinymlaas.samples.formats.sound import SoundFiles, check_channels, resampled_note
 from tinymlaas.samples.loading import MAX_OUT_BYTES
 from tinymlaas.samples.recordings import Recording
 from tinymlaas.samples.tables.logs import LogClock
@@ -57,7 +57,7 @@ class Player:
     def __init__(
         self, manifest: ModuleManifest, tensors: ModelTensors, sources: Sequence[RecordingSource]
     ) -> None:
-        """Read the headers of the WAV files.
+        """Read the headers of the sound files.
 
         Raises:
             UsageError: one cannot be read, the module takes no audio, or no rate is known.
@@ -73,9 +73,10 @@ class Player:
         self.marked = list[LabelledClip]()
         self.leads = list[int]()
         self.remarks = dict[str, None]()
+        sounds = SoundFiles((source.path for source in sources), reads_samples=False)
         for index, source in enumerate(sources):
-            if file_types.WAV.has_suffix(source.path):
-                with open_wav(source.path) as wav:
+            if file_types.SOUND.has_suffix(source.path):
+                with sounds.open(source.path) as wav:
                     check_channels(source.name, wav.channels, may_average=tensors.averages_channels)
                     self._wavs[index] = wav.rate, (source.part or wav).frames
         logs = [source for index, source in enumerate(sources) if index not in self._wavs]
@@ -95,7 +96,7 @@ class Player:
             )
 
     def _playback_rate(self, rates: Sequence[int]) -> float:
-        """Return the rate in Hz at which WAV files of these `rates` are played; note resampling."""
+        """Return the rate in Hz at which sounds of these `rates` are played; note resampling."""
         module_rate = self._tensors.audio_rate(cut_settings(self._manifest))
         if module_rate is None:
             check_one_rate(str(self._sources[0].path.parent), rates)
@@ -125,7 +126,7 @@ class Player:
             )
 
     def estimate_hop_count(self, lead: int, tail: int) -> int | None:
-        """Estimate how many hops `calls` yields; return None unless all sources are WAV files.
+        """Estimate how many hops `calls` yields; return None unless all sources are sound files.
 
         `lead` and `tail` are as for `calls`.
         """
@@ -198,7 +199,7 @@ class Player:
         Raises:
             UsageError: a file cannot be read, is shorter than a hop, or ends before an event.
         """
-        # The events of WAV files are checked now, and not after hours of others have been played.
+        # The events of sound files are checked now, and not after hours of others have been played.
         wav_events = {
             wav_index: _label_events(self._sources[wav_index], frames / rate, rate, meant)
             for wav_index, (rate, frames) in self._wavs.items()
@@ -255,7 +256,7 @@ class Player:
                 yield marked, take.hops, None if take.folder is None else padding
 
     def _read_audio_hops(self, source: RecordingSource, *, padded: bool) -> Iterator[Hop]:
-        """Yield the hops of a WAV file as `run` cuts them; see `CutSettings` for `padded`."""
+        """Yield the hops of a sound file as `run` cuts them; see `CutSettings` for `padded`."""
         cut = replace(
             cut_settings(self._manifest),
             at_once=_AUDIO_SAMPLES_AT_ONCE,
@@ -336,7 +337,7 @@ def _to_take(source: RecordingSource, loaded: Samples) -> LogTake:
 
 def _open_recording(source: RecordingSource) -> UserFile:
     if source.part is not None:
-        return open_sound(source.part)
+        return open_sound_part(source.part)
     return source.data or open_samples(source.path, "recording")
 
 

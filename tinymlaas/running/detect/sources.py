@@ -33,13 +33,13 @@ from tinymlaas.samples.folders.event_files import (
     read_events,
 )
 from tinymlaas.samples.folders.index_files import IndexFile
-from tinymlaas.samples.folders.sample_folders import FolderChoice, WavEntry
+from tinymlaas.samples.folders.sample_folders import FolderChoice, SoundEntry
 from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
-from tinymlaas.samples.formats.wav import open_wav
+from tinymlaas.samples.formats.sound import open_sound
 from tinymlaas.samples.training_sets.data_set_files import DataFile, FileList
 from tinymlaas.samples.training_sets.file_listing import HasPictures, list_data_set
 from tinymlaas.samples.training_sets.indexed_takes import Piece
-from tinymlaas.samples.training_sets.recording_reader import list_wav_pieces
+from tinymlaas.samples.training_sets.recording_reader import list_sound_pieces
 from tinymlaas.system.inputs import read_input
 from tinymlaas.user_files.excerpts import UserFile
 
@@ -54,7 +54,7 @@ class RecordingSource:
     has a `folder` instead: the name of that folder labels the whole clip. A recording that was
     given as a Python object has its `data`, and a `path` that only names it. One that
     was zipped has its path `in_zip`. `file` is what the reader of data sets knows of it, `data_set`
-    the set that it was found in, and `part` the stretch of a WAV file that the index selects.
+    the set that it was found in, and `part` the stretch of a sound file that the index selects.
     """
 
     path: Path
@@ -65,7 +65,7 @@ class RecordingSource:
     in_zip: Path | None = None
     file: DataFile | None = None
     data_set: FileList | None = None
-    part: WavEntry | None = None
+    part: SoundEntry | None = None
 
     @property
     def name(self) -> str:
@@ -107,7 +107,7 @@ def find_recordings(
         if not path.exists():
             raise UsageError(f"there is no recording or folder {path}")
         if path.suffix.lower() in file_types.OTHER_AUDIO.suffixes and not path.is_dir():
-            raise UsageError(f"{path} is not a WAV file: {_ffmpeg_conversion_hint(path)}")
+            raise UsageError(f"{path} is not WAV, FLAC or Ogg: {_ffmpeg_conversion_hint(path)}")
         root = path if cleanup is None else cleanup.enter_context(unpack_if_zipped(path))
         for source in _find_recordings(root, events, choice, remarks):
             in_zip = None if root == path else path / source.path.relative_to(root)
@@ -149,20 +149,20 @@ def _find_recordings(
     their folder.
     """
     # An array on its own may hold many clips with their labels, as for `run`.
-    is_plain = path.suffix.lower() in file_types.ARRAY_SUFFIXES or file_types.WAV.has_suffix(path)
+    is_plain = path.suffix.lower() in file_types.ARRAY_SUFFIXES or file_types.SOUND.has_suffix(path)
     if is_plain and path.is_file() and choice.index is None:
         return [RecordingSource(path)]
     paths = list(walk(path)) if path.is_dir() else [path]
     if other_audio := [*filter(file_types.OTHER_AUDIO.has_suffix, paths)]:
-        complaint = f"{len(other_audio):,} files such as {other_audio[0]} are not WAV files"
-        if not any(map(file_types.WAV.has_suffix, paths)):
+        complaint = f"{len(other_audio):,} files such as {other_audio[0]} are not WAV, FLAC or Ogg"
+        if not any(map(file_types.SOUND.has_suffix, paths)):
             raise UsageError(f"{complaint}: {_ffmpeg_conversion_hint(other_audio[0])}")
         remarks.append(f"{complaint}, and were left out")
     data_set = None
     with suppress(HasPictures):
         data_set = list_data_set(path, choice, []) if paths else None
     if not isinstance(data_set, FileList):
-        raise UsageError(f"the folder {path} has no WAV files and no sensor's logs")
+        raise UsageError(f"the folder {path} has no WAV, FLAC or Ogg files, and no sensor's logs")
     files = {file.name: file for file in data_set.files}
     is_chosen = choice.index is not None or choice.pattern is not None
     if not is_chosen:
@@ -218,14 +218,14 @@ def _list_other_logs(
 
 
 def _is_playable(path: Path) -> bool:
-    """Return whether a file is a log or a sound WAV file; a note names the damaged ones."""
-    with suppress(UsageError), open_wav(path):
+    """Return whether a file is a log or an intact recording; a note names the damaged ones."""
+    with suppress(UsageError), open_sound(path):
         return True
-    return not file_types.WAV.has_suffix(path)
+    return not file_types.SOUND.has_suffix(path)
 
 
 def _cut_sound(source: RecordingSource, notes: FileNotes) -> Iterator[RecordingSource]:
-    """Yield the parts of a WAV file that its rows select; any other recording as it is.
+    """Yield the parts of a sound file that its rows select; any other recording as it is.
 
     Each take of the index is a part. What lies between the labels of a list is background.
     """
@@ -234,9 +234,9 @@ def _cut_sound(source: RecordingSource, notes: FileNotes) -> Iterator[RecordingS
         yield source
         return
     has_gaps = file.is_cut and not source.data_set.is_exact
-    with open_wav(file.path) as wav:
-        entry = WavEntry(file.path, wav.rate, wav.frames)
-    pieces = list_wav_pieces(
+    with open_sound(file.path) as wav:
+        entry = SoundEntry(file.path, wav.rate, wav.frames)
+    pieces = list_sound_pieces(
         file, entry, notes, is_exact=source.data_set.is_exact, tells_gaps=not has_gaps
     )
 
@@ -281,7 +281,7 @@ def _with_label_file_events(
     """
     path = source.path
     # A table beside a log is more likely another log, or this very one.
-    endings = _LABEL_FILES if file_types.WAV.has_suffix(path) else _LABEL_FILES[:3]
+    endings = _LABEL_FILES if file_types.SOUND.has_suffix(path) else _LABEL_FILES[:3]
     for ending in () if source.data else endings:
         for spelt in (ending, ending.upper()):
             label_file = path.with_name(path.stem + spelt)

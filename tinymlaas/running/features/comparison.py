@@ -64,7 +64,7 @@ def _load_clip(
 ) -> tuple[Callable[[float], Array], float]:
     """Return a function from a rate in Hz to the clip's samples, and the clip's own rate.
 
-    Only a WAV file is resampled; any other clip is taken to be at the rate of the features. Notes
+    Only a sound file is resampled; any other clip is taken to be at the rate of the features. Notes
     on reading a file are appended to `notes`.
 
     Raises:
@@ -72,7 +72,7 @@ def _load_clip(
     """
     import numpy as np
 
-    from tinymlaas.samples.formats.wav import is_wav_file, open_wav
+    from tinymlaas.samples.formats.sound import is_sound_file, open_sound
 
     path = Path(clip) if isinstance(clip, str | PathLike) else None
     if path or is_log(clip, definition):
@@ -85,14 +85,14 @@ def _load_clip(
         raise UsageError(f"give the samples of one clip, not an array of {list(signal.shape)}")
     if signal.size > MAX_CLIP_SAMPLES:
         raise UsageError(f"the clip has more than {MAX_CLIP_SAMPLES:,} samples: a second is enough")
-    if path is None or not is_wav_file(path):
+    if path is None or not is_sound_file(path):
         return lambda _: signal, definition.sample_rate
 
     def resampled(rate: float) -> Array:
-        with open_wav(path) as wav:
-            return np.concatenate(list(wav.mono_blocks(rate)))
+        with open_sound(path) as wav:
+            return wav.read_resampled(rate)
 
-    with open_wav(path) as wav:
+    with open_sound(path) as wav:
         return resampled, wav.rate
 
 
@@ -101,11 +101,11 @@ def _read_array(path: Path) -> Array:
     import numpy as np
 
     from tinymlaas.samples.formats.file_formats import open_arrays
-    from tinymlaas.samples.formats.wav import is_wav
+    from tinymlaas.samples.formats.sound import is_sound
     from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
     data = read_input(path, "features", MAX_FILE_BYTES)
-    if is_wav(data[:12]):
+    if is_sound(data[:12]):
         raise UsageError(f"{path.name} is a recording: give the clip first, and then its features")
     if path.suffix.lower() in (".csv", ".txt"):
         try:

@@ -86,6 +86,7 @@ def walk(folder: Path, suffixes: Sequence[str] = ("",)) -> Iterator[Path]:
     A folder's own files come first, sorted by name, and then those of its subfolders, also by name.
     Symbolic links to folders are followed, but a folder that was already visited under another path
     is skipped, so a cycle of links ends. Only files with one of the `suffixes` are yielded.
+    A compressed recording is skipped if it has been converted to a WAV file of its name.
     """
     visited_folders = set()
     for parent, folders, files in os.walk(folder, followlinks=True):
@@ -95,8 +96,18 @@ def walk(folder: Path, suffixes: Sequence[str] = ("",)) -> Iterator[Path]:
         )
         if real not in visited_folders:
             names = (x for x in sorted(files) if x[0] != "." and x.lower().endswith((*suffixes,)))
-            yield from map(Path(parent).joinpath, names)
+            converted = _list_converted_sounds(files)
+            yield from map(Path(parent).joinpath, (x for x in names if x not in converted))
         visited_folders.add(real)
+
+
+def _list_converted_sounds(names: Sequence[str]) -> set[str]:
+    """Return the compressed recordings among a folder's files that are there as WAV too."""
+    sounds = [*filter(file_types.SOUND.has_suffix, names)]
+    compressed = [name for name in sounds if not file_types.WAV.has_suffix(name)]
+    stems = {name.rpartition(".")[0] for name in {*sounds} - {*compressed} if compressed}
+    # A converter replaces the suffix, or adds one.
+    return {name for name in compressed if name in stems or name.rpartition(".")[0] in stems}
 
 
 def list_sample_files(folder: Path, suffixes: Sequence[str]) -> list[Path]:
@@ -187,7 +198,7 @@ def list_splits(folder: Path, notes: list[str]) -> list[Split]:
     # Names give the splits only if both kinds occur, and more than half of the files have one.
     if not has_both_splits([*names.values()]) or 2 * len(stray_names) >= len(names):
         return [Split("", folder)]
-    suffixes = _LOGS + file_types.list_suffixes(file_types.WAV, file_types.PICTURE)
+    suffixes = _LOGS + file_types.list_suffixes(file_types.SOUND, file_types.PICTURE)
     if any(file.parent != folder for file in list_sample_files(folder, suffixes)):
         return [Split("", folder)]  # the tables list the files of the folders
     notes += [describe_left_out(stray_names, "in none of the splits")] if stray_names else []

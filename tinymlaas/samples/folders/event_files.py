@@ -46,7 +46,7 @@ _UNITS = {
     **dict.fromkeys(("ms", "msec", "millis", "milliseconds"), 1e-3),
     **dict.fromkeys(("min", "minutes"), 60.0),
 }
-_RECORDINGS = file_types.list_suffixes(file_types.WAV, file_types.TABLE)
+_RECORDINGS = file_types.list_suffixes(file_types.SOUND, file_types.TABLE)
 _SAMPLES = ("sample", "samples")
 _TIMES = ("start", "end", "duration")
 

@@ -43,7 +43,7 @@ from tinymlaas.system.inputs import read_input
 LIST_SUFFIXES = file_types.list_suffixes(file_types.TABLE, file_types.TEXT)
 RECORDING_SUFFIXES = LIST_SUFFIXES + file_types.ARRAY_SUFFIXES
 RECORDING_SUFFIXES += file_types.list_suffixes(
-    file_types.WAV, file_types.OTHER_TEXT, file_types.JSON, file_types.CBOR
+    file_types.SOUND, file_types.OTHER_TEXT, file_types.JSON, file_types.CBOR
 )
 # Words in a path which suggest that the file is a list.
 _LIST_NAME = re.compile(r"label|index|meta|annot|manifest|truth|list", re.IGNORECASE)
@@ -138,7 +138,7 @@ def read_label_lists(root: Path, files: Sequence[Path]) -> LabelLists:
         UsageError: a list of labels is malformed, or names a recording that is in several folders.
     """
     paths = {name_inside(root, file): file for file in files}
-    audio = [name for name in paths if file_types.WAV.has_suffix(name)]
+    audio = [name for name in paths if file_types.SOUND.has_suffix(name)]
     recordings = audio or [name for name in paths if name.lower().endswith(RECORDING_SUFFIXES)]
     labels = LabelLists()
     _read_tracks(labels, paths, recordings, is_audio=bool(audio))

@@ -26,7 +26,7 @@ _PROJECT_FOLDER = re.compile(
 _PROJECT_SUFFIXES = (".py", ".ipynb", ".ino", ".c", ".cpp", ".h", ".onnx", ".tflite", ".keras")
 # For each kind of sample, the formats that hold the same and must be converted first.
 _UNREAD_FORMATS = {
-    file_types.WAV: file_types.OTHER_AUDIO,
+    file_types.SOUND: file_types.OTHER_AUDIO,
     file_types.PICTURE: file_types.OTHER_PICTURE,
     file_types.TABLE: file_types.WORKBOOK,
 }

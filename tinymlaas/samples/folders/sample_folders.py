@@ -45,8 +45,8 @@ from tinymlaas.samples.formats import edge_impulse
 from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES
 from tinymlaas.samples.formats.pictures import MAX_FILES
 from tinymlaas.samples.formats.python_objects import encode_npz
+from tinymlaas.samples.formats.sound import SoundFiles
 from tinymlaas.samples.formats.subsampling import stratified_rows
-from tinymlaas.samples.formats.wav import open_wav
 from tinymlaas.samples.naming import NOTES, is_label
 from tinymlaas.system.inputs import read_input
 from tinymlaas.user_files.excerpts import UserFile
@@ -60,8 +60,8 @@ _MIN_NPZ_MAJORITY = 3
 _MAX_NAMED = 5  # of the files that cannot be read
 
 
-class WavEntry(NamedTuple):
-    """A WAV file, its rate in Hz, and the number of `frames` to read from the frame `first` on."""
+class SoundEntry(NamedTuple):
+    """A sound file, its rate in Hz, and the number of `frames` to read from frame `first` on."""
 
     path: Path
     rate: int
@@ -72,10 +72,10 @@ class WavEntry(NamedTuple):
 
 @dataclass(frozen=True)
 class Folder:
-    """The WAV files of a folder, whose headers have been read, and their `labels`."""
+    """The sound files of a folder, whose headers have been read, and their `labels`."""
 
     path: Path
-    files: Sequence[WavEntry]
+    files: Sequence[SoundEntry]
     labels: Array | None
     notes: tuple[str, ...] = ()
     groups: Array | None = None
@@ -83,27 +83,28 @@ class Folder:
 
     @property
     def paths(self) -> list[Path]:
-        """The paths of the folder's WAV files."""
+        """The paths of the folder's sound files."""
         return [file.path for file in self.files]
 
     @staticmethod
     def from_files(
         path: Path, every: Sequence[Path], purpose: str, max_files: int | None, *, spread: bool
     ) -> Folder:
-        """Read the headers of the WAV files `every` in `path`."""
+        """Read the headers of the sound files `every` in `path`."""
         selected_files = select_files(every, max_files, spread=spread)
         bad_files = BadFiles(file.parent for file in selected_files)
+        sounds = SoundFiles(selected_files, reads_samples=False)
         entries = []
         notes = []
         for file in selected_files:
             try:
                 # A note is packed, and the same files must give the same bytes in any place.
-                with open_wav(file, name_inside(path, file)) as wav:
-                    entries.append(WavEntry(file, wav.rate, wav.frames, channels=wav.channels))
+                with sounds.open(file, name_inside(path, file)) as wav:
+                    entries.append(SoundEntry(file, wav.rate, wav.frames, channels=wav.channels))
             except UsageError as error:
                 notes.append(bad_files.leave_out(error, file.parent))
         overflow_notes = (
-            [f"left out {len(notes) - _MAX_NAMED:,} more WAV files"] if notes[_MAX_NAMED:] else []
+            [f"left out {len(notes) - _MAX_NAMED:,} more recordings"] if notes[_MAX_NAMED:] else []
         )
         return Folder(path, entries, None, (*notes[:_MAX_NAMED], *overflow_notes))
 
@@ -254,7 +255,7 @@ class FolderChoice:
 
 
 def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str]) -> AnyFolder:
-    """Return the WAV files of a `split`, or else its pictures, or else its logs, with `notes`.
+    """Return the sound files of a `split`, or else its pictures, or else its logs, with `notes`.
 
     Raises:
         UsageError: it has no samples, too many, or only some with a class.
@@ -306,7 +307,7 @@ def list_split_files(
 ) -> tuple[type[Folder | PictureFolder | LogFolder], list[Path]]:
     """Return the kind of folder that reads a split, and its files of that kind."""
     path = split.folder
-    if recordings := split.select(list_sample_files(path, file_types.WAV.suffixes)):
+    if recordings := split.select(list_sample_files(path, file_types.SOUND.suffixes)):
         return Folder, recordings
     pictures = split.select(list_sample_files(path, file_types.PICTURE.suffixes))
     # A few plots may lie among logs, and a few tables among pictures.

@@ -1,4 +1,4 @@
-"""Presents WAV files as a model's samples: at its rate, and cut into its clips or hops.
+"""Presents sound files as a model's samples: at its rate, and cut into its clips or hops.
 
 A clip is one whole input of a model. A stream instead takes a hop in each call: the new audio
 samples, by which it slides its window. A front end is a module's own feature extraction.
@@ -19,7 +19,7 @@ from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.formats.wav import Wav, resampled_note
+from tinymlaas.samples.formats.sound import Sound, resampled_note
 from tinymlaas.samples.naming import ANONYMOUS, FOLDERS_NAME_CLASSES, LABELS
 from tinymlaas.samples.resampling import Resampler
 from tinymlaas.user_files.npz import ArrayHeader, Npz
@@ -146,10 +146,10 @@ class Clips(ABC):
 
 
 class CutRecording(Clips):
-    """One WAV file, cut into a stream's hops or into clips, the last padded with silence."""
+    """One sound file, cut into a stream's hops or into clips, the last padded with silence."""
 
-    def __init__(self, wav: Wav, length: int | None) -> None:
-        """Cut a WAV file into clips of `length` samples; without `length` it is one clip."""
+    def __init__(self, wav: Sound, length: int | None) -> None:
+        """Cut a sound file into clips of `length` samples; without `length` it is one clip."""
         length = length or wav.frames
         super().__init__(wav.name, [wav.rate], -(-wav.frames // length), length)
         self._wav = wav
@@ -207,7 +207,7 @@ class CutRecording(Clips):
 
 
 class Recordings(Clips):
-    """A folder's WAV files as `folders` packs them. Each is one clip, or some hops of a stream.
+    """A folder's sound files as `folders` packs them. Each is one clip, or some hops of a stream.
 
     The recordings are the rows of their array, or follow each other if that has one axis. Remarks
     count no files, so that they hold for any piece of a folder.
@@ -216,7 +216,7 @@ class Recordings(Clips):
     def __init__(
         self, file: Npz, name: str, remarks: tuple[str, ...], channels: int, left_out: LeftOut
     ) -> None:
-        """Open a packed folder of WAV recordings; raise `UsageError` if it is malformed."""
+        """Open a packed folder of sound files; raise `UsageError` if it is malformed."""
         self._file = file
         self.remarks = remarks
         self.channels = channels

@@ -22,7 +22,7 @@ from tinymlaas.models.column_names import to_key
 from tinymlaas.samples import file_types, naming
 from tinymlaas.samples.formats import edge_impulse
 from tinymlaas.samples.formats.clips import RATE, CutRecording, Recordings
-from tinymlaas.samples.formats.wav import Wav, is_wav
+from tinymlaas.samples.formats.sound import is_sound, read_sound
 from tinymlaas.samples.groups import (
     are_logger_buffers,
     find_stretches,
@@ -254,8 +254,8 @@ def _open_npy(file: ExcerptReader, name: str, size: int | None) -> Arrays:
     return _NpyArray(file, name)
 
 
-def _open_wav(file: ExcerptReader, name: str, size: int | None) -> Arrays:
-    return CutRecording(Wav.from_file(file, file.size, name), size)
+def _open_sound(file: ExcerptReader, name: str, size: int | None) -> Arrays:
+    return CutRecording(read_sound(file, file.size, name), size)
 
 
 def _open_picture(file: ExcerptReader, name: str, size: int | None) -> Arrays:
@@ -265,7 +265,7 @@ def _open_picture(file: ExcerptReader, name: str, size: int | None) -> Arrays:
 _OPENERS: dict[file_types.FileType, Callable[[ExcerptReader, str, int | None], Arrays]] = {
     file_types.NPZ: _open_npz,
     file_types.NPY: _open_npy,
-    file_types.WAV: _open_wav,
+    file_types.SOUND: _open_sound,
     file_types.PICTURE: _open_picture,
 }
 
@@ -310,20 +310,20 @@ def open_arrays(
 
 
 def is_cut_by_reader(file: ExcerptReader, name: str) -> bool:
-    """Return whether `file` is a WAV file or a packed folder of recordings, which `load` cuts."""
+    """Return whether `file` is a sound file or a packed folder of recordings, which `load` cuts."""
     start = file.read(12)
     file.seek(0)
     packed = open_arrays(file, name) if file_types.NPZ.matches(start) else None
     file.seek(0)
     if packed is None:
-        return is_wav(start)
+        return is_sound(start)
     return isinstance(packed, Recordings) or naming.LOGS in packed.names
 
 
 def available_rows(arrays: Arrays, name: str, file: ExcerptReader, count: int) -> int:
     """Return how many of an array's `count` samples are available for subsampling.
 
-    Compressed arrays and WAV files are read from their beginning, so only up to a limit.
+    Compressed arrays and sound files are read from their beginning, so only up to a limit.
     """
     if (
         isinstance(arrays, InMemoryArrays | RandomAccess)

@@ -46,7 +46,7 @@ _TEXT_SUFFIXES = LIST_SUFFIXES + file_types.list_suffixes(
 
 @dataclass(frozen=True)
 class DataFile:
-    """A WAV file or a log of a data set, before it is read.
+    """A sound file or a log of a data set, before it is read.
 
     Attributes:
         path: Where it is.
@@ -55,7 +55,7 @@ class DataFile:
         label: The class that its path, or Edge Impulse's list, gives.
         group: The group that its path gives.
         periods: The labelled parts of a sample of Edge Impulse.
-        wav_rate: The rate of a WAV file, if its header has been read.
+        wav_rate: The rate of a sound file, if its header has been read.
         rows: Its rows in the user's index or in a list of labels; none if only its path counts.
         content: Its bytes, if it comes from a packed folder.
     """
@@ -103,7 +103,7 @@ class FileList:
     Attributes:
         root: The folder that their names are relative to.
         files: In the order of reading, those for training first.
-        is_audio: Whether they are WAV files.
+        is_audio: Whether they are sound files.
         notes: How they were chosen and labelled.
         name_notes: Those of the notes that labels in the logs' rows make void.
         doubts: Questions that the paths leave open, and that only an index can answer.
@@ -189,7 +189,7 @@ def apply_index(
     They keep the order of `by_paths`, so that sorting the table changes nothing.
 
     Raises:
-        UsageError: there are both WAV files and logs.
+        UsageError: there are both sound files and logs.
     """
     files_by_name = {file.name: file for file in by_paths.files}
     names = [name for name in files_by_name if name in rows] + sorted(
@@ -206,9 +206,9 @@ def apply_index(
             unused += rows[name]
     if not files:
         raise UsageError(f"{unused[0].location}: neither this row nor any other is used")
-    is_audio = file_types.WAV.has_suffix(files[0].name)
-    if odd := next((x for x in files if file_types.WAV.has_suffix(x.name) != is_audio), None):
-        raise UsageError(f"{odd.rows[0].location}: use only WAV files, or only logs")
+    is_audio = file_types.SOUND.has_suffix(files[0].name)
+    if odd := next((x for x in files if file_types.SOUND.has_suffix(x.name) != is_audio), None):
+        raise UsageError(f"{odd.rows[0].location}: use only sound files, or only logs")
     return FileList(by_paths.root, files, is_audio, unused=unused)
 
 

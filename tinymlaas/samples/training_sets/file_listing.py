@@ -46,11 +46,11 @@ from tinymlaas.samples.folders.sample_folders import (
     open_split,
     select_files,
 )
-from tinymlaas.samples.formats.wav import is_wav_file
+from tinymlaas.samples.formats.sound import is_sound_file
 from tinymlaas.samples.training_sets import data_set_files
 from tinymlaas.samples.training_sets.data_set_files import FileList
 from tinymlaas.samples.training_sets.path_doubts import find_sensor_doubts
-from tinymlaas.samples.training_sets.recording_reader import list_wav_pieces
+from tinymlaas.samples.training_sets.recording_reader import list_sound_pieces
 
 
 class HasPictures(UsageError):
@@ -63,7 +63,7 @@ def list_data_set(
     """Return the recordings of a folder or one file; or its arrays of samples, by split.
 
     Raises:
-        UsageError: they are not all WAV files or all logs, or a row of the index is wrong.
+        UsageError: they are not all sound files or all logs, or a row of the index is wrong.
     """
     paths = _list_paths(path)
     return _list_recordings(path, paths, _find_label_lists(path, paths, choice), choice, notes)
@@ -123,9 +123,10 @@ def _find_omissions(
 
 
 def _is_recording(file: Path) -> bool:
-    return file.suffix.lower() in (*file_types.WAV.suffixes, *file_types.ARRAY_SUFFIXES) or is_log(
-        file
-    )
+    return file.suffix.lower() in (
+        *file_types.SOUND.suffixes,
+        *file_types.ARRAY_SUFFIXES,
+    ) or is_log(file)
 
 
 def choose_takes(files: FileList, split: Split, *, training: bool) -> FileList:
@@ -164,7 +165,7 @@ def _to_folder(files: FileList, split: Split, choice: FolderChoice) -> Folder | 
     paths = select_files([*by_path], choice.most, spread=choice.spread)
     root = split.folder if all(path.is_relative_to(split.folder) for path in paths) else files.root
     files = replace(files, root=root, files=[by_path[path] for path in paths])
-    return to_wav_folder(files) if files.is_audio else to_log_folder(files)
+    return to_sound_folder(files) if files.is_audio else to_log_folder(files)
 
 
 def to_log_folder(files: FileList) -> LogFolder:
@@ -186,8 +187,8 @@ def to_log_folder(files: FileList) -> LogFolder:
     )
 
 
-def to_wav_folder(files: FileList) -> Folder:
-    """Return WAV files for packing, with an entry for each used piece of them.
+def to_sound_folder(files: FileList) -> Folder:
+    """Return sound files for packing, with an entry for each used piece of them.
 
     Raises:
         UsageError: too many cannot be read, or a row does not fit its file.
@@ -203,7 +204,7 @@ def to_wav_folder(files: FileList) -> Folder:
     clips = [
         (entry._replace(first=piece.first, frames=piece.end - piece.first), piece.row)
         for entry in folder.files
-        for piece in list_wav_pieces(by_path[entry.path], entry, notes, is_exact=files.is_exact)
+        for piece in list_sound_pieces(by_path[entry.path], entry, notes, is_exact=files.is_exact)
         if piece.row.is_used
     ]
     if not clips:
@@ -288,7 +289,7 @@ def _list_files(
     The `notes` so far move into the result.
 
     Raises:
-        UsageError: they are not all WAV files or all logs, or a row of the index is wrong.
+        UsageError: they are not all sound files or all logs, or a row of the index is wrong.
     """
     root = path if path.is_dir() else path.parent
     usable = [(x, folder) for x, folder in splits if isinstance(folder, Folder | LogFolder)]
@@ -306,9 +307,9 @@ def _list_files(
         files = replace(files, notes=index_notes, is_exact=True)
         return data_set_files.name_unused_files(files, paths, used_lists, "not in the index")
     if any(isinstance(folder, PictureFolder) for _, folder in splits):
-        raise HasPictures(f"{path} has pictures: give WAV files, or logs of a sensor")
+        raise HasPictures(f"{path} has pictures: give sound files, or logs of a sensor")
     if len(usable) < len(splits) or len({type(folder) for _, folder in usable}) > 1:
-        raise UsageError(f"{path} has other files too: give only WAV files, or only logs")
+        raise UsageError(f"{path} has other files too: give only sound files, or only logs")
     has_pattern = choice.pattern is not None
     listed_files = data_set_files.apply_label_lists(files, paths, labels, has_pattern=has_pattern)
     if listed_files is None:
@@ -334,7 +335,7 @@ def _list_files(
 def _describe_other_kinds(files: FileList, paths: Mapping[str, Path]) -> list[str]:
     """Return a note on recordings that are not read because of their format."""
     if files.is_audio and (other_sounds := [*filter(file_types.OTHER_AUDIO.has_suffix, paths)]):
-        return [describe_left_out(other_sounds, "only WAV files are read, so convert them")]
+        return [describe_left_out(other_sounds, "only WAV, FLAC and Ogg are read, so convert them")]
     arrays = [name for name in paths if name.lower().endswith(file_types.ARRAY_SUFFIXES)]
     if arrays and not any(x.name.lower().endswith(file_types.ARRAY_SUFFIXES) for x in files.files):
         pattern = f"--file-pattern '*{Path(arrays[0]).suffix}'"
@@ -361,7 +362,7 @@ def open_splits(
     if not path.exists():
         raise UsageError(f"there is no file or folder {path}")
     only_split = Split("", path.parent)
-    if is_wav_file(path):
+    if is_sound_file(path):
         return [
             (only_split, Folder.from_files(path.parent, [path], "data set", None, spread=False))
         ]

@@ -21,9 +21,9 @@ from tinymlaas.samples.folders.data_sets import BadFiles, FileNotes
 from tinymlaas.samples.folders.file_labels import are_class_folders
 from tinymlaas.samples.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.folders.log_reading import Log, LogFile, peek_table, read_log_file
-from tinymlaas.samples.folders.sample_folders import FolderChoice, WavEntry
+from tinymlaas.samples.folders.sample_folders import FolderChoice, SoundEntry
 from tinymlaas.samples.formats.file_formats import Original
-from tinymlaas.samples.formats.wav import check_channels, open_wav, resampled_note
+from tinymlaas.samples.formats.sound import SoundFiles, check_channels, open_sound, resampled_note
 from tinymlaas.samples.groups import is_constant, number_groups, number_recordings, to_names
 from tinymlaas.samples.tables.headings import is_subject
 from tinymlaas.samples.tables.parsed_table import (
@@ -82,7 +82,7 @@ class ReadOptions:
             that would stop it then becomes a note.
         ignores_split: Whether the user's split into training and test does not count.
         leaves_out_classes: Whether a training may go on without classes that have no recordings.
-        averages_channels: Whether more than two channels of a WAV file may be averaged.
+        averages_channels: Whether more than two channels of a sound file may be averaged.
         model: The model that the logs are for, if there is one already.
     """
 
@@ -151,7 +151,7 @@ class Recording:
 
 
 class RecordingReader:
-    """Reads the WAV files or logs of a data set, all at one `rate`.
+    """Reads the sound files or logs of a data set, all at one `rate`.
 
     `axes` are the names of a reading's values, if they have any. The `notes` and the rows of the
     `index` grow as files are read.
@@ -176,6 +176,7 @@ class RecordingReader:
         self.rate = options.rate
         self.axes = tuple[str, ...]()
         self.files = files.files
+        self._sounds = SoundFiles(file.path for file in files.files if files.is_audio)
         self.index = list(files.unused)
         self.columns = tuple[ColumnUse, ...]()
         self.group_column = ""
@@ -219,7 +220,7 @@ class RecordingReader:
             yield from cut_recordings(log, self.list_pieces(file, log), axes, self._options)
 
     def iter_logs(self, max_samples: int | None = None) -> Iterator[tuple[DataFile, Log]]:
-        """Return the files that can be read; of an uncut WAV file, up to `max_samples`.
+        """Return the files that can be read; of an uncut sound file, up to `max_samples`.
 
         Raises:
             UsageError: many files are damaged, half of them have other columns than the rest, or
@@ -422,11 +423,10 @@ class RecordingReader:
         return log.select(log.rows[is_whole], is_whole) if is_whole.any() else None
 
     def _read_wav(self, file: DataFile, max_samples: int | None) -> Log:
-        """Read up to `max_samples` of a WAV file as a log of one axis, at the data set's rate."""
-        with open_wav(file.path) as wav:
+        """Read up to `max_samples` of a sound file as a log of one axis, at the data set's rate."""
+        with self._sounds.open(file.path) as wav:
             check_channels(file.name, wav.channels, may_average=self._options.averages_channels)
-            blocks = list(wav.mono_blocks(self.rate, max_samples))
-            samples = np.concatenate(blocks) if blocks[1:] else blocks[0]
+            samples = wav.read_resampled(self.rate, max_samples)
             original = None
             if self.rate and wav.rate != self.rate:
                 self.file_notes.add(file.name, resampled_note(wav.rate, self.rate))
@@ -475,12 +475,12 @@ def _find_usual_rate(files: Sequence[DataFile]) -> int | None:
 def _get_wav_rate(file: DataFile) -> int:
     if file.wav_rate:
         return file.wav_rate
-    with open_wav(file.path, file.name) as wav:
+    with open_sound(file.path, file.name) as wav:
         return wav.rate
 
 
 def _to_times(file: DataFile) -> list[IndexRow]:
-    """Return the rows of a WAV file, with seconds in place of the numbers of its samples."""
+    """Return the rows of a sound file, with seconds in place of the numbers of its samples."""
     rows = []
     for row in file.rows:
         if not row.has_rows:
@@ -493,10 +493,10 @@ def _to_times(file: DataFile) -> list[IndexRow]:
     return rows
 
 
-def list_wav_pieces(
-    file: DataFile, wav: WavEntry, notes: FileNotes, *, is_exact: bool, tells_gaps: bool = True
+def list_sound_pieces(
+    file: DataFile, wav: SoundEntry, notes: FileNotes, *, is_exact: bool, tells_gaps: bool = True
 ) -> list[Piece]:
-    """Return the rows of a WAV file with their frames, without reading its sound."""
+    """Return the rows of a sound file with their frames, without reading its sound."""
     log = _to_wav_log(file, np.empty((wav.frames, 0)))
     indexer = LogIndexer(log, rate=wav.rate, is_exact=is_exact, notes=notes)
     return indexer.list_pieces(_to_times(replace(file, wav_rate=wav.rate)), tells_gaps=tells_gaps)

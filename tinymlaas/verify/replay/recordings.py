@@ -48,7 +48,7 @@ def load_samples(
 ) -> Samples:
     """Return the first `limit` samples of `file`; for a module with a window, hops or clips.
 
-    A WAV file is decoded in parts, so that only the module's input is in memory as a whole.
+    A sound file is decoded in parts, so that only the module's input is in memory as a whole.
 
     Raises:
         UsageError: the file does not go with the module's `tensors`.
@@ -72,8 +72,8 @@ def load_in_parts(
 ) -> Iterator[tuple[Samples, int]]:
     """Yield the samples of `file` in parts, each with the number of samples in all of them.
 
-    Only a WAV file has several parts, all with the same remarks. See `load_samples` for errors.
-    A user's own WAV file need not be `sandboxed`, which would take longer than playing a clip.
+    Only a sound file has several parts, all with the same remarks. See `load_samples` for errors.
+    A user's own sound file need not be `sandboxed`, which would take longer than playing a clip.
     """
     while True:
         part = _load_sample_file(file, tensors, cut, sandboxed=sandboxed)

@@ -21,7 +21,8 @@ from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.running import modules
 from tinymlaas.settings import Settings
-from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, configure_sandbox
+from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE
 
 
 @pytest.fixture(params=["farm", "local"])
