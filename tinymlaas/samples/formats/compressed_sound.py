@@ -19,6 +19,7 @@ MAX_BYTES = 256 << 20
 MAX_SAMPLES = 1 << 28
 """The limit of one file in all its channels, since a few bytes can stand for hours of silence."""
 _MAX_BATCH_FRAMES = 1 << 24
+_MAX_PAGE_FRAMES = 1 << 20  # 255 packets of 4,096 frames
 _AT_ONCE = 1 << 20  # samples of all channels
 
 
@@ -88,10 +89,14 @@ def _decode_file(content: bytes, start: int, count: int) -> Decoded:
                 f"has more than {MAX_SAMPLES:,} samples, or does not say how many: cut it into "
                 "parts, or convert it to WAV"
             )
-        if start:
-            sound.seek(start)
-        mono = np.empty(min(count, sound.frames - start), np.float32)
+        # libsndfile 1.2 seeks to a wrong place in the last page of Vorbis, so that is read through.
+        position = min(start, max(sound.frames - _MAX_PAGE_FRAMES, 0))
+        if position:
+            sound.seek(position)
         step = _AT_ONCE // sound.channels
+        for first in range(position, start, step):
+            sound.read(min(step, start - first), "float32")
+        mono = np.empty(min(count, sound.frames - start), np.float32)
         for first in range(0, len(mono), step):
             part = mono[first : first + step]
             frames = sound.read(len(part), always_2d=True)
