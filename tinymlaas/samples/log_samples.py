@@ -51,6 +51,7 @@ from tinymlaas.samples.tables.column_roles import (
 )
 from tinymlaas.samples.tables.headings import find_window_axes
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table, UnfitLog
+from tinymlaas.samples.tables.row_tags import drop_window_tags
 from tinymlaas.samples.training_sets.data_set_files import DataFile, FileList
 from tinymlaas.samples.training_sets.indexed_takes import select_pieces
 from tinymlaas.samples.training_sets.log_survey import survey_logs
@@ -336,6 +337,7 @@ def _infer_reading_width(
     with suppress(UnfitLog):  # reading it says why
         # First see whether each row is a whole input, apart from its label, group and time.
         rows = take_role_columns(table, spec.size, signal, name)
+        rows = drop_window_tags(rows, spec.size, signal)
         input_columns = assign_column_roles(rows, spec.size, signal, name).data
         if len(input_columns) == spec.size:
             axes = len(

@@ -1,7 +1,7 @@
 """Keeps a take and its near copies, such as augmented ones, on one side of every test.
 
 A take is one recording of one class. A group is a set of takes, such as one person's, that is held
-out as a whole.
+out as a whole. The argument `window` is the result of `find_row_window`.
 """
 
 from __future__ import annotations
@@ -11,27 +11,49 @@ from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from itertools import compress
 
+import numpy as np
+
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.text import name_list
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.tables.row_tags import find_window_columns
 from tinymlaas.samples.training_sets.near_copies import find_copy_families
 from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import class_of
+from tinymlaas.samples.training_sets.whole_data_set import DataSet, class_of
 
 _MAJORITY_SHARE = 0.6  # of a class's takes; a test cannot keep so many together
 
 
+def find_row_window(data: DataSet) -> Array | None:
+    """Return the columns as [steps, axes] if each row of a table holds a window of several axes."""
+    axes = find_window_columns(data.axes) if data.is_table else []
+    return np.array(axes).T if axes[1:] and len({*map(len, axes)}) == 1 else None
+
+
+def _to_signal(take: Recording, window: Array | None) -> Array:
+    return take.readings if window is None else take.readings[0][window]
+
+
 def mark_near_copies(
-    takes: Sequence[Recording], other_takes: Sequence[Recording], *, only_certain: bool = False
+    takes: Sequence[Recording],
+    other_takes: Sequence[Recording],
+    *,
+    only_certain: bool = False,
+    window: Array | None = None,
 ) -> list[bool]:
     """Mark the `takes` that are near copies of one of the `other_takes`, or its original."""
-    signals = [take.readings for take in (*other_takes, *takes)]
+    signals = [_to_signal(take, window) for take in (*other_takes, *takes)]
     families = find_copy_families(signals, only_certain=only_certain)
     return [family < len(other_takes) for family in families[len(other_takes) :]]
 
 
 def drop_copies_of_test(
-    training: list[Recording], test: Sequence[Recording], classes: Sequence[str], notes: list[str]
+    training: list[Recording],
+    test: Sequence[Recording],
+    classes: Sequence[str],
+    notes: list[str],
+    window: Array | None = None,
 ) -> list[Recording]:
     """Return `training` without the near copies of the user's `test`. Appends to `notes`.
 
@@ -40,10 +62,10 @@ def drop_copies_of_test(
     Raises:
         UsageError: even these are so many.
     """
-    is_copy = mark_near_copies(training, test)
+    is_copy = mark_near_copies(training, test, window=window)
     if _would_halve_a_class(training, is_copy):
         notes.append(_warn_of_likeness([*compress(training, is_copy)], classes))
-        is_copy = mark_near_copies(training, test, only_certain=True)
+        is_copy = mark_near_copies(training, test, only_certain=True, window=window)
     if copies := [*compress(training, is_copy)]:
         if _would_halve_a_class(training, is_copy):
             example = f", with near copies such as {copies[0].file}"
@@ -59,7 +81,12 @@ def _would_halve_a_class(takes: Sequence[Recording], is_dropped: Sequence[bool])
 
 
 def group_near_copies(
-    takes: list[Recording], classes: Sequence[str], notes: list[str], *, may_leak: bool
+    takes: list[Recording],
+    classes: Sequence[str],
+    notes: list[str],
+    *,
+    may_leak: bool,
+    window: Array | None = None,
 ) -> list[Recording]:
     """Put each near copy into the group of its family's first take. Appends to `notes`.
 
@@ -69,7 +96,7 @@ def group_near_copies(
     Raises:
         UsageError: even the certain copies cannot be kept out of a test.
     """
-    signals = [take.readings for take in takes]
+    signals = [_to_signal(take, window) for take in takes]
     families = find_copy_families(signals)
     moved, inseparable = _sort_strays(takes, families)
     if inseparable and not may_leak:

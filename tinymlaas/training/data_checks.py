@@ -35,7 +35,7 @@ from tinymlaas.samples.training_sets.whole_data_set import (
     has_named_groups,
     is_for_testing,
 )
-from tinymlaas.training.copy_families import drop_copies_of_test, group_near_copies
+from tinymlaas.training.copy_families import drop_copies_of_test, find_row_window, group_near_copies
 from tinymlaas.training.folds import make_folds
 from tinymlaas.training.levels import describe_telling_levels
 from tinymlaas.training.request import TrainingRequest
@@ -133,19 +133,24 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
 
     # Use the user's test split, or else regroup the recordings and hold some groups out.
     pooled = list[Recording]()
+    window = find_row_window(data)
     if user_split.test:
         test = user_split.test
-        training = drop_copies_of_test(user_split.training, test, user_split.classes, notes)
+        training = drop_copies_of_test(user_split.training, test, user_split.classes, notes, window)
         notes += _describe_shared_groups(training, test)
         # This only serves the choice among models, so it needs no note.
         training = group_near_copies(
-            _divide_single_groups(training, data)[0], user_split.classes, [], may_leak=True
+            _divide_single_groups(training, data)[0],
+            user_split.classes,
+            [],
+            may_leak=True,
+            window=window,
         )
     else:
         regrouped, correlated_classes = _divide_single_groups(user_split.training, data)
         notes += _describe_correlated_classes(correlated_classes, user_split.classes, regrouped)
         regrouped = group_near_copies(
-            regrouped, user_split.classes, notes, may_leak=request.may_leak
+            regrouped, user_split.classes, notes, may_leak=request.may_leak, window=window
         )
         training, test = _hold_out(regrouped, request.seed, by_time=by_time)
         if request.stream or _has_few_groups(regrouped, data):

@@ -194,3 +194,16 @@ def test_a_folder_of_m4a_files_gets_the_cause(tmp_path):
     write(tmp_path / "yes/1.m4a")
     with pytest.raises(UsageError, match=r"convert recordings such as 1\.m4a to WAV"):
         read(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("suffix", "advice"), [("json", "only Edge Impulse's JSON is read"), ("mat", "convert files")]
+)
+def test_a_folder_of_unreadable_files_is_told_their_kind_and_number(suffix, advice, tmp_path):
+    for number in range(6):
+        write(tmp_path / f"{number % 2}/{number}.{suffix}", '{"data": [[1, 2, 3]]}')
+    write(tmp_path / "README")
+    with pytest.raises(
+        UsageError, match=f"only 6 .{suffix} files, 1 file without a suffix: {advice}"
+    ):
+        read(tmp_path)

@@ -184,7 +184,7 @@ def test_bad_picture_file_is_named(tmp_path, content, message) -> None:
 
 
 def test_folders_without_pictures_and_wrongly_packed_ones_are_refused(tmp_path) -> None:
-    with pytest.raises(UsageError, match=r"no WAV, PNG or JPEG files.*such as a\.heic"):
+    with pytest.raises(UsageError, match=r"only 1 \.heic file: convert pictures such as a\.heic"):
         folder_samples.open_samples(write(tmp_path, {"a.heic": 1}), "data")
     with pytest.raises(UsageError, match="with the size of each"):
         read(encode_npz({"picture_files": PIXELS.ravel(), "picture_sizes": [1, 2]}))

@@ -41,6 +41,7 @@ from tinymlaas.samples.folders.file_labels import (
 )
 from tinymlaas.samples.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.folders.merged_classes import restore_merged_classes
+from tinymlaas.samples.folders.unread_kinds import describe_unread_kinds
 from tinymlaas.samples.formats import edge_impulse
 from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES
 from tinymlaas.samples.formats.pictures import MAX_FILES
@@ -139,20 +140,9 @@ class PictureFolder:
 
         With `spread` and `max_files`, fewer pictures are taken if together they are too large.
         """
-        unsupported_files = list_sample_files(path, file_types.OTHER_PICTURE.suffixes)
         if not every:
-            advice = (
-                f": convert pictures such as {unsupported_files[0].name}"
-                if unsupported_files
-                else ""
-            )
-            if sounds := list_sample_files(path, file_types.OTHER_AUDIO.suffixes):
-                advice = f": convert recordings such as {sounds[0].name} to WAV"
-            elif sheets := list_sample_files(path, file_types.WORKBOOK.suffixes):
-                advice = f": save workbooks such as {sheets[0].name} as CSV"
-            raise UsageError(
-                f"the {purpose} {path} has no WAV, PNG or JPEG files, and no logs{advice}"
-            )
+            raise UsageError(f"the {purpose} {path} {describe_unread_kinds(path)}")
+        unsupported_files = list_sample_files(path, file_types.OTHER_PICTURE.suffixes)
         files = select_files(every, max_files, spread=spread)
         if (requested_count := len(files)) > MAX_FILES:
             raise UsageError(

@@ -43,6 +43,7 @@ from tinymlaas.samples.tables.column_roles import (
 )
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.tables.parsing import read_table
+from tinymlaas.samples.tables.row_tags import drop_window_tags
 from tinymlaas.samples.tables.table_text import (
     MAX_TEXT_BYTES,
     NoNumbers,
@@ -447,6 +448,7 @@ def split_table(
     # Decide which columns are data, labels or groups, and where a log's takes begin.
     table = take_role_columns(_add_unused_columns(table, signal), size, signal, name)
     table, targets = (table, None) if signal.width else split_target_columns(table, size)
+    table = drop_window_tags(table, size, signal)
     roles = assign_column_roles(table, size, signal, name)
     if signal.finds_takes and len(roles.data) == signal.width:
         table = divide_by_columns(table, roles, signal.rate)

@@ -184,7 +184,7 @@ def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, n
     Raises:
         UnfitLog: it lacks a column that the user named, and does not suit the model as it is.
     """
-    if table.lacking and _find_input_columns(table, size, signal, name) is None:
+    if table.lacking and find_input_columns(table, size, signal, name) is None:
         raise UnfitLog(f"{name}: {table.lacking[0]}")
     if table.lacking:
         table = replace(table, remarks=(*table.remarks, *table.lacking))
@@ -193,7 +193,7 @@ def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, n
     roles = _find_roles_by_heading(table)
     if not roles or len(roles) == len(table.columns):
         return table
-    if (needed := _find_input_columns(table, size, signal, name)) is not None:
+    if (needed := find_input_columns(table, size, signal, name)) is not None:
         return _move_to_roles(
             table, {role: column for role, column in roles.items() if column not in needed}
         )
@@ -203,7 +203,7 @@ def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, n
         for subset in (roles, *({role: roles[role]} for role in roles))
     ]
     return next(
-        (x for x in tried if _find_input_columns(x, size, signal, name) is not None), tried[0]
+        (x for x in tried if find_input_columns(x, size, signal, name) is not None), tried[0]
     )
 
 
@@ -264,7 +264,7 @@ def _find_roles_by_heading(table: Table) -> dict[str, int]:
     return roles
 
 
-def _find_input_columns(
+def find_input_columns(
     table: Table, size: int | None, signal: ColumnSelection, name: str
 ) -> Collection[int] | None:
     """Return the indices of the columns that feed the model; None if the table does not fit it."""
@@ -283,7 +283,7 @@ def has_spare_columns(table: Table, size: int, signal: ColumnSelection) -> bool:
         return False
     table = take_role_columns(table, signal.width, signal, "")
     has_more = count_reading_columns(table, signal) > (signal.width or size)
-    return has_more and _find_input_columns(table, size, signal, "") is None
+    return has_more and find_input_columns(table, size, signal, "") is None
 
 
 def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) -> Table:

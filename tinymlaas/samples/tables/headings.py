@@ -174,12 +174,29 @@ def find_heading(headings: Sequence[str], name: str) -> list[int]:
 
 def find_window_axes(headings: Sequence[str]) -> list[list[int]]:
     """Return the columns of each axis, if all are headed by an axis and a step, as in ``aX0``."""
-    axes = defaultdict[str, list[int]](list)
+    axes = group_numbered_headings(headings)
+    are_all_numbered = sum(map(len, axes)) == len(headings)
+    return axes if are_all_numbered and len(set(map(len, axes))) == 1 else []
+
+
+def group_numbered_headings(headings: Sequence[str]) -> list[list[int]]:
+    """Return the columns of each series of headings that differ only in their last number."""
+    series = defaultdict[str, list[int]](list)
     for position, heading in enumerate(headings):
-        if (match := re.fullmatch(r"(.*?)\d+(\D*)", heading[:_MAX_HEADING_CHARS])) is None:
-            return []
-        axes[f"{match[1]} {match[2]}"].append(position)
-    return [*axes.values()] if len(set(map(len, axes.values()))) == 1 else []
+        if match := re.fullmatch(r"(.*?)\d+(\D*)", heading[:_MAX_HEADING_CHARS]):
+            series[f"{match[1]} {match[2]}"].append(position)
+    return [*series.values()]
+
+
+def find_augmentation_headings(headings: Sequence[str]) -> list[int]:
+    """Return the columns whose headings speak of augmentation, as ``is_aug`` does."""
+    has_months = any("sep" in _split_words(heading) for heading in headings)
+    pattern = re.compile(r"augment.*" if has_months else r"augment.*|augs?\d*")
+    return [
+        position
+        for position, heading in enumerate(headings)
+        if any(map(pattern.fullmatch, _split_words(heading)))
+    ]
 
 
 def has_usual_headings(cells: Sequence[str]) -> bool:

@@ -34,6 +34,7 @@ from tinymlaas.samples.tables.column_roles import (
 )
 from tinymlaas.samples.tables.logs import find_log_rate
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table
+from tinymlaas.samples.tables.row_tags import drop_window_tags
 from tinymlaas.samples.training_sets.role_rules import (
     COUNTED_TAKES,
     SELDOM_CHANGING,
@@ -134,8 +135,10 @@ def _judge_logs(
     tables = [log.table for log in logs]
     check_label_words(tables, signal, name)
     roles = find_reading_columns(first)
-    if not (has_samples or signal.columns) and _has_row_windows(first, roles):
-        survey = _survey_row_windows(first, roles, signal)
+    untagged = drop_window_tags(first, None, signal)
+    window_roles = find_reading_columns(untagged)
+    if not (has_samples or signal.columns) and _has_row_windows(untagged, window_roles):
+        survey = _survey_row_windows(untagged, window_roles, signal)
         return replace(survey, has_subjects=first.has_subjects, group_column=first.group_column)
     # If another column has the labels, a column y is an input.
     has_words = has_samples and first.words is not None

@@ -17,7 +17,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.numbers import is_whole
 from tinymlaas.samples.tables import column_patterns as patterns
-from tinymlaas.samples.tables import headings
+from tinymlaas.samples.tables import headings, row_tags
 from tinymlaas.samples.tables.column_roles import ColumnRoles
 from tinymlaas.samples.tables.parsed_table import Table
 from tinymlaas.samples.tables.takes import find_numbered_starts
@@ -38,6 +38,7 @@ class Column:
         classes: The tables that are long enough to judge it, by their class.
         by_heading: The roles that the headings suggest.
         is_axis: Whether it is one of a sensor's x, y and z.
+        is_tag: Whether `row_tags` takes it for a tag in every table.
     """
 
     at: int
@@ -45,6 +46,7 @@ class Column:
     classes: Sequence[Sequence[Table]]
     by_heading: ColumnRoles
     is_axis: bool
+    is_tag: bool
 
     def holds(self, test: Callable[[Array], object]) -> bool:
         """Return whether `test` holds for most logs of every class.
@@ -170,6 +172,7 @@ RULES = (
     RoleRule("label", "are headed as labels", lambda x: x.at == x.by_heading.label),
     RoleRule("time", "are headed as the time", lambda x: x.at in x.by_heading.times),
     RoleRule("unused", "are mostly empty", _is_mostly_empty, for_logs=False, may_be_sensor=True),
+    RoleRule("unused", row_tags.REASON, lambda x: x.is_tag, for_logs=False),
     RoleRule("input", "are a sensor's x, y and z", lambda x: x.is_axis),
     RoleRule("time", "hold time stamps", _is_clock),
     RoleRule("take", "number the takes", _numbers_takes, for_samples=False),
@@ -209,10 +212,15 @@ def judge_columns(
         position for triple in headings.find_xyz_columns(first_table.columns) for position in triple
     }
     rules = [x for x in RULES if (x.for_samples if has_samples else x.for_logs)]
+    all_tables = (table for tables in classes for table in tables if has_samples)
+    tags = set(range(first_table.values.shape[1])).intersection(
+        *map(row_tags.find_tags, all_tables)
+    )
     column_rules = []
     for index in range(first_table.values.shape[1]):
+        heading = first_table.name_column(index)
         column = Column(
-            index, first_table.name_column(index), judged_classes, roles, is_axis=index in axes
+            index, heading, judged_classes, roles, is_axis=index in axes, is_tag=index in tags
         )
         with np.errstate(all="ignore"):
             column_rules.append(next(rule for rule in rules if rule.test(column)))
