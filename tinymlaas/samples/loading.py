@@ -37,6 +37,7 @@ from tinymlaas.samples.formats.file_formats import (
     MAX_SAMPLES_BYTES,
     READ_WHOLE,
     Arrays,
+    get_clock,
     get_left_out,
     is_table,
     open_arrays,
@@ -61,9 +62,10 @@ from tinymlaas.samples.labels.class_labels import (
 )
 from tinymlaas.samples.labels.foreign_labels import UNJUDGED, ForeignLabels
 from tinymlaas.samples.labels.truth_arrays import may_hold_truth
-from tinymlaas.samples.log_samples import LogPart, read_log_files, with_surveyed_columns
+from tinymlaas.samples.log_samples import LogPart, open_for_model, read_log_files
 from tinymlaas.samples.model_tensors import ModelTensors
 from tinymlaas.samples.sensors import are_raw_counts
+from tinymlaas.samples.tables.logs import LogClock
 from tinymlaas.samples.tables.parsed_table import ColumnSelection
 from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
 from tinymlaas.samples.tables.text_columns import TextColumns
@@ -95,6 +97,7 @@ class Samples:
         group_names: The names of the groups.
         parts: For a folder of logs, the part of a log that begins at each of the `starts`.
         left_out: What the user gave, and is not among the samples.
+        clock: How a log's time stamps differ from its playback; see `ModelTensors.needs_clock`.
     """
 
     samples: list[list[Array]]
@@ -111,6 +114,7 @@ class Samples:
     group_names: tuple[str, ...] = ()
     parts: tuple[LogPart, ...] = ()
     left_out: LeftOut = field(default_factory=LeftOut)
+    clock: LogClock | None = None
 
     @property
     def answers(self) -> Array | None:
@@ -159,6 +163,7 @@ class LoadResult:
     group_names: tuple[str, ...] = ()
     parts: tuple[LogPart, ...] = ()
     left_out: LeftOut = field(default_factory=LeftOut)
+    clock: LogClock | None = None
 
     def to_samples(self) -> Samples:
         """Split the batched input arrays into a list of individual samples."""
@@ -175,6 +180,7 @@ class LoadResult:
             group_names=self.group_names,
             parts=self.parts,
             left_out=self.left_out,
+            clock=self.clock,
         )
         return replace(
             samples, starts=tuple(starts), words=self.words, truth=self.truth, columns=self.columns
@@ -216,24 +222,22 @@ def load(
     spread: bool = False,
     readings: bool = True,
     cut: CutSettings | None = None,
+    log: Arrays | None = None,
 ) -> LoadResult:
     """Load up to `limit` samples from `file`, converted to the inputs of the model `tensors`.
 
     With `spread` they are not the first, but come from all over the file and from every class.
     Refuses pickled objects, and numbers that are not finite in the input's type, except for NaN
     where the model handles missing values. Without `readings`, a table is not taken for a log.
-    `cut` says how sound files are cut.
+    `cut` says how sound files are cut. `log` is the file if `read_single_log` has read it already.
 
     Raises:
         UsageError: the format is not supported, an input is missing, the shapes, numbers or labels
             do not match `tensors`, or the file could be read in several ways.
     """
     specs = tensors.inputs
-    size = specs[0].size if len(specs) == 1 else None
     lines = _line_limit(file, limit) if spread else limit
-    tensors = with_surveyed_columns(file, name, tensors) if readings else tensors
-    selection = tensors.table_signal(readings=readings)
-    arrays = open_arrays(file, name, lines, size, gaps=tensors.gaps, signal=selection)
+    arrays = log or open_for_model(file, name, tensors, lines, readings=readings)
     left_out = get_left_out(arrays)
     arrays = find_pictures(arrays, specs, tensors.camera, name) or arrays
     # `opened` keeps all samples if `arrays` becomes a subsample. `file_bounds` is an empty result
@@ -288,7 +292,7 @@ def load(
         )
     # Convert the samples, and assemble the result with its remarks, groups and answers.
     remarks = [*arrays.remarks, *_unread_array_remarks(opened, roles, tensors, unlabelled)]
-    if selection.columns and not is_table(arrays):
+    if tensors.sensor and tensors.sensor.columns and not is_table(arrays):
         remarks.append(f"{name}: is not a table, so --columns does not apply to it")
     row_numbers = None if subsample is None else subsample.rows
     inputs, conversion_notes = _convert_inputs(
@@ -301,7 +305,7 @@ def load(
     loaded = replace(
         file_bounds, inputs=inputs, remarks=remarks, file_indices=row_numbers, unlabelled=unlabelled
     )
-    loaded = replace(loaded, columns=read_headings(opened))
+    loaded = replace(loaded, columns=read_headings(opened), clock=get_clock(opened))
     loaded = _with_groups(loaded, arrays, roles.groups, layouts[0].count if layouts else 0, count)
     return loaded if labels is None else _with_answers(loaded, labels, count, tensors)
 

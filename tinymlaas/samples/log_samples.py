@@ -1,4 +1,4 @@
-"""Cuts the logs of a packed folder into a model's samples: windows, hops or rows.
+"""Cuts a single log, or the logs of a packed folder, into a model's windows, hops or rows.
 
 `RecordingReader` reads them, as it does for a training. No window reaches from one take into the
 next.
@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
+from pathlib import Path
 
 import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.tensors import TensorSpec
@@ -23,10 +23,10 @@ from tinymlaas.contract.text import fold_name
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types, naming
 from tinymlaas.samples.folders.data_sets import FileNotes
-from tinymlaas.samples.folders.log_reading import Log, LogFile, peek_table
+from tinymlaas.samples.folders.log_reading import Log, peek_table
 from tinymlaas.samples.folders.omissions import is_noise
 from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.formats.file_formats import READ_WHOLE, Arrays, InMemoryArrays
+from tinymlaas.samples.formats.file_formats import Arrays, InMemoryArrays, open_arrays
 from tinymlaas.samples.groups import (
     Groups,
     are_logger_buffers,
@@ -46,15 +46,14 @@ from tinymlaas.samples.naming import ANONYMOUS, LABELS
 from tinymlaas.samples.tables.column_roles import (
     assign_column_roles,
     count_reading_columns,
-    has_spare_columns,
     take_role_columns,
 )
 from tinymlaas.samples.tables.headings import find_window_axes
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.tables.row_tags import drop_window_tags
+from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
 from tinymlaas.samples.training_sets.data_set_files import DataFile, FileList
 from tinymlaas.samples.training_sets.indexed_takes import select_pieces
-from tinymlaas.samples.training_sets.log_survey import survey_logs
 from tinymlaas.samples.training_sets.packed_logs import unpack_logs
 from tinymlaas.samples.training_sets.recording_reader import (
     ModelInput,
@@ -64,7 +63,7 @@ from tinymlaas.samples.training_sets.recording_reader import (
 from tinymlaas.user_files.excerpts import ExcerptReader
 
 _MAX_VALUES = 1 << 26  # of all logs together, after resampling and padding
-_PEEKED_BYTES = 1 << 15
+_SURVEYED_BYTES = 1 << 15  # of a log that is too large to be read whole
 
 
 @dataclass(frozen=True)
@@ -186,24 +185,49 @@ def _list_lost_classes(files: Sequence[DataFile], used: Sequence[DataFile]) -> l
     ]
 
 
-def with_surveyed_columns(file: ExcerptReader, name: str, tensors: ModelTensors) -> ModelTensors:
-    """Return `tensors` with the columns that a training would read, if a log has spare ones."""
-    signal = tensors.table_signal()
-    if not signal.width or signal.columns or tensors.gaps:
-        return tensors
-    start = file.read(_PEEKED_BYTES)
+def open_for_model(
+    file: ExcerptReader,
+    name: str,
+    tensors: ModelTensors,
+    rows: int | None,
+    *,
+    readings: bool = True,
+) -> Arrays:
+    """Return the arrays in a file of samples; see `open_arrays` and `read_single_log`.
+
+    Without `readings`, a table is not taken for a log.
+    """
+    size = tensors.inputs[0].size if len(tensors.inputs) == 1 else None
+    signal = tensors.table_signal(readings=readings)
+    log = size and read_single_log(file, name, ModelInput(signal, size, tensors.gaps), rows)
+    return log or open_arrays(file, name, rows, size, gaps=tensors.gaps, signal=signal)
+
+
+def read_single_log(
+    file: ExcerptReader, name: str, model: ModelInput, rows: int | None = None
+) -> Arrays | None:
+    """Read a file as a data set of one log; None if it is no text, or the `model` takes no log.
+
+    The readings are cut into windows if the model's size is that of several. Of a file that is too
+    large to be read whole, enough for `rows` samples is read.
+
+    Raises:
+        UsageError: it cannot be read, or does not suit the model.
+    """
+    width = model.signal.width
+    is_binary = file_types.identify(file.read(file_types.SIGNATURE_BYTES))
     file.seek(0)
-    table = None if file_types.identify(start) else peek_table(start, signal, gaps=False)
-    # A stream's rows are measured on the first few, in which no column of labels changes yet.
-    model_signal = replace(signal, guesses_labels=not tensors.step)
-    if table is None or not has_spare_columns(table, tensors.inputs[0].size, model_signal):
-        return tensors
-    log = LogFile(name, file.read(READ_WHOLE))
+    if not width or is_binary:
+        return None
+    is_whole = file.size <= MAX_TEXT_BYTES
+    content = np.frombuffer(file.read(file.size if is_whole else _SURVEYED_BYTES), np.uint8)
     file.seek(0)
-    settled = survey_logs(lambda _: log, [""], signal).signal
-    if not settled.columns:
-        return tensors
-    return tensors.with_sensor(Sensor(columns=settled.columns, label=settled.label))
+    log = DataFile(Path(name), name, content=content)
+    model = model._replace(signal=replace(model.signal, finds_takes=model.size > width))
+    reader = RecordingReader(FileList(Path(), [log], is_audio=False), ReadOptions(model=model))
+    if is_whole:
+        return reader.parse(log, model.size, gaps=model.gaps)
+    return open_arrays(file, name, rows, model.size, gaps=model.gaps, signal=reader.signal)
 
 
 def _make_reader(files: FileList, tensors: ModelTensors, cut: CutSettings) -> RecordingReader:

@@ -51,6 +51,8 @@ class ModelTensors:
         trained_rate: The rate of those readings in hertz, if it is known.
         has_nominal_rate: Whether the front end's rate only scales its features. The sensor's is
             then `trained_rate`.
+        needs_clock: Whether events are marked by a log's time stamps, so that `Samples.clock` is
+            wanted.
     """
 
     inputs: Sequence[TensorSpec]
@@ -77,6 +79,7 @@ class ModelTensors:
     is_raw_window: bool = False
     trained_rate: float | None = None
     has_nominal_rate: bool = False
+    needs_clock: bool = False
 
     @classmethod
     def of(
@@ -191,6 +194,7 @@ class ModelTensors:
             else None,
             label=self.sensor.label if self.sensor else None,
             group=self.sensor.group if self.sensor else None,
+            compares_clock=self.needs_clock,
         )
         if not readings or len(self.inputs) != 1:
             return replace(selection, apart=len(self.inputs) > 1)

@@ -21,20 +21,18 @@ from tinymlaas.samples import naming
 from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.formats.file_formats import (
     READ_WHOLE,
+    Arrays,
     column_names,
     is_cut_by_reader,
     is_table,
     open_arrays,
-    read_any_table,
 )
 from tinymlaas.samples.formats.subsampling import stratified_rows
 from tinymlaas.samples.groups import take_groups
 from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples, load
-from tinymlaas.samples.log_samples import with_surveyed_columns
-from tinymlaas.samples.tables.column_roles import assign_column_roles, take_role_columns
-from tinymlaas.samples.tables.logs import LogClock, compare_clock
+from tinymlaas.samples.log_samples import read_single_log
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, UnfitLog
-from tinymlaas.samples.tables.table_text import NotATable
+from tinymlaas.samples.training_sets.recording_reader import ModelInput
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read
 
 
@@ -78,15 +76,14 @@ def _load_clips(
     """
     spec = tensors.inputs[window.inputs[0]]
     stepped = replace(tensors, step=max(spec.size // window.hop, 1))
-    stepped = with_surveyed_columns(file, name, stepped)
-    length = _steps_per_row(file, name, stepped, spec, window)
+    log, length = _measure_rows(file, name, stepped, spec, window, limit and limit * window.hop)
     specs = [
         _with_axis_length(spec, window.axis, length) if index in window.inputs else spec
         for index, spec in enumerate(tensors.inputs)
     ]
     file.seek(0)
     max_pieces = limit and limit * (window.hop if length == 1 else 1)
-    return load(file, name, replace(stepped, inputs=specs), max_pieces, MAX_OUT_BYTES)
+    return load(file, name, replace(stepped, inputs=specs), max_pieces, MAX_OUT_BYTES, log=log)
 
 
 def load_windows(
@@ -115,13 +112,13 @@ def load_windows(
         stepped = replace(tensors, step=spec.size // length)
         try:
             file.seek(0)
-            steps = _steps_per_row(
-                file, name, stepped, _with_axis_length(spec, time_axis, 1), window
-            )
+            step = _with_axis_length(spec, time_axis, 1)
+            max_steps = max(max_windows * length, READ_WHOLE // max(step.nbytes, 1))
+            log, steps = _measure_rows(file, name, stepped, step, window, max_steps)
             file.seek(0)
             piece = _with_axis_length(spec, time_axis, steps)
             limit = max(max_windows * length, READ_WHOLE // max(piece.nbytes, 1))
-            loaded = load(file, name, replace(stepped, inputs=[piece]), limit)
+            loaded = load(file, name, replace(stepped, inputs=[piece]), limit, log=log)
         except UnfitLog as error:
             errors_by_length[length] = error
             continue
@@ -194,7 +191,8 @@ def read_log(data: bytes, name: str, signal: ColumnSelection) -> tuple[Array, tu
         UsageError: it is no table, or not one of the `signal`.
     """
     file = ExcerptReader(Excerpt.whole(data))
-    arrays = open_arrays(file, name, None, signal.width, signal=signal)
+    model = ModelInput(signal, signal.width or 1)
+    arrays = read_single_log(file, name, model) or open_arrays(file, name)
     readings = arrays.get(naming.ANONYMOUS) if is_table(arrays) else None
     if readings is None or readings.shape[1:] != (signal.width,):
         raise UsageError(
@@ -204,36 +202,30 @@ def read_log(data: bytes, name: str, signal: ColumnSelection) -> tuple[Array, tu
     return readings, arrays.remarks
 
 
-def read_log_clock(
-    excerpt: Excerpt, name: str, tensors: ModelTensors, cut: CutSettings
-) -> LogClock | None:
-    """Return `logs.compare_clock` for a whole table; runs in the sandbox."""
-    width = tensors.inputs[0].size // (cut.window.hop if cut.window else 1)
-    file = ExcerptReader(excerpt)
-    signal = with_surveyed_columns(file, name, replace(tensors, step=width)).table_signal()
-    try:
-        table = read_any_table(file, gaps=tensors.gaps, log=True, signal=signal)
-    except NotATable:  # an array, which has no time stamps
-        return None
-    table = take_role_columns(table, width, signal, name)
-    roles = assign_column_roles(table, width, signal, name)
-    if not signal.rate or len(roles.data) != width:
-        return None
-    return compare_clock(table, roles, signal.rate)
-
-
 def _with_axis_length(spec: TensorSpec, axis: int, length: int) -> TensorSpec:
     return spec.model_copy(update={"shape": (*spec.shape[:axis], length, *spec.shape[axis + 1 :])})
 
 
-def _steps_per_row(
-    file: ExcerptReader, name: str, tensors: ModelTensors, spec: TensorSpec, window: Window
-) -> int:
+def _measure_rows(
+    file: ExcerptReader,
+    name: str,
+    tensors: ModelTensors,
+    spec: TensorSpec,
+    window: Window,
+    max_steps: int | None,
+) -> tuple[Arrays | None, int]:
+    """Return what `read_single_log` does, and how many time steps each row of the file holds."""
+    per_step = max(spec.size // window.hop, 1)
+    signal = tensors.table_signal()
+    log = read_single_log(file, name, ModelInput(signal, per_step, tensors.gaps), max_steps)
+    # So many rows are enough to see if time is the last axis.
+    arrays = log or open_arrays(file, name, per_step + 1, per_step, signal=signal)
+    return log, _count_steps_per_row(arrays, name, spec, window)
+
+
+def _count_steps_per_row(arrays: Arrays, name: str, spec: TensorSpec, window: Window) -> int:
     """Return how many time steps each row of a samples file holds: 1, or a whole clip's."""
     per_step = max(spec.size // window.hop, 1)
-    signal = replace(tensors.table_signal(), rate=None)
-    # So many rows are enough to see if time is the last axis.
-    arrays = open_arrays(file, name, per_step + 1, per_step, signal=signal)
     rest = naming.assign_roles(arrays.names, (), lambda _: True, name).rest
     if not rest:
         return 1  # `load` says what is missing
@@ -347,7 +339,9 @@ def split_into_hops(
     truth = pieces.truth if are_clips else take_truth(pieces.truth, owners)
     groups = pieces.groups if are_clips else take_groups(pieces.groups, owners)
     recording = replace(recording, groups=groups, group_names=pieces.group_names)
-    return replace(recording, words=pieces.words, truth=truth, left_out=pieces.left_out)
+    return replace(
+        recording, words=pieces.words, truth=truth, left_out=pieces.left_out, clock=pieces.clock
+    )
 
 
 def _pad_and_join(pieces: Array, spec: TensorSpec, window: Window, padded: int, hops: int) -> Array:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
@@ -14,7 +16,7 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.samples import ModelTensors, load
 from tinymlaas.samples.folder_samples import open_samples
 from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.recordings import read_log, read_log_clock
+from tinymlaas.samples.recordings import load_recording_part, read_log
 from tinymlaas.samples.tables.parsed_table import ColumnSelection
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
@@ -160,7 +162,8 @@ def test_a_cut_label_is_no_class(tmp_path):
 def test_events_keep_their_time_after_merged_lines():
     text = "\n".join([*LINES[:40], LINES[40] + LINES[41], *LINES[42:]])
     ends = ModelTensors([spec(1, 3)], sensor=Sensor(rate=10))
-    clock = read_log_clock(Excerpt.whole(text.encode()), "log.csv", ends, CutSettings())
+    ends = replace(ends, needs_clock=True)
+    clock = load_recording_part(Excerpt.whole(text.encode()), "log.csv", ends, CutSettings()).clock
     assert np.interp([2, 8], clock.lags[0], clock.lags[1]) == pytest.approx([0, 0.2])
 
 

@@ -9,10 +9,10 @@ import pytest
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
-from tinymlaas.samples.formats.file_formats import open_arrays
+from tinymlaas.samples.log_samples import read_single_log
 from tinymlaas.samples.tables.parsed_table import ColumnSelection
 from tinymlaas.samples.training_sets.given_recordings import read_for_training
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.training_sets.recording_reader import ModelInput, ReadOptions
 from tinymlaas.samples.training_sets.whole_data_set import read_data_set
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
@@ -69,7 +69,7 @@ def test_a_log_stays_whole_for_a_window_that_no_take_fills(asked, count, tmp_pat
 @pytest.mark.parametrize(("length", "starts"), [(20, [0, 30, 60]), (40, [0, 40])])
 def test_a_models_windows_lie_within_takes_that_are_long_enough(length, starts, tmp_path):
     file = ExcerptReader(Excerpt.whole(write_log(tmp_path, [30] * 3, "\n").read_bytes()))
-    windows = open_arrays(file, "log.csv", size=3 * length, signal=ColumnSelection(3)).get("x")
+    windows = read_single_log(file, "log.csv", ModelInput(ColumnSelection(3), 3 * length)).get("x")
     np.testing.assert_array_equal(windows[:, 0], READINGS[starts])
 
 

@@ -12,6 +12,7 @@ from tinymlaas.running.detect.sources import RecordingSource
 from tinymlaas.samples import ModelTensors, Samples
 from tinymlaas.samples.folder_samples import pack_folder
 from tinymlaas.samples.formats.clips import CutSettings
+from tinymlaas.samples.tables.logs import LogClock
 from tinymlaas.samples.training_sets.file_listing import to_log_folder
 from tinymlaas.verify.replay.long_runs import Hop
 from tinymlaas.verify.replay.recordings import load_in_parts
@@ -29,6 +30,7 @@ class LogTake:
         first: The number of its first reading in the log.
         folder: Its one label, if it is a clip.
         periods: The first hop, the end and the label of each labelled stretch.
+        clock: Its time stamps, if it has marks.
     """
 
     source: RecordingSource
@@ -36,6 +38,7 @@ class LogTake:
     first: int = 0
     folder: str | None = None
     periods: Sequence[tuple[int, int, str]] = ()
+    clock: LogClock | None = None
 
 
 def split_into_batches(sources: Sequence[RecordingSource]) -> Iterator[list[RecordingSource]]:

@@ -32,7 +32,7 @@ from tinymlaas.samples.tables.logs import LogClock
 from tinymlaas.samples.training_sets.list_clocks import LogSpan, choose_clocks
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.long_runs import Call, Hop
-from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples, read_clock
+from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples
 
 _MAX_NOTES = 20
 _AUDIO_SAMPLES_AT_ONCE = 1 << 20
@@ -148,36 +148,32 @@ class Player:
         folders = set[str]()
         hops_left = min(_KEPT_HOPS, _KEPT_BYTES // max(self._tensors.sample_bytes, 1))
         folders.update(filter(None, (self._sources[index].folder for index in self._wavs)))
-        self._choose_origins()
+        clocks = list[tuple[RecordingSource, LogClock]]()
         for batch in self._batches:
             takes = self._read_logs(batch)
+            clocks += ((take.source, take.clock) for take in takes if take.clock)
             hops_left -= sum(len(take.hops) for take in takes)
             if hops_left >= 0 or len(self._batches) == 1:
                 self._kept[batch[0].path] = takes
             folders.update(take.folder for take in takes if take.folder is not None)
             rows.update(x for take in takes if take.folder is None for *_, x in take.periods)
+        self._choose_origins(clocks)
         return rows, folders
 
-    def _choose_origins(self) -> None:
-        """Read the clocks of the logs that have marks, and choose the one that the marks use."""
+    def _choose_origins(self, clocks: Sequence[tuple[RecordingSource, LogClock]]) -> None:
+        """Choose whether marks count by the `clocks` of their logs, or from the first reading."""
         rows = list[tuple[IndexRow, LogSpan]]()
         timed = []
-        for source, *_ in self._batches:
-            if not source.marks or source.path.suffix.lower() in file_types.ARRAY_SUFFIXES:
-                continue
-            if (
-                clock := read_clock(self._manifest, _open_recording(source), self._tensors)
-            ) is None:
-                continue
+        for source, clock in clocks:
             period = 1 / (self._tensors.rate or 1)
             span = LogSpan(clock.start, float(clock.lags[:, -1].sum()) + period, period)
             timed.append((source, clock, span))
             rows += ((_to_row(source, mark), span) for mark in source.marks if not mark.in_samples)
         notes = list[str]()
-        clocks = choose_clocks(rows, notes)
+        choices = choose_clocks(rows, notes)
         self.remarks |= dict.fromkeys(notes)
         for source, clock, span in timed:
-            origin = span.find_origin(clocks.get(str(source.marked_in), ""))
+            origin = span.find_origin(choices.get(str(source.marked_in), ""))
             self._clocks[source.path] = clock, origin
 
     def calls(
@@ -271,7 +267,7 @@ class Player:
         if source.file is not None:
             takes, remarks = read_takes(batch, cut_settings(self._manifest), self._tensors)
         else:
-            tensors = replace(self._tensors, any_labels=True)
+            tensors = replace(self._tensors, any_labels=True, needs_clock=bool(source.marks))
             loaded = load_samples(self._manifest, _open_recording(source), tensors)
             takes = [_to_take(source, loaded)]
             remarks = loaded.remarks
@@ -325,7 +321,7 @@ def _batch_logs(logs: Sequence[RecordingSource]) -> Iterator[list[RecordingSourc
 def _to_take(source: RecordingSource, loaded: Samples) -> LogTake:
     """Return a log that was read on its own. A label file overrules the labels in its rows."""
     if loaded.labels is None or loaded.words == ("",) or source.marked_in is not None:
-        return LogTake(source, loaded.samples, folder=source.folder)
+        return LogTake(source, loaded.samples, folder=source.folder, clock=loaded.clock)
     if isinstance(loaded, Recording) and loaded.ends:  # clips, played one after another
         edges = pairwise([0, *(last + 1 for last in loaded.ends)])
         labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]

@@ -122,7 +122,7 @@ class _ClipFeatures:
             HasPictures,
             choose_takes,
             list_data_set,
-            to_wav_folder,
+            to_sound_folder,
         )
         from tinymlaas.samples.training_sets.recording_reader import RecordingReader
 
@@ -145,7 +145,7 @@ class _ClipFeatures:
         self._is_stated = features.samples is not None
         self.samples = features.samples or self._definition.window
         if files.is_audio and not self._is_stated:
-            seconds = [take.frames / take.rate for take in to_wav_folder(files).files]
+            seconds = [take.frames / take.rate for take in to_sound_folder(files).files]
             self.samples = _median_length(seconds, self._definition)
         if not self._definition.frames(self.samples):
             raise UsageError(

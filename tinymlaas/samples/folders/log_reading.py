@@ -20,6 +20,7 @@ from tinymlaas.samples.formats.array_tables import is_array_file, read_array_tab
 from tinymlaas.samples.formats.edge_impulse import Period
 from tinymlaas.samples.formats.file_formats import (
     MAX_OUT_BYTES,
+    Arrays,
     EmptyTable,
     InMemoryArrays,
     LogSource,
@@ -126,6 +127,24 @@ def peek_table(data: bytes, signal: ColumnSelection, *, gaps: bool) -> Table | N
         return None
 
 
+def parse_log(file: LogFile, signal: ColumnSelection, size: int | None, *, gaps: bool) -> Arrays:
+    """Return the columns of a log by their roles, in order and at the rate of the `signal`.
+
+    If `size` values are several readings, these are cut into windows.
+
+    Raises:
+        UsageError: it cannot be read; `EmptyTable` if it has no numbers.
+    """
+    table = file.table
+    if is_array_file(file.data):  # an array is one take
+        table = read_array_table(file.data, file.name, size, signal)
+        signal = replace(signal, finds_takes=False)
+    if table is not None:
+        return split_table(table, size, signal, file.name, is_complete=True)
+    reader = ExcerptReader(Excerpt.whole(file.data))
+    return open_arrays(reader, file.name, None, size, gaps=gaps, signal=signal)
+
+
 def read_log_file(
     file: LogFile, signal: ColumnSelection, size: int | None, notes: FileNotes, *, gaps: bool
 ) -> Log | None:
@@ -138,16 +157,8 @@ def read_log_file(
         UsageError: it cannot be read, or does not have the `signal`.
     """
     name = file.name
-    table = file.table
-    if is_array_file(file.data):  # an array is one take
-        table = read_array_table(file.data, name, signal.width or size, signal)
-        signal = replace(signal, finds_takes=False)
-    reader = ExcerptReader(Excerpt.whole(file.data))
     try:
-        if table is None:
-            arrays = open_arrays(reader, name, None, signal.width or size, gaps=gaps, signal=signal)
-        else:
-            arrays = split_table(table, signal.width or size, signal, name, is_complete=True)
+        arrays = parse_log(file, signal, signal.width or size, gaps=gaps)
     except EmptyTable as error:
         notes.add(name, f"{error.reasons[0]}, so the file was left out")
         return None

@@ -33,7 +33,7 @@ from tinymlaas.samples.groups import (
     take_groups,
 )
 from tinymlaas.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, PICTURES, savez_hint
-from tinymlaas.samples.tables import headings, logs
+from tinymlaas.samples.tables import logs
 from tinymlaas.samples.tables.column_roles import (
     TARGETS,
     ColumnRoles,
@@ -45,7 +45,6 @@ from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table, UnfitL
 from tinymlaas.samples.tables.parsing import read_table
 from tinymlaas.samples.tables.row_tags import drop_window_tags
 from tinymlaas.samples.tables.table_text import (
-    MAX_TEXT_BYTES,
     NoNumbers,
     NotATable,
     NotText,
@@ -128,12 +127,14 @@ class LogSource(NamedTuple):
         final_line: The last line that has a reading.
         stamps: The time stamp of each reading, if there are any.
         unit: Their unit, if it is stated.
+        clock: How the stamps differ from an even playback, if the reader was asked for that.
     """
 
     lines: Array
     final_line: int
     stamps: Array | None = None
     unit: str | None = None
+    clock: logs.LogClock | None = None
 
 
 class InMemoryArrays:
@@ -289,8 +290,6 @@ def open_arrays(
     Raises:
         UsageError: the format is not supported; says how to convert it.
     """
-    if signal.width and size is not None and size > signal.width:  # the log is cut into windows
-        signal = replace(signal, finds_takes=True)
     start = file.read(file_types.SIGNATURE_BYTES)
     file.seek(0)
     if (kind := file_types.identify(start)) is not None:
@@ -368,6 +367,11 @@ def column_names(arrays: Arrays) -> tuple[str, ...]:
     return arrays.columns if isinstance(arrays, InMemoryArrays) else ()
 
 
+def get_clock(arrays: Arrays) -> logs.LogClock | None:
+    """Return `LogSource.clock` if the `arrays` are a log's."""
+    return arrays.source.clock if isinstance(arrays, InMemoryArrays) and arrays.source else None
+
+
 def get_left_out(arrays: Arrays) -> LeftOut:
     """Return what was left out when a folder was packed as these `arrays`."""
     return arrays.left_out if isinstance(arrays, _NpzArrays | Recordings) else LeftOut()
@@ -408,8 +412,7 @@ def _read_table(
 ) -> tuple[Table, bool]:
     """Read the first `rows` of a table; return it, and whether it has all rows of the file.
 
-    More rows are read if one sample of `size` values spans several, or if a log's time stamps are
-    needed to put it in order.
+    More rows are read if one sample of `size` values spans several.
     """
     # Before there is a model, a file must not be refused that may turn out to be a log.
     log = signal.width is not None or size is None
@@ -420,21 +423,12 @@ def _read_table(
     if rows is None or size is None or row_count < rows:
         return table, rows is None or row_count < rows
     file.seek(0)
-    if signal.width and (size > signal.width or _may_have_times(table)):
-        if file.size <= MAX_TEXT_BYTES:  # its oldest reading may be the last
-            return read(None), True
+    if signal.width and size > signal.width:
         return read(rows * max(size // width, 1)), False
     if width >= size or rows * width > size:
         return table, False
     # Its lines are parts of a single sample. One row more, to notice if the table is longer.
     return read(size // width + 1), False
-
-
-def _may_have_times(table: Table) -> bool:
-    signs = (headings.is_time, headings.begins_like_time, headings.has_time_unit)
-    return table.clock is not None or any(
-        sign(heading) for heading in table.columns for sign in signs
-    )
 
 
 def split_table(
@@ -491,6 +485,8 @@ def split_table(
     source = LogSource(table.lines[rows], int(table.lines.max(initial=0)))
     if (stamps := logs.find_stamps(table, roles)) is not None:
         source = source._replace(stamps=stamps.values[rows], unit=stamps.unit)
+    if signal.compares_clock and signal.rate and len(roles.data) == signal.width:
+        source = source._replace(clock=logs.compare_clock(table, roles, signal.rate))
     # Add the truth: labels as text (`words`) or target columns, or else a numeric label column.
     if roles.label is None or table.are_labels_settled:
         words = {} if table.words is None else {LABELS: table.words[rows]}

@@ -125,6 +125,7 @@ class ColumnSelection:
             continuous recordings such as the repetitions of a gesture.
         are_roles_shown: Whether the caller shows each column's role, so that no remark need do so.
         has_class_folders: Whether the logs lie in the folders of several classes.
+        compares_clock: Whether a log's time stamps are compared with an even playback.
     """
 
     width: int | None = None
@@ -145,3 +146,4 @@ class ColumnSelection:
     finds_takes: bool = False
     are_roles_shown: bool = False
     has_class_folders: bool = False
+    compares_clock: bool = False

@@ -20,9 +20,9 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples.folders.data_sets import BadFiles, FileNotes
 from tinymlaas.samples.folders.file_labels import are_class_folders
 from tinymlaas.samples.folders.index_files import IndexFile, IndexRow
-from tinymlaas.samples.folders.log_reading import Log, LogFile, peek_table, read_log_file
+from tinymlaas.samples.folders.log_reading import Log, LogFile, parse_log, peek_table, read_log_file
 from tinymlaas.samples.folders.sample_folders import FolderChoice, SoundEntry
-from tinymlaas.samples.formats.file_formats import Original
+from tinymlaas.samples.formats.file_formats import Arrays, Original
 from tinymlaas.samples.formats.sound import SoundFiles, check_channels, open_sound, resampled_note
 from tinymlaas.samples.groups import is_constant, number_groups, number_recordings, to_names
 from tinymlaas.samples.tables.headings import is_subject
@@ -61,8 +61,8 @@ class ModelInput(NamedTuple):
 
     signal: ColumnSelection
     size: int
-    gaps: bool
-    foreign_labels: tuple[str, ...]
+    gaps: bool = False
+    foreign_labels: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -212,6 +212,18 @@ class RecordingReader:
         """The remarks for the user on all that has been read."""
         valid_notes = (note for note in self._notes if note not in self._void_notes)
         return (*dict.fromkeys(valid_notes), *self.file_notes.summarise())
+
+    @property
+    def signal(self) -> ColumnSelection:
+        """The columns and the rate that the logs are read with."""
+        return self._signal
+
+    def parse(self, file: DataFile, size: int | None, *, gaps: bool) -> Arrays:
+        """Return a log as the arrays of a samples file; see `parse_log`."""
+        return parse_log(self._open_surveyed(file), self._signal, size, gaps=gaps)
+
+    def _open_surveyed(self, file: DataFile) -> LogFile:
+        return _open_log(file, self._parsed.pop(file.name, None))
 
     def iter_recordings(self, max_samples: int | None = None) -> Iterator[Recording]:
         """Yield all recordings in the order of their files; see `iter_logs`."""
@@ -372,7 +384,7 @@ class RecordingReader:
         if self._list.is_audio:
             return self._read_wav(file, None if file.is_cut else max_samples)
         try:
-            log = self._read_log(_open_log(file, self._parsed.pop(file.name, None)), self._signal)
+            log = self._read_log(self._open_surveyed(file), self._signal)
         except UnfitLog:
             # The survey has replaced the numbers in --columns by the usual headings.
             if not (self.is_exact and self._options.columns):

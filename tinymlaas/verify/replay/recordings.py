@@ -20,10 +20,8 @@ from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult
 from tinymlaas.samples.recordings import (
     load_recording_part,
-    read_log_clock,
     split_into_calls,
 )
-from tinymlaas.samples.tables.logs import LogClock
 from tinymlaas.system.host import is_linux
 from tinymlaas.user_files.excerpts import UserFile
 
@@ -83,23 +81,6 @@ def load_in_parts(
         yield calls, total
         if cut.first >= total:
             return
-
-
-def read_clock(manifest: ModuleManifest, file: UserFile, tensors: ModelTensors) -> LogClock | None:
-    """Return how far a log's time stamps differ from its playback; see `logs.compare_clock`.
-
-    The file is parsed in the sandbox, and must be one that `load_samples` accepts.
-    """
-    return sandbox.call(
-        read_log_clock,
-        file.whole(),
-        file.name,
-        tensors,
-        cut_settings(manifest),
-        step=sandbox.WorkKind.INSPECT,
-        what=f"reading {file.name}",
-        log=Path(os.devnull),
-    )
 
 
 def _load_sample_file(
