@@ -1,9 +1,14 @@
-"""TFLite's int4 weights, and which weights are worth packing."""
+"""TFLite's int4 and int2 weights, and which weights are worth packing."""
 
 import numpy as np
+import pytest
 from ai_edge_litert import schema_py_generated as schema
 
+from tests.support.compiler.operators.options import FullyConnectedOptions
+from tests.support.compiler.operators.schema import Model, T
 from tests.support.project.project import DIGITS
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.graph import from_tflite
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack
@@ -39,3 +44,27 @@ def test_widened_int4_model_matches_litert() -> None:
     assert len({pair[0].tobytes() for pair in outputs}) > 5
     assert found.packable
     assert not inspect(INT8, "int8.tflite").packable
+
+
+def test_int2_weights_are_widened_from_the_lowest_bits_of_each_byte() -> None:
+    model = Model()
+    weights = model.add(T((1, 4), "int8", 1.0, data=np.zeros((1, 4))))
+    operands = (model.input(T((1, 4), "float32")), weights, -1)
+    result = T((1, 1), "float32")
+    model.outputs.append(model.op("FULLY_CONNECTED", operands, result, FullyConnectedOptions()))
+    tree = unpack(model.to_bytes())
+    tensor = tree.subgraphs[0].tensors[weights]
+    tensor.type = schema.TensorType.INT2
+    tree.buffers[tensor.buffer].data = [0b10_11_00_01]
+    (layer,) = from_tflite.read(inspect(pack(tree), "int2.tflite").model).operators
+    assert layer.inputs[1].data.tolist() == [[1, 0, -1, -2]]
+
+
+def test_scales_for_blocks_are_refused_with_a_recipe_that_works() -> None:
+    tree = unpack(as_int4(INT8))
+    tensors = tree.subgraphs[0].tensors
+    weights = next(tensor for tensor in tensors if tensor.type == schema.TensorType.INT4)
+    weights.quantization.detailsType = schema.QuantizationDetails.BlockwiseQuantization
+    weights.quantization.details = schema.BlockwiseQuantizationT()
+    with pytest.raises(UnsupportedModel, match=r"a scale for each block.*dynamic_wi4_afp32"):
+        inspect(pack(tree), "blocks.tflite")

@@ -45,7 +45,8 @@ def check_tflite(data: bytes, limits: ModelLimits) -> TfliteModel:
 
     Raises:
         InvalidModel: says what is wrong and where.
-        UnsupportedModel: it was compiled for an accelerator, or is micro_speech's front end.
+        UnsupportedModel: it was compiled for an accelerator, is micro_speech's front end, or has
+            scales for blocks of weights.
     """
     model = read_tflite(data, limits)
     if model.version != _VERSION:
@@ -179,6 +180,12 @@ def _check_shape_signature(tensor_label: str, tensor: TfliteTensor) -> None:
 def _check_quantization(tensor_label: str, tensor: TfliteTensor) -> None:
     """Check that the scales are finite, the zero points in range, and their numbers right."""
     parameters = tensor.quantization
+    if parameters.in_blocks:
+        raise UnsupportedModel(
+            f"{tensor_label} has a scale for each block of its values, which is not supported: "
+            "quantise with a scale for each channel, as ai-edge-quantizer's recipes "
+            "static_wi8_ai8 and dynamic_wi4_afp32 do"
+        )
     scales = len(parameters.scales)
     if not all(math.isfinite(scale) for scale in parameters.scales):
         raise _error(f"{tensor_label} has a scale that is not finite")

@@ -30,17 +30,21 @@ _SUBGRAPH_FIELDS = {
 _BITS = {
     **{"FLOAT32": 32, "FLOAT16": 16, "INT32": 32, "UINT8": 8, "INT64": 64, "BOOL": 8},
     **{"INT16": 16, "COMPLEX64": 64, "INT8": 8, "FLOAT64": 64, "COMPLEX128": 128},
-    **{"UINT64": 64, "UINT32": 32, "UINT16": 16, "INT4": 4, "BFLOAT16": 16},
+    **{"UINT64": 64, "UINT32": 32, "UINT16": 16, "INT4": 4, "INT2": 2, "BFLOAT16": 16},
 }
 
 
 @dataclass(frozen=True)
 class TfliteQuantization:
-    """Affine quantisation parameters, per tensor or along `dimension`."""
+    """Affine quantisation parameters, per tensor or along `dimension`.
+
+    With `in_blocks` the scales are not here, but in another tensor.
+    """
 
     scales: tuple[float, ...]
     zero_points: tuple[int, ...]
     dimension: int
+    in_blocks: bool = False
 
 
 @dataclass(frozen=True)
@@ -325,6 +329,8 @@ class _Reader:
             scales=tuple(float(scale) for scale in self.read_vector(table, "Scale")),
             zero_points=self.read_ints(table, "ZeroPoint"),
             dimension=table.QuantizedDimension(),
+            in_blocks=tflite_schema().unions["QuantizationDetails"].get(table.DetailsType())
+            in ("BlockwiseQuantization", "MultiAxisQuantization"),
         )
 
     def read_tensor(self, table: Any) -> TfliteTensor:

@@ -20,10 +20,11 @@ from tinymlaas.models.tflite.batch_padding import split_batch_padding
 from tinymlaas.models.tflite.declared_shapes import match_declared_shapes
 from tinymlaas.models.tflite.dilation import fuse_dilated_convs
 from tinymlaas.models.tflite.editing import make_portable
-from tinymlaas.models.tflite.int4_weights import widen_int4_weights
+from tinymlaas.models.tflite.int16_products import rewrite_int16_products
 from tinymlaas.models.tflite.loop_shapes import has_open_loop, set_shapes_by_running
 from tinymlaas.models.tflite.loop_steps import check_loops
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, TfliteTensor, read_tflite
+from tinymlaas.models.tflite.narrow_weights import widen_narrow_weights
 from tinymlaas.models.tflite.rescaling_relu6 import split_rescaling_relu6
 from tinymlaas.models.tflite.shape_folding import (
     SHAPED_BY_VALUES,
@@ -43,7 +44,7 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     A dynamic batch (the first dimension, stored as 1) stays 1 unless `shapes` says otherwise. All
     other dynamic dimensions must be given.
     """
-    data = match_declared_shapes(densify_weights(widen_int4_weights(make_portable(data))))
+    data = match_declared_shapes(densify_weights(widen_narrow_weights(make_portable(data))))
     model = read_tflite(data)
     graph = model.graphs[0]
     _refuse_random_numbers(model)
@@ -70,7 +71,8 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     elif resized or find_foldable(graph) or _has_stale_shape(data, graph, resolved):
         data = _propagate_and_fold(data, graph, resolved, resized=resized)
     check_loops(data)  # again, for steps that follow from the shapes
-    return StaticModel(split_rescaling_relu6(split_batch_padding(fuse_dilated_convs(data))), notes)
+    data = split_rescaling_relu6(split_batch_padding(fuse_dilated_convs(data)))
+    return StaticModel(rewrite_int16_products(data), notes)
 
 
 def _has_stale_shape(data: bytes, graph: TfliteGraph, resolved: dict[str, tuple[int, ...]]) -> bool:

@@ -11,6 +11,7 @@ from tinymlaas.compiler.layers.step_check import internal_error
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, Operator, from_tflite
 from tinymlaas.models.library_output import suppress_output
+from tinymlaas.models.tflite.model import open_root
 from tinymlaas.workers.compilers.ethos_u.memories import REFERENCE_MEMORIES, Memories
 
 NPU_OPERATOR = "CUSTOM.ethos-u"
@@ -99,9 +100,7 @@ def optimise(
 
 def _offsets(file: bytes) -> dict[int, int]:
     """Return each tensor's arena offset by its number, except for those that Vela did not place."""
-    import tflite
-
-    model = tflite.Model.GetRootAs(file, 0)
+    model = open_root(file)
     entries = map(model.Metadata, range(model.MetadataLength()))
     plan = next(
         model.Buffers(metadata.Buffer()) for metadata in entries if metadata.Name() == _PLAN
