@@ -618,7 +618,7 @@ class Compressor:
             play = partial(deviation.run_each, samples)
             work = len(samples) * running.macs_per_sample(self.base)
         if work <= _EXACT_EVALUATION_WORK:
-            outputs, self.judge, _ = run_integer_model(model, summary, play)
+            outputs, self.judge = run_integer_model(model, summary, play)
         else:
             runner = TfliteReference(model, fast=True)
             outputs = play(deviation.with_real_values(runner.run, summary.inputs, summary.outputs))

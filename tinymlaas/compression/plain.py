@@ -22,6 +22,7 @@ from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.graph import FLOAT, Graph, Tensor, float_run
 from tinymlaas.graph.float_run import Ranges
 from tinymlaas.models.arrays import Array
+from tinymlaas.quantise.float_parts import find_float_end
 from tinymlaas.quantise.integer_model import Samples
 from tinymlaas.quantise.scales import quantise_graph
 
@@ -47,6 +48,23 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
     Returns None if there is no clear gain. Both `ranges` and the returned ranges are the activation
     ranges on `samples`.
     """
+    end = find_float_end(graph, Activations.INT8)
+    if not end:
+        return _improve_body(graph, ranges, samples)
+    # The end stays in float, so the errors are measured at what it reads.
+    tail = [operator for operator in graph.operators if operator in end]
+    needed = dict.fromkeys((*(x for operator in tail for x in operator.inputs), *graph.outputs))
+    body = graph.subgraph([x for x in needed if x in graph.writers and graph.writers[x] not in end])
+    if (improved := _improve_body(body, ranges, samples)) is None:
+        return None
+    new_body, new_ranges = improved
+    old_ends, new_ends = ((*part.inputs, *part.outputs) for part in (body, new_body))
+    whole = Graph.of(graph.inputs, [*new_body.operators, *tail], graph.outputs)
+    return whole.with_tensors(dict(zip(old_ends, new_ends, strict=True))), new_ranges
+
+
+def _improve_body(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Graph, Ranges] | None:
+    """Do what `improve_for_int8` does, for a graph without a float end."""
     # Transposed and grouped layers, and those that share weights, are left as they are.
     network = from_graph(graph, usual_only=True)
     # Logits show an error on every sample, and probabilities only near a tie.

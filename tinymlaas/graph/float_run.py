@@ -13,6 +13,8 @@ from tinymlaas.graph.to_tflite import write
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.tflite import litert
+from tinymlaas.models.tflite.detections import DETECTION, zero_unused_detections
+from tinymlaas.models.tflite.model import read_tflite
 
 Ranges = dict[Tensor, tuple[float, float]]
 MIN_FLOAT32 = float(np.finfo(np.float32).min)
@@ -46,6 +48,8 @@ def open_graph(
     """
     try:
         data = write(graph)
+        has_detections = any(operator.name == DETECTION for operator in graph.operators)
+        stored = read_tflite(data).graphs[0] if has_detections else None
         interpreter = None
         with suppress(RuntimeError):  # XNNPACK refuses some graphs only after it has taken them
             interpreter = litert.open_interpreter(data, litert.XNNPACK) if fast else None
@@ -57,7 +61,8 @@ def open_graph(
             for index, value in zip(inputs, sample, strict=True):
                 interpreter.set_tensor(index, value)
             interpreter.invoke()
-            return [np.asarray(interpreter.get_tensor(index)) for index in outputs]
+            results = [np.asarray(interpreter.get_tensor(index)) for index in outputs]
+            return zero_unused_detections(stored, results) if stored else results
 
         yield run
     except (RuntimeError, ValueError) as error:

@@ -14,6 +14,7 @@ from tinymlaas.models.tflite import editing as tflite_editing
 from tinymlaas.models.tflite.schema import LAST_INT8_CODE
 
 _SCHEMA_VERSION = 3
+_CUSTOM = "CUSTOM."
 
 
 def write(graph: Graph, names: Sequence[str] = (), description: str = "") -> bytes:
@@ -75,6 +76,11 @@ def _build_operator(schema: Any, operator: Operator, subgraphs: list[int]) -> An
     `subgraphs` are the indices in the file of the graphs that a WHILE or an IF calls.
     """
     entry = schema.OperatorT()
+    if operator.name.startswith(_CUSTOM):
+        from flatbuffers import flexbuffers  # type: ignore[import-untyped]
+
+        entry.customOptions = list(flexbuffers.Dumps(operator.options))
+        return entry
     table_name = traits(operator.name).table
     table_name = operator.name.replace("_", "") if table_name is None else table_name
     if table := _option_table_names(schema).get(f"{table_name.lower()}options"):
@@ -96,6 +102,8 @@ def _option_table_names(schema: Any) -> dict[str, str]:
 
 def _build_operator_code(schema: Any, name: str) -> Any:
     code = schema.OperatorCodeT()
+    if name.startswith(_CUSTOM):
+        name, code.customCode = name.split(".", 1)
     code.builtinCode = getattr(schema.BuiltinOperator, name)
     code.deprecatedBuiltinCode = min(code.builtinCode, LAST_INT8_CODE)
     code.version = traits(name).version

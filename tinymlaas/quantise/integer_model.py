@@ -15,17 +15,15 @@ origins under keys such as ``CONV_2D 3``: the operator's type and its index.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel, one_line
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.results.quantisation import Activations
-from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import (
-    FLOAT,
     Graph,
-    Operator,
     float_run,
     substitutes,
     to_tflite,
@@ -33,16 +31,13 @@ from tinymlaas.graph import (
 from tinymlaas.graph.centring import centre_normalisations
 from tinymlaas.graph.fusion import fold_across_transpose, fuse_operators
 from tinymlaas.graph.loops import unroll_loops
-from tinymlaas.graph.operators import WEIGHTED, traits
 from tinymlaas.graph.simplify import copy_aliased_outputs, fold_constants
-from tinymlaas.graph.spectra import find_spectrum_operators
 from tinymlaas.graph.to_while import loops_to_whiles
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import MARK
-from tinymlaas.models.reference import open_exact_reference, open_reference
-from tinymlaas.models.tflite import tflm_host
-from tinymlaas.models.tflite.complex_tensors import TRANSFORM
+from tinymlaas.models.reference import Reference, open_exact_reference, open_reference
 from tinymlaas.quantise import deviation
+from tinymlaas.quantise.float_parts import find_float_parts, reject_float_only_operators
 from tinymlaas.quantise.source_model import FloatModel, pick_probe, reject_different_outputs
 
 Samples = Sequence[Sequence[Array]]
@@ -105,8 +100,8 @@ def prepare_and_calibrate(
     """Rewrite a float model in operators that can be quantised, and calibrate its tensors' ranges.
 
     With `floats`, the operators of `substitutes.IN_FLOATS` stay whole and will be computed in
-    floats. Otherwise they become ordinary operators, which compression can train through, and an
-    FFT is refused. For `updatable`, see `simplify`.
+    floats. Otherwise they become ordinary operators, which compression can train through, and the
+    parts that `find_float_parts` names are refused. For `updatable`, see `simplify`.
 
     Raises:
         UnsupportedModel: operators have no integer form, with a reason for each kind; or in
@@ -119,8 +114,8 @@ def prepare_and_calibrate(
         graph = substitutes.substitute_operators(graph, substitutes.IN_FLOATS)
     if not graph.operators:
         raise UnsupportedModel("the model has nothing to quantise: its outputs are its inputs")
-    spectra = find_spectrum_operators(graph) if floats else set()
-    _reject_float_only_operators([x for x in graph.operators if x not in spectra], activations)
+    float_parts = find_float_parts(graph, activations) if floats else {}
+    reject_float_only_operators([x for x in graph.operators if x not in float_parts], activations)
     copy_aliased_outputs(graph)
     _narrow_argmax_outputs(graph)
     # One sample shows later whether the rewritten graph still computes what the model does.
@@ -174,38 +169,6 @@ def simplify(graph: Graph, activations: Activations, *, updatable: bool = True) 
     return graph
 
 
-def _reject_float_only_operators(operators: Sequence[Operator], activations: Activations) -> None:
-    """Raise `UnsupportedModel` with one reason for each type of operator without integer form."""
-    reasons: dict[str, str] = {}
-    for operator in operators:
-        name = operator.name
-        message_start = f"{operator.origin}, cannot be quantised"
-        float_types = {
-            x.dtype for x in (*operator.inputs, *operator.outputs) if x.dtype.kind == "f"
-        }
-        if not float_types:
-            continue
-        has_constant_operands = all(x.data is not None for x in operator.inputs[1:])
-        # An element-wise function (`Traits.function`) can stay in float between a DEQUANTIZE and a
-        # QUANTIZE, so it suits every activation type.
-        in_floats = traits(name).function or (
-            name in substitutes.IN_FLOATS and has_constant_operands
-        )
-        types = tuple(DType) if in_floats else traits(name).types
-        if not types or float_types != {FLOAT}:
-            reasons.setdefault(name, f"{message_start}: {name} has no integer form")
-        elif activations is Activations.INT16X8 and types == (DType.INT8,):
-            reasons.setdefault(
-                name, f"{message_start}: {name} has no int16 form; use --activations int8"
-            )
-        elif name in WEIGHTED and any(
-            x.data is None for x in operator.inputs[WEIGHTED[name].bias :]
-        ):
-            reasons.setdefault(name, f"{message_start}: its bias is not a constant")
-    if reasons:
-        raise UnsupportedModel(*reasons.values())
-
-
 def _reject_negative_rsqrt(graph: Graph, ranges: float_run.Ranges) -> None:
     for operator in graph.operators:
         if operator.name == "RSQRT" and ranges[operator.inputs[0]][0] < 0:
@@ -233,23 +196,21 @@ def _narrow_argmax_outputs(graph: Graph) -> None:
 
 def run_integer_model(
     data: bytes, summary: ModelSummary, play: deviation.Play
-) -> tuple[deviation.Outputs, str, tuple[str, ...]]:
-    """Run a quantised model; return its dequantised outputs, the interpreter's name, and notes.
+) -> tuple[deviation.Outputs, str]:
+    """Run a quantised model; return its dequantised outputs and the interpreter's name.
 
     `play` holds the samples: it is given a function that runs the model once, and calls it on each.
 
     Raises:
         UnsupportedModel: neither the exact reference nor LiteRT runs it.
     """
-    try:
-        exact = open_exact_reference(data)
-        run = deviation.with_real_values(exact.run, summary.inputs, summary.outputs)
-        return play(run), exact.name, ()
-    except UnsupportedModel as error:
-        doubt = ", and may not compile" if tflm_host.available() else ""
-        remark = f"the result was run by LiteRT{doubt}: {str(error)[:200]}"
-    # TFLM has no FFT, but our compiler has.
-    remarks = () if any(use.name == TRANSFORM for use in summary.operators) else (remark,)
-    reference = open_reference(data, ModelFormat.TFLITE)
+    with suppress(UnsupportedModel):
+        return _play_in(open_exact_reference(data), summary, play)
+    return _play_in(open_reference(data, ModelFormat.TFLITE), summary, play)
+
+
+def _play_in(
+    reference: Reference, summary: ModelSummary, play: deviation.Play
+) -> tuple[deviation.Outputs, str]:
     run = deviation.with_real_values(reference.run, summary.inputs, summary.outputs)
-    return play(run), reference.name, remarks
+    return play(run), reference.name

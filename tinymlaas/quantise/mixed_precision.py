@@ -44,6 +44,7 @@ from tinymlaas.graph.operators import WEIGHTED, traits
 from tinymlaas.graph.spectra import find_spectrum_operators
 from tinymlaas.quantise.deviation import Play, with_real_values
 from tinymlaas.quantise.evaluator import Evaluator, Outputs
+from tinymlaas.quantise.float_parts import find_float_parts
 from tinymlaas.quantise.mixed_graph import Types, build_graph
 from tinymlaas.quantise.scales import reroll_with_ranges
 from tinymlaas.samples.formats.subsampling import stratified_rows
@@ -64,7 +65,6 @@ _MAX_BOX_DAMAGE_SHARE = 0.8
 _CHEAP_WORK_SHARE = 0.02
 _MAX_CHEAP_NOISE_GROWTH = 1.25
 _NEGLIGIBLE_NOISE = 0.025
-_SPECTRUM_REASON = "it is part of a spectrum, whose FFT has no integer form"
 
 Block = Sequence[Operator]
 
@@ -94,7 +94,7 @@ def search_mixed_precision(
     graph, ranges = reroll_with_ranges(graph, ranges)
     narrow = _narrowest_type(activations)
     evaluator = _subsample_if_slow(evaluator, sum(map(_macs, graph.operators)))
-    search = _Search(graph, ranges, evaluator, margin)
+    search = _Search(graph, ranges, evaluator, activations, margin)
     search.lower_precision([graph.operators], narrow, INT8_RUNS)
     if narrow is DType.INT8:
         # int16 pays for its conversions where there are weights, which stay int8.
@@ -109,17 +109,17 @@ def search_mixed_precision(
     return _build_and_describe(graph, ranges, search.types, narrow, search.explain_skipped)
 
 
-def quantise_around_spectra(
+def quantise_around_float_parts(
     graph: Graph, ranges: Ranges, activations: Activations
 ) -> MixedPrecisionGraph | None:
-    """Quantise all of `graph` but its FFTs; return None if it has none."""
-    if not find_spectrum_operators(graph):
+    """Quantise all of `graph` but the parts that stay in float; return None if it has none."""
+    if not find_float_parts(graph, activations):
         return None
     graph, ranges = reroll_with_ranges(graph, ranges)
     narrow = _narrowest_type(activations)
-    types = dict.fromkeys(graph.operators, narrow)
-    types |= dict.fromkeys(find_spectrum_operators(graph), DType.FLOAT32)
-    return _build_and_describe(graph, ranges, types, narrow, lambda *_: _SPECTRUM_REASON)
+    reasons = find_float_parts(graph, activations)
+    types = dict.fromkeys(graph.operators, narrow) | dict.fromkeys(reasons, DType.FLOAT32)
+    return _build_and_describe(graph, ranges, types, narrow, lambda operator, _: reasons[operator])
 
 
 def _narrowest_type(activations: Activations) -> DType:
@@ -163,7 +163,8 @@ def apply_precisions(graph: Graph, ranges: Ranges, precisions: Sequence[DType]) 
 def find_float_results(graph: Graph, ranges: Ranges, evaluator: Evaluator) -> set[Tensor]:
     """Return the first result of each operator that must stay in float if all others are int8."""
     graph, ranges = reroll_with_ranges(graph, ranges)
-    search = _Search(graph, ranges, _subsample_if_slow(evaluator, sum(map(_macs, graph.operators))))
+    evaluator = _subsample_if_slow(evaluator, sum(map(_macs, graph.operators)))
+    search = _Search(graph, ranges, evaluator, Activations.INT8)
     search.lower_precision([graph.operators], DType.INT8, INT8_RUNS)
     return {
         operator.outputs[0] for operator, dtype in search.types.items() if dtype is DType.FLOAT32
@@ -176,7 +177,12 @@ class _Search:
     """
 
     def __init__(
-        self, graph: Graph, ranges: Ranges, evaluator: Evaluator, margin: float = 1.0
+        self,
+        graph: Graph,
+        ranges: Ranges,
+        evaluator: Evaluator,
+        activations: Activations,
+        margin: float = 1.0,
     ) -> None:
         self._max_damage = _MAX_DAMAGE_SHARE / margin
         self._graph = graph
@@ -187,8 +193,7 @@ class _Search:
         self._harms: dict[tuple[Operator, DType], str] = {}
         # The largest noise of the model as it is quantised so far.
         self._noise = 0.0
-        # The operators of FFTs, which always stay in float.
-        self._spectra = find_spectrum_operators(graph)
+        self._float_parts = find_float_parts(graph, activations)
         self.types = dict.fromkeys(graph.operators, DType.FLOAT32)
 
     def lower_precision(
@@ -202,7 +207,8 @@ class _Search:
         evaluations.
         """
         blocks = [
-            [operator for operator in block if operator not in self._spectra] for block in blocks
+            [operator for operator in block if operator not in self._float_parts]
+            for block in blocks
         ]
         for _ in range(runs):
             blocks = sorted(filter(worthwhile, blocks), key=self._block_macs)
@@ -218,8 +224,8 @@ class _Search:
 
     def explain_skipped(self, operator: Operator, dtype: DType) -> str:
         """Explain to the user why `operator` was not quantised to `dtype`."""
-        if operator in self._spectra:
-            return _SPECTRUM_REASON
+        if operator in self._float_parts:
+            return self._float_parts[operator]
         untried = (
             f"it is in a block of layers that {dtype} harms, and the search ended before testing "
             "it alone"

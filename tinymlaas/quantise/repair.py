@@ -30,7 +30,7 @@ from tinymlaas.quantise.evaluator import Evaluator
 from tinymlaas.quantise.integer_model import run_integer_model, write_quantised_tflite
 from tinymlaas.quantise.mixed_precision import (
     apply_precisions,
-    quantise_around_spectra,
+    quantise_around_float_parts,
     search_mixed_precision,
 )
 from tinymlaas.quantise.scales import quantise_graph
@@ -67,7 +67,6 @@ class EvaluatedModel:
         summary: The description of that file.
         outputs: Its dequantised outputs on the calibration samples.
         reference: The name of the interpreter that computed them.
-        remarks: Notes for the user from that run.
         evaluation: The comparison with the float model that is reported.
         evaluator: The evaluator that made it.
         damaged: Whether it is clearly worse than the float model.
@@ -77,13 +76,13 @@ class EvaluatedModel:
             `evaluation` proves damage.
         layers: The type of each layer, if the model has mixed precision.
         graph: The quantised graph, if the file was written from one.
+        remarks: Notes for the user.
     """
 
     model: bytes
     summary: ModelSummary
     outputs: Outputs
     reference: str
-    remarks: tuple[str, ...]
     evaluation: Evaluation
     evaluator: Evaluator
     damaged: bool
@@ -91,6 +90,7 @@ class EvaluatedModel:
     suspicion: str | None
     layers: tuple[LayerPrecision, ...] | None = None
     graph: Graph | None = None
+    remarks: tuple[str, ...] = ()
 
     @property
     def is_healthy(self) -> bool:
@@ -123,8 +123,8 @@ def quantise_and_repair(
     """
     if precisions and (prescribed := apply_precisions(graph, ranges, precisions)):
         return _evaluate(model, prescribed, judges)
-    # A model with an FFT has mixed precision from the start, since that stays in float.
-    if mixed := quantise_around_spectra(graph, ranges, activations):
+    # A model with parts that stay in float has mixed precision from the start.
+    if mixed := quantise_around_float_parts(graph, ranges, activations):
         best = replace(_evaluate(model, mixed.graph, judges), layers=mixed.layers)
     else:
         best = _evaluate(model, quantise_graph(graph, ranges, activations), judges)
@@ -156,7 +156,7 @@ def _evaluate(source: FloatModel, graph: Graph, judges: Judges) -> EvaluatedMode
 def evaluate_model(
     model: bytes,
     summary: ModelSummary,
-    run: Callable[[Play], tuple[Outputs, str, tuple[str, ...]]],
+    run: Callable[[Play], tuple[Outputs, str]],
     judges: Judges,
 ) -> EvaluatedModel:
     """Run a quantised model, and evaluate whether it is much worse than the float one.
@@ -169,7 +169,7 @@ def evaluate_model(
     reported instead if only they show the loss and they are more numerous.
     """
     play, evaluator, data_evaluator = judges
-    outputs, reference, remarks = run(play)
+    outputs, reference = run(play)
     # `taken` selects the calibration samples that the evaluator uses.
     evaluation = evaluator(outputs[evaluator.taken])
     suspicion = describe_suspicion(evaluator, outputs[evaluator.taken], evaluation)
@@ -207,7 +207,6 @@ def evaluate_model(
         summary=summary,
         outputs=outputs,
         reference=reference,
-        remarks=remarks,
         evaluation=evaluation,
         evaluator=evaluator,
         damaged=damaged,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tinymlaas.contract.models.evaluation import Evaluation, MetricName
-from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.quantisation import NO_INTEGER_FORM, QuantisationReport
 from tinymlaas.contract.results.report import MIXED
 from tinymlaas.evaluate import text
 from tinymlaas.evaluate.limits import overall_loss
@@ -67,9 +67,9 @@ def mixed_rows(report: QuantisationReport) -> Iterator[tuple[str, str]]:
     names = ", ".join(f"{layer.operator} in {layer.dtype}" for layer in wider[:_MAX_LISTED_LAYERS])
     ellipsis = ", …" if len(wider) > _MAX_LISTED_LAYERS else ""
     count = f"{len(wider):,} of {len(report.layers or ()):,} layers"
-    # The layers of an FFT are kept wide without a trial, so no damage was measured for them.
-    has_fft = any(layer.operator == "RFFT2D" for layer in wider)
-    verdict = "does not suit" if has_fft else "would damage"
+    # Layers without an integer form stay wide without a trial, so no damage was measured for them.
+    has_untried = any(layer.reason.endswith(NO_INTEGER_FORM) for layer in wider)
+    verdict = "does not suit" if has_untried else "would damage"
     yield "mixed", f"{report.activations} {verdict} {count}: {names}{ellipsis}"
 
 

@@ -104,23 +104,23 @@ def test_each_kind_of_operator_without_integer_form_is_named_with_its_place():
     nodes = [
         node("Relu", ["a"], ["b"]),
         node("Floor", ["b"], ["c"], name="whole"),
-        node("Tan", ["c"], ["d"]),
+        node("Ceil", ["c"], ["d"]),
         node("Floor", ["d"], ["y"]),
     ]
     with pytest.raises(UnsupportedModel) as error:
         quantised(onnx_model(nodes, [("a", (1, 8))], [("y", (1, 8))]), npz(a=normal(4, 8)))
     assert error.value.reasons == (
-        "operator 1, Floor 'whole', cannot be quantised: Floor has no integer form",
-        "operator 2, Tan, cannot be quantised: Tan has no integer form",
+        "operator 1, Floor 'whole', cannot be quantised: FLOOR has no integer form",
+        "operator 2, Ceil, cannot be quantised: CEIL has no integer form",
     )
 
 
-def test_a_result_that_tflm_does_not_run_comes_with_a_warning():
+def test_a_result_that_tflm_does_not_run_is_judged_by_litert_without_a_warning():
     needs("tflite_micro", "tflm")
     model = onnx_model([node("Exp", ["a"], ["y"])], [("a", (1, 8))], [("y", (1, 8))])
     report = quantised(model, npz(a=normal(4, 8)))[1].report
     assert report.quantised_reference.startswith("LiteRT")
-    assert any("may not compile" in warning and "EXP" in warning for warning in report.warnings)
+    assert not [warning for warning in report.warnings if "TFLM" in warning]
 
 
 def test_calibration_samples_giving_nan_outputs_are_refused():

@@ -10,6 +10,7 @@ from tests.support.quantise.models import onnx_model
 from tests.support.samples.files import npz
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.results.quantisation import Activations
+from tinymlaas.models.tflite import tflm_host
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
@@ -93,7 +94,7 @@ def test_the_integer_model_is_near_onnxruntimes_floats(case, activations):
     done = quantise(QuantisationRequest(model, "m", samples, "c.npz", activations), Path())
     assert done.report.inputs[0].shape == shape
     assert done.report.errors[0].sqnr_db > (28 if activations is Activations.INT8 else 40)
-    assert not [warning for warning in done.report.warnings if "may not compile" in warning]
+    assert not (tflm_host.available() and done.report.quantised_reference.startswith("LiteRT"))
     found = [each.name for each in read_tflite(done.model).graphs[0].operators]
     assert " ".join(name for name in found if name != "RESHAPE") == operators
 

@@ -38,7 +38,7 @@ def make_evaluator(is_wrong: bool, seed: int) -> Evaluator:
 def evaluate(wrong_on_calibration: bool, wrong_on_data: bool) -> EvaluatedModel:
     calibration = make_evaluator(wrong_on_calibration, seed=1)
     judges = Judges(calibration.play, calibration, make_evaluator(wrong_on_data, seed=2))
-    return evaluate_model(b"", None, lambda play: (play(run_quantised), "numpy", ()), judges)
+    return evaluate_model(b"", None, lambda play: (play(run_quantised), "numpy"), judges)
 
 
 @pytest.mark.parametrize(

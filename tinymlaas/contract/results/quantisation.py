@@ -12,6 +12,9 @@ from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.requests.activations import Activations as Activations  # noqa: PLC0414 - known here
 from tinymlaas.contract.tensors import DType, TensorSpec
 
+NO_INTEGER_FORM = "has no integer form"
+"""The last words of the reason for a layer that stays in float whatever the samples show."""
+
 
 class FloatFormat(StrEnum):
     """Formats a float model may come in."""

@@ -21,7 +21,7 @@ from tinymlaas.graph.from_onnx.decompositions.table import (
     FOR_TFLITE,
     for_missing_kernels,
 )
-from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE, NOT_QUANTISED, READERS, ReaderRow
+from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE, READERS, ReaderRow
 from tinymlaas.graph.from_onnx.values import Refusal, StoredValue, Values, identity_order
 from tinymlaas.graph.loops import LOOP, make_loop
 from tinymlaas.graph.operators import traits
@@ -136,11 +136,10 @@ def _translate_nodes(rewriter: Rewriter, done: str, form: str) -> Graph:
     from tinymlaas.graph import expansion  # also loads the onnx package
 
     _prune_and_fold(rewriter)
-    unsupported_operators = NOT_QUANTISED if done == "quantised" else NOT_IN_TFLITE
     faults = [
         (_node_origin(rewriter, index, node), f"{operator_name(node)} has no {form}")
         for index, node in zip(rewriter.origins, rewriter.nodes, strict=True)
-        if operator_name(node) not in READERS or operator_name(node) in unsupported_operators
+        if operator_name(node) not in READERS or operator_name(node) in NOT_IN_TFLITE
     ]
     if not faults:
         graph = _build_graph(Values(rewriter, rewriter.outputs, for_tflite=True), {})

@@ -153,5 +153,3 @@ FOLDED = ("Constant", "ConstantOfShape", "Shape")
 """Operators that are always computed at compile time, since all shapes are known."""
 NOT_IN_TFLITE = ("Acos", "Acosh", "Asin", "Asinh", "Atan", "Atanh", "Cosh", "Sinh", "Tan")
 """Functions that are read only for our compiler: TFLite has nothing to express them with."""
-NOT_QUANTISED = (*NOT_IN_TFLITE, "Ceil", "Floor", "Round")
-"""Functions that the quantiser refuses."""

@@ -375,10 +375,11 @@ def _evaluate_rounded(model: FloatModel, rounded: RoundedModel, judges: Judges) 
 
     run_once = RunWithVariables(runtime) if model.boundary.has_variables else run_afresh
 
-    def run(play: deviation.Play) -> tuple[deviation.Outputs, str, tuple[str, ...]]:
-        return play(run_once), runtime.name, rounded.warnings
+    def run(play: deviation.Play) -> tuple[deviation.Outputs, str]:
+        return play(run_once), runtime.name
 
-    return evaluate_model(rounded.model, rounded.summary, run, judges)
+    evaluated = evaluate_model(rounded.model, rounded.summary, run, judges)
+    return replace(evaluated, remarks=rounded.warnings)
 
 
 def _quantise_activations(
