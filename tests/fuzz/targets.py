@@ -22,7 +22,8 @@ from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.summary import InspectedModel
 from tinymlaas.module import archive, archive_changes
-from tinymlaas.samples import check_file, check_labelled, load_samples
+from tinymlaas.samples import check_file
+from tinymlaas.samples.loading import check_labelled, load_samples
 from tinymlaas.sandbox import decoder, encoder, error_transfer
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import LocalSigner

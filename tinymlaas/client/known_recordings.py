@@ -10,8 +10,7 @@ from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.inputs.data_set_summary import to_read_options
-from tinymlaas.samples.training_sets.given_recordings import read_for_training
-from tinymlaas.samples.training_sets.whole_data_set import is_for_testing
+from tinymlaas.samples import is_for_testing, read_for_training
 from tinymlaas.training.fingerprints import make_novelty_test
 
 _MAX_KNOWN_SHARE = 0.1

@@ -209,7 +209,7 @@ def _samples_for_conversion(options: Options) -> UserSamples:
 
     A pipe can be read only once, and the job itself needs it.
     """
-    from tinymlaas.samples.formats.python_objects import take_first_sample
+    from tinymlaas.samples import take_first_sample
 
     options = options.checked()
     files = []
@@ -327,7 +327,7 @@ def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
     first = options.data if options.calibration is None else options.calibration
     if first is None or isinstance(first, _FILES) or options.columns:
         return model.prepared
-    from tinymlaas.samples.formats.python_objects import list_lost_headings
+    from tinymlaas.samples import list_lost_headings
 
     headings = list_lost_headings(first)
     if len(headings) < 2 or names_json_bytes(headings) > MAX_HEADINGS_BYTES:
@@ -345,7 +345,7 @@ def _add_user_files(prepared: Prepared | None, options: Options) -> Prepared | N
     if not paths:
         return prepared
     from tinymlaas.inputs.user_digests import digest_user_files
-    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples import is_folder_or_zipped
 
     digest_once = functools.cache(digest_user_files)  # one folder may serve twice
     digests = {
@@ -436,8 +436,7 @@ def _pack_samples_for_farm(
     if isinstance(source, bytes | bytearray | memoryview):
         return _load_input_file(bytes(source), file_role)
     from tinymlaas.models.input_columns import read_embedded
-    from tinymlaas.samples import check_file
-    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples import check_file, is_folder_or_zipped
 
     is_indexed = file_role == DATA and options.index is not None
     if isinstance(source, str | Path) and (is_indexed or is_folder_or_zipped(Path(source))):

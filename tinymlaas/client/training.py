@@ -68,7 +68,7 @@ if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.module.exports.systems import BuildSystem
     from tinymlaas.running.modules import CheckedModule
-    from tinymlaas.samples.training_sets.whole_data_set import DataSet
+    from tinymlaas.samples import DataSet
 
 # A training searches for a network whose estimated needs meet the limits. If the compiled module
 # misses one, each retry aims at the next of these shares of every limit.
@@ -238,11 +238,7 @@ def prepare_training(
         UsageError: the recordings or an argument are not acceptable.
     """
     from tinymlaas.inputs.user_digests import digest_user_files
-    from tinymlaas.samples.training_sets.given_recordings import (
-        name_classes,
-        read_for_training,
-    )
-    from tinymlaas.samples.training_sets.summary import summarise_recordings
+    from tinymlaas.samples import name_classes, read_for_training, summarise_recordings
     from tinymlaas.training.units import check_units, restore_counts
 
     _refuse_other_options(options)

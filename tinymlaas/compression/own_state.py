@@ -9,7 +9,7 @@ from tinymlaas.compression.source import list_samples
 from tinymlaas.compression.task import CompressionTask
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.quantise import deviation
-from tinymlaas.samples.network_inputs import Run
+from tinymlaas.samples import Run
 
 
 def play_with_own_state(

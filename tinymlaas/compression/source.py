@@ -41,12 +41,13 @@ from tinymlaas.quantise.source_model import (
     is_quantised,
     reject_non_finite_outputs,
 )
-from tinymlaas.samples import LoadResult, ModelTensors
-from tinymlaas.samples.feature_samples import load_as_features
-from tinymlaas.samples.network_inputs import (
+from tinymlaas.samples import (
     CollectedInputs,
+    LoadResult,
+    ModelTensors,
     Run,
     collect_inputs,
+    load_as_features,
     real_values,
 )
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader

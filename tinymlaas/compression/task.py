@@ -40,9 +40,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.class_names import index_by_output
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.models.static_shapes import ShapesInOrder
-from tinymlaas.samples import LoadResult
-from tinymlaas.samples.groups import take_groups
-from tinymlaas.samples.network_inputs import CollectedInputs, RawSignals
+from tinymlaas.samples import CollectedInputs, LoadResult, RawSignals, take_groups
 
 _MAX_TRAINING_SAMPLE_BYTES = 1 << 28  # bytes of samples
 # Labels are ignored if the accuracy is below this multiple of that of guessing.

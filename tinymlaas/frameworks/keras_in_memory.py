@@ -41,7 +41,7 @@ from tinymlaas.models.export_mark import add_mark
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.quantise.source_model import NEAR, is_quantised
-from tinymlaas.samples import naming
+from tinymlaas.samples import name_by_position
 
 _NAME = "the Keras model"
 _LIBRARIES = ("keras", "tf_keras")
@@ -243,7 +243,7 @@ class _LiveModel(FloatKerasModel):
         if example is None and is_open and (first := find_first_sample(samples)):
             arrays = list(first.values())
             # Inputs that the user gave without names become a list, and others a dictionary.
-            several = arrays if naming.name_by_position(0) in first else first
+            several = arrays if name_by_position(0) in first else first
             structure = several if arrays[1:] else arrays[0]
         if structure is None:
             raise UsageError(

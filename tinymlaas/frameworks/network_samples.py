@@ -12,9 +12,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.frameworks.conversion import SampleFile, UserSamples
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import LoadResult, ModelTensors, load
-from tinymlaas.samples.feature_samples import load_as_features
-from tinymlaas.samples.formats.python_objects import take_first_sample
+from tinymlaas.samples import LoadResult, ModelTensors, load, load_as_features, take_first_sample
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_USER_SAMPLES = 256

@@ -16,7 +16,7 @@ from tinymlaas.frameworks.pytorch_calls import Arguments, call_module
 from tinymlaas.frameworks.pytorch_state import preserve_state
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
-from tinymlaas.samples import naming
+from tinymlaas.samples import name_by_position
 
 _GIVE_EXAMPLE = "tinymlaas.compile(model, board, example=torch.randn(1, 1, 28, 28))"
 
@@ -73,7 +73,7 @@ def make_arguments(module: Any, example: object, samples: UserSamples) -> Argume
 def _guess_examples(first: Mapping[str, Array]) -> Iterator[object]:
     """Yield the shapes and types in which a PyTorch module might accept the sample `first`."""
     if len(first) > 1:
-        by_position = naming.name_by_position(0) in first
+        by_position = name_by_position(0) in first
         yield tuple(first.values()) if by_position else dict(first)
         return
     ((name, x),) = first.items()

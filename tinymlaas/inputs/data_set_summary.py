@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import partial
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -15,20 +16,12 @@ from tinymlaas.contract.quantities import parse, parse_count
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.text import path_text
-from tinymlaas.samples import file_types
+from tinymlaas.samples import DATA_SUFFIXES, SAMPLE_SUFFIXES
 from tinymlaas.system import files
 
 if TYPE_CHECKING:
-    from tinymlaas.samples.folders.index_files import IndexFile
-    from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+    from tinymlaas.samples import IndexFile, ReadOptions
 
-_DATA_SUFFIXES = file_types.ARRAY_SUFFIXES + file_types.list_suffixes(
-    file_types.TABLE, file_types.TEXT, file_types.OTHER_TEXT, file_types.SOUND
-)
-# These include recordings that must be converted first: reading them as a data set says how.
-_SAMPLE_SUFFIXES = _DATA_SUFFIXES + file_types.list_suffixes(
-    file_types.PICTURE, file_types.CBOR, file_types.OTHER_AUDIO
-)
 # The folder of such a file is one model, with all that is in it.
 _MODEL_MEMBERS = ("MLmodel", "saved_model.pb", "saved_model.pbtxt", "model.weights.h5")
 # Modules and PyTorch's files have these, but so have many projects.
@@ -56,7 +49,7 @@ def is_data_set(path: Path) -> bool:
                 return not _BOOSTER_TEXT.match(file.read(64))
     except (zipfile.BadZipFile, OSError, ValueError, NotImplementedError):
         return False  # reading it as a model says why
-    return path.suffix.lower() in _DATA_SUFFIXES
+    return path.suffix.lower() in DATA_SUFFIXES
 
 
 def _holds_samples(paths: Sequence[tuple[str, ...]]) -> bool:
@@ -68,7 +61,7 @@ def _holds_samples(paths: Sequence[tuple[str, ...]]) -> bool:
 
     model_folders = {parts[:-1] for parts in paths if parts[-1] in _MODEL_MEMBERS}
     sample_count = sum(
-        parts[-1].lower().endswith(_SAMPLE_SUFFIXES)
+        parts[-1].lower().endswith(SAMPLE_SUFFIXES)
         and not _BESIDE_MODEL.search(parts[-1])
         and not any(parts[:depth] in model_folders for depth in range(len(parts)))
         for parts in paths
@@ -84,7 +77,7 @@ def to_read_options(options: Options, axes: int | str | None = None) -> ReadOpti
     Raises:
         UsageError: one is malformed.
     """
-    from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+    from tinymlaas.samples import ReadOptions
 
     checked = options.checked(flag)
     count = None if axes is None else parse(lambda x: parse_count(x, 1 << 16), axes, "--axes")
@@ -106,7 +99,7 @@ def load_index(path: str | PathLike[str] | None) -> IndexFile | None:
     Raises:
         UsageError: it cannot be read, or is too large.
     """
-    from tinymlaas.samples.folders.index_files import MAX_INDEX_BYTES, IndexFile
+    from tinymlaas.samples import MAX_INDEX_BYTES, IndexFile
     from tinymlaas.system.inputs import read_input
 
     if path is None:
@@ -159,13 +152,7 @@ def inspect_data(
         UsageError: it cannot be read, or could be read in several ways.
     """
     from tinymlaas.inputs.class_files import classes_of
-    from tinymlaas.samples.folders.omissions import refuse_empty_classes
-    from tinymlaas.samples.training_sets.copies import remove_copies
-    from tinymlaas.samples.training_sets.file_listing import HasPictures
-    from tinymlaas.samples.training_sets.given_recordings import name_classes
-    from tinymlaas.samples.training_sets.summary import summarise_recordings
-    from tinymlaas.samples.training_sets.whole_data_set import read_data_set
-    from tinymlaas.samples.training_sets.written_index import write_index
+    from tinymlaas.samples import summarise_data_set
 
     job_options = Options(
         columns=columns,
@@ -183,60 +170,6 @@ def inspect_data(
     else:
         new_index = None
         options = replace(options, index=load_index(index))
-    try:
-        data_set = read_data_set(Path(path), options)
-    except HasPictures:
-        if index is not None:
-            raise UsageError(f"{path} has pictures, and --index is only for recordings") from None
-        return _summarise_pictures(Path(path), options)
-    try:
-        data_set = remove_copies(data_set)
-    except UsageError as error:  # it stops a training, but the data can still be shown
-        data_set = replace(data_set, notes=(*error.reasons, *data_set.notes))
-    if new_index is not None:
-        _save_index(new_index, write_index(data_set))
-    if classes is not None:
-        data_set = name_classes(data_set, classes_of(classes, classes_encoding))
-    if empty_classes := data_set.left_out.classes:
-        refusal = refuse_empty_classes(empty_classes, set(data_set.classes) - {*empty_classes})
-        data_set = replace(data_set, notes=(*refusal.reasons, *data_set.notes))
-    return summarise_recordings(data_set)
-
-
-def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
-    """Count the pictures of a data set by split (such as train or test), class and group."""
-    from tinymlaas.samples.folders.sample_folders import PictureFolder
-    from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
-    from tinymlaas.samples.training_sets.file_listing import open_splits
-    from tinymlaas.samples.training_sets.summary import Share, sum_shares
-
-    notes = list[str]()
-    shares = list[Share]()
-    with unpack_if_zipped(path) as unpacked:
-        for split, folder in open_splits(unpacked, options.folder_choice, notes):
-            if not isinstance(folder, PictureFolder):
-                raise UsageError(f"{path}: has pictures in only some of its splits")
-            blanks = [""] * len(folder.paths)
-            labels, groups = (blanks if x is None else x for x in (folder.labels, folder.groups))
-            pairs = zip(labels, groups, strict=True)
-            shares += (
-                Share(split.name, path_text(str(label)), str(group), 0) for label, group in pairs
-            )
-            notes += folder.notes
-            if folder.annotations:
-                notes.append(
-                    f"the pictures have {'masks' if folder.annotations.masks else 'boxes'}"
-                )
-            if skipped_count := folder.skipped[1]:
-                notes.append(f"left out {skipped_count:,} pictures that are neither PNG nor JPEG")
-    classes = tuple(sorted({share.label for share in shares} - {""}))
-    return DataSetSummary(
-        kind="pictures",
-        files=len(shares),
-        recordings=len(shares),
-        splits=tuple(dict.fromkeys(share.split for share in shares if share.split)),
-        classes=classes,
-        groups=tuple(dict.fromkeys(share.group for share in shares if share.group)),
-        parts=sum_shares(shares, classes),
-        notes=tuple(dict.fromkeys(notes)),
-    )
+    class_names = None if classes is None else classes_of(classes, classes_encoding)
+    save_index = None if new_index is None else partial(_save_index, new_index)
+    return summarise_data_set(Path(path), options, class_names, save_index)

@@ -159,8 +159,7 @@ def _compute_image_features(
     from tinymlaas.features.image import preprocess
 
     if isinstance(signal, str | PathLike):
-        from tinymlaas.samples.folders.sample_folders import MAX_PICTURE_BYTES
-        from tinymlaas.samples.formats.picture_files import FrameConverter
+        from tinymlaas.samples import MAX_PICTURE_BYTES, FrameConverter
 
         data = read_input(Path(signal), "picture", MAX_PICTURE_BYTES)
         signal = FrameConverter(features).convert_file(data, str(signal))
@@ -171,7 +170,7 @@ def _compute_image_features(
 
 def is_log(signal: object, features: Definition) -> bool:
     """Return whether `signal` is a DataFrame with a sensor's log, which is read by its headings."""
-    from tinymlaas.samples.formats.python_objects import has_headings
+    from tinymlaas.samples import has_headings
 
     return features.kind == "motion" and has_headings(signal)
 
@@ -191,11 +190,14 @@ def read_recording(
         UsageError: it cannot be read, or is no recording for these features.
     """
     from tinymlaas.contract.requests.options import Options, flag
-    from tinymlaas.samples.formats.python_objects import pack_samples
-    from tinymlaas.samples.formats.sound import is_sound_file, resampled_note
-    from tinymlaas.samples.recordings import read_log
-    from tinymlaas.samples.tables.parsed_table import ColumnSelection
-    from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
+    from tinymlaas.samples import (
+        MAX_TEXT_BYTES,
+        ColumnSelection,
+        is_sound_file,
+        pack_samples,
+        read_log,
+        resampled_note,
+    )
 
     frame = None if isinstance(source, str | PathLike) else pack_samples(source, "signal")
     path = Path(frame.name if frame else source)
@@ -244,7 +246,7 @@ def _read_wav(
     path: Path, target_rate: float | None, max_samples: int | None = None
 ) -> tuple[Array, int]:
     """Return a file's samples at `target_rate`, and the rate that it was recorded at."""
-    from tinymlaas.samples.formats.sound import open_sound
+    from tinymlaas.samples import open_sound
 
     with open_sound(path) as wav:
         return wav.read_resampled(target_rate, max_samples), wav.rate

@@ -14,7 +14,7 @@ from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.user_files.excerpts import UserFile
 
 if TYPE_CHECKING:
-    from tinymlaas.samples.formats.iterables import InputShapes
+    from tinymlaas.samples import InputShapes
 
 DATA = "data"
 
@@ -35,8 +35,7 @@ def read_samples_each_way(
     Raises:
         UsageError: they cannot be read in any way.
     """
-    from tinymlaas.samples.folder_samples import open_job_path
-    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples import is_folder_or_zipped, open_job_path
 
     pattern = Options(file_pattern=pattern).checked().file_pattern
     # Each packing says whether all samples are taken, and has the class names.
@@ -79,7 +78,7 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
         source = options[name]
         if isinstance(source, str | Path | bytes | UserFile | None):  # which need no NumPy
             continue
-        from tinymlaas.samples.formats.iterables import collect_samples, is_iterable_source
+        from tinymlaas.samples import collect_samples, is_iterable_source
 
         if id(source) not in collected and is_iterable_source(source):
             collected[id(source)], source_notes = collect_samples(
@@ -97,7 +96,7 @@ def _attach_groups(options: Options) -> Options:
     Raises:
         UsageError: it is not one value per sample, or fits neither, or fits two different sets.
     """
-    from tinymlaas.samples.formats.python_objects import add_groups, count_samples, to_array
+    from tinymlaas.samples import add_groups, count_samples, to_array
 
     groups = to_array(options.groups, "groups")
     if not groups.ndim or groups.size != len(groups):
@@ -134,8 +133,7 @@ def open_job_samples(
     Raises:
         UsageError: they cannot be read.
     """
-    from tinymlaas.samples.folder_samples import CALIBRATION_SAMPLES, open_job_path
-    from tinymlaas.samples.formats.python_objects import pack_samples
+    from tinymlaas.samples import CALIBRATION_SAMPLES, open_job_path, pack_samples
 
     if isinstance(source, str | Path):
         class_source = options.classes

@@ -20,12 +20,7 @@ def find_headings(options: Options) -> tuple[str, ...]:
 
 
 def _read_headings(samples: object) -> tuple[str, ...]:
-    from tinymlaas.samples.formats.python_objects import list_headings
-    from tinymlaas.samples.tables.table_headings import (
-        HEAD_BYTES,
-        may_be_table,
-        read_headings,
-    )
+    from tinymlaas.samples import HEAD_BYTES, list_headings, may_be_table, read_headings
 
     if not isinstance(samples, str | Path):
         return list_headings(samples)

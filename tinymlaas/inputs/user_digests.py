@@ -10,7 +10,7 @@ import hashlib
 import os
 from pathlib import Path
 
-from tinymlaas.samples.folders.data_sets import walk
+from tinymlaas.samples import walk
 
 # A job calibrates on a small part of a larger folder, and should not have to read the rest.
 _MAX_READ_BYTES = 1 << 30

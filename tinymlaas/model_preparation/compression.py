@@ -31,7 +31,7 @@ from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.state_pairs import may_declare_state
-from tinymlaas.samples.folder_samples import open_samples
+from tinymlaas.samples import open_samples
 from tinymlaas.settings.sandbox import configure_sandbox
 
 _FORMATS = {".tflite": ModelFormat.TFLITE, ".onnx": ModelFormat.ONNX}

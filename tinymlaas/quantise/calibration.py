@@ -19,14 +19,18 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.deviation import Outputs
 from tinymlaas.quantise.glitches import find_outlier_samples
 from tinymlaas.quantise.playback import Playback
-from tinymlaas.samples import LoadResult, ModelTensors, Samples
-from tinymlaas.samples.feature_samples import load_as_features
-from tinymlaas.samples.formats.file_formats import open_arrays
-from tinymlaas.samples.formats.subsampling import stratified_rows
-from tinymlaas.samples.groups import take_groups
-from tinymlaas.samples.loading import MAX_OUT_BYTES
-from tinymlaas.samples.naming import has_array
-from tinymlaas.samples.network_inputs import Run
+from tinymlaas.samples import (
+    MAX_OUT_BYTES,
+    LoadResult,
+    ModelTensors,
+    Run,
+    Samples,
+    has_array,
+    load_as_features,
+    open_arrays,
+    stratified_rows,
+    take_groups,
+)
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 1000

@@ -13,7 +13,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import value_range
 from tinymlaas.models.quantising import quantised, to_real_values
 from tinymlaas.models.reference import Reference
-from tinymlaas.samples.network_inputs import Run
+from tinymlaas.samples import Run
 
 Outputs = list[list[Array]]
 """A list for each sample, with an array for each output."""

@@ -36,11 +36,14 @@ from tinymlaas.models.quantising import quantised, to_real_values
 from tinymlaas.quantise.deviation import run_each
 from tinymlaas.quantise.playback import Playback
 from tinymlaas.quantise.source_model import FloatModel, ModelInterface
-from tinymlaas.samples import ModelTensors, Samples
-from tinymlaas.samples.feature_samples import load_as_features
-from tinymlaas.samples.groups import take_groups
-from tinymlaas.samples.loading import MAX_OUT_BYTES
-from tinymlaas.samples.network_inputs import Run
+from tinymlaas.samples import (
+    MAX_OUT_BYTES,
+    ModelTensors,
+    Run,
+    Samples,
+    load_as_features,
+    take_groups,
+)
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 100_000

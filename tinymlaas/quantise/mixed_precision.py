@@ -47,7 +47,7 @@ from tinymlaas.quantise.evaluator import Evaluator, Outputs
 from tinymlaas.quantise.float_parts import find_float_parts
 from tinymlaas.quantise.mixed_graph import Types, build_graph
 from tinymlaas.quantise.scales import reroll_with_ranges
-from tinymlaas.samples.formats.subsampling import stratified_rows
+from tinymlaas.samples import stratified_rows
 
 INT8_RUNS = 48
 INT16_RUNS = 16

@@ -28,9 +28,7 @@ from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.deviation import Outputs
 from tinymlaas.quantise.source_model import RunWithVariables
-from tinymlaas.samples import Samples
-from tinymlaas.samples.groups import take_groups
-from tinymlaas.samples.network_inputs import Run, compute_hops, play_hops, read_calls
+from tinymlaas.samples import Run, Samples, compute_hops, play_hops, read_calls, take_groups
 from tinymlaas.user_files.excerpts import Excerpt
 
 MIN_CALLS = 2_000

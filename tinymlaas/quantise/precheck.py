@@ -21,8 +21,13 @@ from tinymlaas.models.file_check import check_format
 from tinymlaas.models.summary import select_signature
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
 from tinymlaas.quantise.source_model import is_keras, read_float_model
-from tinymlaas.samples import ModelTensors, load, prefetch_sampled_rows, require_labels
-from tinymlaas.samples.loading import MAX_OUT_BYTES
+from tinymlaas.samples import (
+    MAX_OUT_BYTES,
+    ModelTensors,
+    load,
+    prefetch_sampled_rows,
+    require_labels,
+)
 from tinymlaas.user_files.excerpts import (
     Excerpt,
     ExcerptReader,

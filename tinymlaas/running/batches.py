@@ -21,31 +21,35 @@ from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.truth import join_truths
 from tinymlaas.models.arrays import Array
-from tinymlaas.running.folder_batches import load_class_labels, split_pictures, split_sounds
-from tinymlaas.samples import ModelTensors, Samples
-from tinymlaas.samples.folder_samples import (
+from tinymlaas.samples import (
     AT_ONCE,
+    ArrayFolder,
+    Call,
+    Folder,
+    FolderChoice,
+    IndexFile,
+    LogFolder,
+    ModelTensors,
+    PictureFolder,
+    Samples,
+    StreamSamples,
+    cut_settings,
+    load_class_labels,
+    load_in_parts,
+    load_module_samples,
+    number_groups,
+    open_folder,
     open_samples,
     open_sound_part,
     pack_folder,
+    split_pictures,
+    split_sounds,
+    unpack_if_zipped,
 )
-from tinymlaas.samples.folders.index_files import IndexFile
-from tinymlaas.samples.folders.sample_folders import (
-    ArrayFolder,
-    Folder,
-    FolderChoice,
-    LogFolder,
-    PictureFolder,
-)
-from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
-from tinymlaas.samples.groups import number_groups
-from tinymlaas.samples.recordings import Recording
-from tinymlaas.samples.training_sets.file_listing import open_folder
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import merge_runs
 from tinymlaas.verify.replay.evaluating import may_be_autoencoder
-from tinymlaas.verify.replay.long_runs import Call, PieceRunner
-from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples
+from tinymlaas.verify.replay.long_runs import PieceRunner
 from tinymlaas.verify.replay.unrounded import samples_for_evaluation
 from tinymlaas.verify.run import can_resume
 from tinymlaas.verify.run_job import RunResult
@@ -180,7 +184,7 @@ class BatchRunner:
         if in_one_run or self.original is not None or may_be_autoencoder(self.tensors):
             if file.size > _PIECE_BYTES:
                 report("reading")
-            read = partial(load_samples, self.manifest, file, limit=limit, aligned=aligned)
+            read = partial(load_module_samples, self.manifest, file, limit=limit, aligned=aligned)
             loaded = read(self.tensors)
             expected = None if self.original is None else self.original(loaded, read)
             evaluated = samples_for_evaluation(self.tensors, loaded, read)
@@ -228,12 +232,12 @@ class BatchRunner:
         offset = 0
         for batch_outcome in outcomes:
             starts += [offset + number for number in batch_outcome.loaded.starts]
-            if isinstance(batch_outcome.loaded, Recording):
+            if isinstance(batch_outcome.loaded, StreamSamples):
                 ends += [offset + number for number in batch_outcome.loaded.ends or ()]
             offset += len(batch_outcome.ran.outputs)
         remarks = [f"{folder.path.resolve().name}: {note}" for note in folder.notes]
         remarks += [remark for outcome in outcomes for remark in outcome.loaded.remarks]
-        loaded = Recording(
+        loaded = StreamSamples(
             [sample for outcome in outcomes for sample in outcome.loaded.samples],
             classes.labels,
             tuple(dict.fromkeys([*remarks, *classes.remarks])),
@@ -284,7 +288,7 @@ class BatchRunner:
             *file_samples.remarks,
             about_file(piece.path.resolve().name, Code.JUDGED_AT_END()),
         )
-        loaded = Recording(file_samples.samples, None, remarks, starts=(0,), ends=[last])
+        loaded = StreamSamples(file_samples.samples, None, remarks, starts=(0,), ends=[last])
         return replace(outcome, loaded=loaded)
 
 

@@ -41,19 +41,24 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.running.detect.measurement import DetectorRequest, measure_events
-from tinymlaas.samples import ModelTensors, Samples
-from tinymlaas.samples.folder_samples import open_samples
-from tinymlaas.samples.folders.data_sets import find_splits, is_for_testing
-from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.formats.python_objects import pack_samples
-from tinymlaas.samples.network_inputs import real_values
+from tinymlaas.samples import (
+    CutSettings,
+    ModelTensors,
+    Samples,
+    find_splits,
+    is_for_testing,
+    load_in_parts,
+    load_module_samples,
+    open_samples,
+    pack_samples,
+    real_values,
+)
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs
 from tinymlaas.verify.replay.other_weights import with_image
-from tinymlaas.verify.replay.recordings import load_in_parts, load_samples
 
 MAX_SAMPLES = 256
 MAX_LABELLED_SAMPLES = 4096
@@ -221,7 +226,7 @@ def _compare_in_order(
     record = read_record(new_module)
     keeps_state = manifest.is_streaming or bool(record.limits and record.limits.sequence)
     new_tensors = _read_as_test(get_io_tensors(new_module), reading)
-    loaded = load_samples(manifest, _open_data(reading, new_tensors, None), new_tensors)
+    loaded = load_module_samples(manifest, _open_data(reading, new_tensors, None), new_tensors)
     if loaded.answers is None:
         raise NotCompared("the model keeps state and the samples have no labels")
     cache = from_environment().toolchain_cache

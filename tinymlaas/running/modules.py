@@ -44,11 +44,15 @@ from tinymlaas.outputs.delivery import check_directory, choose_output, write_fil
 from tinymlaas.running.batches import BatchRunner, RunOutcome
 from tinymlaas.running.magnitudes import MagnitudeMeter
 from tinymlaas.running.profiles import board_of
-from tinymlaas.samples import ModelTensors
-from tinymlaas.samples.formats.python_objects import list_lost_headings, pack_samples
-from tinymlaas.samples.labels.class_labels import class_warning, predictions
-from tinymlaas.samples.labels.foreign_labels import UNJUDGED
-from tinymlaas.samples.tables.logs import describe_use_by_position
+from tinymlaas.samples import (
+    UNJUDGED,
+    ModelTensors,
+    class_warning,
+    describe_use_by_position,
+    list_lost_headings,
+    pack_samples,
+    predictions,
+)
 from tinymlaas.settings import KEYRING_VARIABLE, Settings, from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing import key_folder, known_farms

@@ -15,9 +15,7 @@ from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.samples import ModelTensors, Samples
-from tinymlaas.samples.array_layout import format_shape
-from tinymlaas.samples.network_inputs import real_values
+from tinymlaas.samples import ModelTensors, Samples, format_shape, real_values
 from tinymlaas.signing.provenance import ExternalParameters
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore

@@ -23,19 +23,20 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.boxes import require_decoder
 from tinymlaas.running.batches import BatchRunner
-from tinymlaas.samples import ModelTensors
-from tinymlaas.samples.formats.iterables import collect_samples, is_iterable_source
-from tinymlaas.samples.formats.python_objects import (
+from tinymlaas.samples import (
+    ModelTensors,
+    collect_samples,
+    describe_use_by_position,
     has_headings,
+    is_iterable_source,
     list_lost_headings,
     name_inputs,
+    name_list,
     pack_samples,
+    real_values,
     to_array,
     to_text_rows,
 )
-from tinymlaas.samples.naming import name_list
-from tinymlaas.samples.network_inputs import real_values
-from tinymlaas.samples.tables.logs import describe_use_by_position
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.verify.replay import archive_run

@@ -14,13 +14,16 @@ import numpy as np
 
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.formats import python_objects as objects
-from tinymlaas.samples.training_sets.given_recordings import (
+from tinymlaas.samples import (
+    ReadOptions,
+    count_samples,
+    has_headings,
     is_list_of_recordings,
     read_recordings,
+    split_pair,
+    to_array,
     to_steps,
 )
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 
 # A module with a single score answers with its second class from this score on.
 _DETECTOR_THRESHOLD = 0.5
@@ -31,8 +34,8 @@ def holds_readings(samples: Any) -> bool:
 
     Paths, dictionaries and data loaders do not count.
     """
-    x = objects.split_pair(samples)[0]
-    is_sized = not isinstance(x, str | PathLike | Mapping) and bool(objects.count_samples(x))
+    x = split_pair(samples)[0]
+    is_sized = not isinstance(x, str | PathLike | Mapping) and bool(count_samples(x))
     return is_sized and not hasattr(x, "dataset")  # which a DataLoader has
 
 
@@ -48,14 +51,14 @@ def predict_recordings(
         UsageError: they have other axes than the module.
     """
     window_steps, axes = (int(str(training.design[name])) for name in ("window", "axes"))
-    x = objects.split_pair(samples)[0]
-    if objects.has_headings(x):
+    x = split_pair(samples)[0]
+    if has_headings(x):
         options = ReadOptions(columns=training.columns or None, rate=training.rate)
         logs = read_recordings(x, None, options).recordings
         x = [log.readings for log in logs]
         x = x if logs[0].is_window else np.concatenate(x)
     is_list = is_list_of_recordings(x)
-    x = x if is_list else objects.to_array(x, "x")
+    x = x if is_list else to_array(x, "x")
     shape = () if is_list else x.shape
     if len(shape) == 2 and axes > 1 and shape[1] == window_steps * axes:  # a window in each row
         x = x.reshape(len(x), window_steps, axes)

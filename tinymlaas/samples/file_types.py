@@ -112,3 +112,9 @@ def identify(start: bytes) -> FileType | None:
 def list_suffixes(*types: FileType) -> tuple[str, ...]:
     """Return the suffixes of all these `types`."""
     return tuple(suffix for file_type in types for suffix in file_type.suffixes)
+
+
+# A file with such a suffix is a data set, and no model.
+DATA_SUFFIXES = ARRAY_SUFFIXES + list_suffixes(TABLE, TEXT, OTHER_TEXT, SOUND)
+# These include recordings that must be converted first: reading them as a data set says how.
+SAMPLE_SUFFIXES = DATA_SUFFIXES + list_suffixes(PICTURE, CBOR, OTHER_AUDIO)

@@ -21,7 +21,7 @@ from tinymlaas.models.quantising import to_real_values
 from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.groups import take_groups
 from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples
-from tinymlaas.samples.recordings import Recording, load_recording_part, split_into_calls
+from tinymlaas.samples.recordings import StreamSamples, load_recording_part, split_into_calls
 from tinymlaas.user_files.excerpts import Excerpt
 
 Run = Callable[[Sequence[Array]], Sequence[Array]]
@@ -133,7 +133,7 @@ def read_calls(
     cut = CutSettings(window, stream=module.streams)
     recording = split_into_calls(load_recording_part(file, name, tensors, cut), tensors, cut, name)
     # `ends` are the calls that complete a labelled clip. `window.hops` calls fill one window.
-    clip_ends = recording.ends if isinstance(recording, Recording) else None
+    clip_ends = recording.ends if isinstance(recording, StreamSamples) else None
     if clip_ends and every_call:
         call_groups = take_groups(
             recording.groups, np.searchsorted(clip_ends, range(len(recording.samples)))

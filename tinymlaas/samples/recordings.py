@@ -35,9 +35,13 @@ from tinymlaas.samples.tables.parsed_table import ColumnSelection, UnfitLog
 from tinymlaas.samples.training_sets.recording_reader import ModelInput
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read
 
+Hop = Sequence[Array]
+Call = tuple[Hop, bool]
+"""The inputs of one call, and whether the module is reset before it."""
+
 
 @dataclass(frozen=True)
-class Recording(Samples):
+class StreamSamples(Samples):
     """A recording cut into a stream's consecutive hops. If set, `ends` are the labelled hops."""
 
     ends: Sequence[int] | None = None
@@ -263,19 +267,19 @@ def split_into_calls(
     return part.to_samples() if several else replace(part.to_samples(), starts=())
 
 
-def _join_folder_files(pieces: LoadResult) -> Recording:
+def _join_folder_files(pieces: LoadResult) -> StreamSamples:
     """Return a folder's files, already cut into hops, as one recording with a label for each file.
 
     Each label applies to the last hop of its file, unless the rows of logs label every hop.
     """
     files = pieces.to_samples()
     if pieces.by_rows:
-        return Recording(**vars(files))
+        return StreamSamples(**vars(files))
     edges = pairwise((*files.starts, len(files.samples)))
     last_hops = [end - 1 for first, end in edges if end > first]  # a file may have been left out
     classes = None if files.labels is None else files.labels[last_hops]
     files = replace(files, groups=take_groups(files.groups, last_hops))
-    return Recording(
+    return StreamSamples(
         **vars(files) | {"labels": classes, "truth": take_truth(files.truth, last_hops)},
         ends=last_hops,
     )
@@ -283,7 +287,7 @@ def _join_folder_files(pieces: LoadResult) -> Recording:
 
 def split_into_hops(
     pieces: LoadResult, tensors: ModelTensors, window: Window, name: str, limit: int | None = None
-) -> Recording:
+) -> StreamSamples:
     """Cut loaded recordings or clips into the hops that a streaming module takes.
 
     Single steps, hops and a lone piece continue each other. Other pieces are clips: each ends with
@@ -333,7 +337,7 @@ def split_into_hops(
         if leftover_steps:
             remarks.append(f"{name}: its last {leftover_steps:,} steps of time do not fill a hop")
     samples = [[array[n, ...] for array in inputs] for n in range(hops)]
-    recording = Recording(
+    recording = StreamSamples(
         samples, labels, tuple(remarks), pieces.unlabelled, pieces.output, ends=ends
     )
     truth = pieces.truth if are_clips else take_truth(pieces.truth, owners)

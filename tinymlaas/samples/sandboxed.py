@@ -6,7 +6,8 @@ import os
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.samples import ModelTensors, Samples, load_excerpt
+from tinymlaas.samples.loading import Samples, load_excerpt
+from tinymlaas.samples.model_tensors import ModelTensors
 from tinymlaas.user_files.excerpts import UserFile
 
 

@@ -17,10 +17,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.tables.row_tags import find_window_columns
-from tinymlaas.samples.training_sets.near_copies import find_copy_families
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, class_of
+from tinymlaas.samples import DataSet, Recording, class_of, find_copy_families, find_window_columns
 
 _MAJORITY_SHARE = 0.6  # of a class's takes; a test cannot keep so many together
 

@@ -25,15 +25,16 @@ from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.runs import count_overlapping_windows, find_correlated_runs
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.copies import MIN_DISTINCT_SHARE, list_copied_test_rows
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import (
+from tinymlaas.samples import (
+    MIN_DISTINCT_SHARE,
     MIN_READINGS,
     UNLABELLED,
     DataSet,
+    Recording,
     class_of,
     has_named_groups,
     is_for_testing,
+    list_copied_test_rows,
 )
 from tinymlaas.training.copy_families import drop_copies_of_test, find_row_window, group_near_copies
 from tinymlaas.training.folds import make_folds

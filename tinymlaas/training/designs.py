@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.samples import DataSet
 from tinymlaas.training.filters import MAX_FILTERS
 from tinymlaas.training.front_ends import Keys, propose_mel, propose_spectra
 from tinymlaas.training.model_files import Scaler

@@ -19,7 +19,7 @@ from tinymlaas.evaluate.classes import paired_metric
 from tinymlaas.evaluate.dependence import Dependence
 from tinymlaas.evaluate.regression import regression_figures
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.whole_data_set import Windows
+from tinymlaas.samples import Windows
 from tinymlaas.training.detectors import THRESHOLD
 from tinymlaas.training.windows import balance_weights
 

@@ -12,8 +12,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, is_for_testing
+from tinymlaas.samples import DataSet, Recording, is_for_testing
 
 _FINGERPRINT_BYTES = 3
 # Of more recordings, the lowest fingerprints are kept. Those are a random part of all.

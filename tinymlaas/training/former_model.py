@@ -18,8 +18,7 @@ from tinymlaas.contract.wire import parse_stored
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.samples import DataSet, Recording
 from tinymlaas.training.fingerprints import make_novelty_test
 
 _MARK = b"\nthe former model follows: "

@@ -22,7 +22,7 @@ from tinymlaas.evaluate.sample_verdict import (
 )
 from tinymlaas.evaluate.truth import Truth, TruthKind
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.whole_data_set import Windows
+from tinymlaas.samples import Windows
 from tinymlaas.training.figures import join_tests
 from tinymlaas.training.former_model import FormerModel
 from tinymlaas.training.model_files import TrainedModelFile

@@ -15,7 +15,7 @@ import numpy as np
 from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.features.extraction import extract_features
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.samples import DataSet
 
 Keys = dict[str, Any]
 ASSUMED_RATE = 100.0  # in hertz, for a data set without a rate

@@ -11,8 +11,7 @@ from itertools import compress
 
 import numpy as np
 
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, class_of
+from tinymlaas.samples import DataSet, Recording, class_of
 from tinymlaas.training.copy_families import mark_near_copies
 from tinymlaas.training.data_checks import count_dependent_windows
 

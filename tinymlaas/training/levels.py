@@ -11,8 +11,7 @@ from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.requests.option_parsers import write_columns
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.samples import DataSet, Recording
 
 # The level at each end of a recording is the mean of this many readings.
 _EDGE_READINGS = 5

@@ -28,7 +28,7 @@ from tinymlaas.graph import FLOAT, Graph, Operator, Tensor, constant, float_run,
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import open_reference
 from tinymlaas.quantise import mixed_graph
-from tinymlaas.samples.naming import REAL_READINGS
+from tinymlaas.samples import REAL_READINGS
 from tinymlaas.training.request import Design, TrainingRequest
 
 INPUT = REAL_READINGS

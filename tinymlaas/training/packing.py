@@ -19,8 +19,7 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.samples import DataSet, Recording
 
 _MAGIC = b"tinymlaas recordings 1\n"
 _LAST_LINES = {

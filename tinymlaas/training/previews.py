@@ -10,8 +10,7 @@ import numpy as np
 from tinymlaas.contract.module.training_report import ClassPreview, DataPreview, Mistake
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.summary import summarise_recordings
-from tinymlaas.samples.training_sets.whole_data_set import UNLABELLED, DataSet, Windows
+from tinymlaas.samples import UNLABELLED, DataSet, Windows, summarise_recordings
 from tinymlaas.training.detectors import THRESHOLD
 from tinymlaas.training.request import WrongAnswer
 from tinymlaas.training.streams.recordings import find_runs

@@ -14,7 +14,7 @@ from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, is_for_testing
+from tinymlaas.samples import DataSet, is_for_testing
 from tinymlaas.training.former_model import FormerModel
 
 Progress = Callable[[str, float], None]

@@ -19,8 +19,7 @@ from tinymlaas.models import class_names
 from tinymlaas.models.column_names import join_names
 from tinymlaas.models.onnx.nodes import rename_in_graph
 from tinymlaas.models.readings import encode_readings
-from tinymlaas.samples.formats.python_objects import encode_npz
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, has_named_groups
+from tinymlaas.samples import DataSet, encode_npz, has_named_groups
 from tinymlaas.system.seals import seal_model
 from tinymlaas.training.fingerprints import encode_fingerprints
 from tinymlaas.training.former_model import mark_new_recordings, split_off_former_model

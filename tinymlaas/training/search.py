@@ -31,11 +31,7 @@ from tinymlaas.contract.module.training_report import TrainingCandidate, Trainin
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.anomalies import FALSE_ALARMS
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.whole_data_set import (
-    Windows,
-    class_of,
-    has_named_groups,
-)
+from tinymlaas.samples import Windows, class_of, has_named_groups
 from tinymlaas.training import classical, detectors, filters, networks
 from tinymlaas.training.data_checks import (
     TrainTestSplit,

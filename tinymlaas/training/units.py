@@ -11,7 +11,7 @@ import numpy as np
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.training_report import TrainingReport
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.samples import DataSet
 
 _STEPS = 1 << 15  # of an int16, on each side of zero
 # If these shares of an axis's readings are beyond the input's range, the data gets a note or is

@@ -18,8 +18,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, Windows, class_of
+from tinymlaas.samples import DataSet, Recording, Windows, class_of
 from tinymlaas.training.data_checks import TrainTestSplit
 from tinymlaas.training.folds import Fold, make_folds
 from tinymlaas.training.front_ends import compute_inputs

@@ -19,7 +19,7 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.models.column_names import split_name
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import add_job_facts, read_record
-from tinymlaas.samples.tables.table_headings import HEAD_BYTES, may_be_table, read_headings
+from tinymlaas.samples import HEAD_BYTES, may_be_table, read_headings
 from tinymlaas.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork

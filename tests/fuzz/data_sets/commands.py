@@ -15,9 +15,9 @@ from tests.fuzz.data_sets.layouts import Case
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.running.detect.log_takes import read_takes
-from tinymlaas.running.detect.sources import find_recordings
 from tinymlaas.samples import ModelTensors, load
+from tinymlaas.samples.events.log_takes import read_takes
+from tinymlaas.samples.events.sources import find_recordings
 from tinymlaas.samples.folder_samples import open_samples
 from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.training_sets.recording_reader import ReadOptions

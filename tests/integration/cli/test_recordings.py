@@ -12,9 +12,8 @@ from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net
 from tests.support.detection import FEATURES, sound, tone_model, write_wav
 from tinymlaas.contract.progress import Progress
-from tinymlaas.running import batches, folder_batches, modules
-from tinymlaas.samples import folder_samples
-from tinymlaas.verify.replay import recordings
+from tinymlaas.running import batches, modules
+from tinymlaas.samples import folder_batches, folder_samples, module_samples
 
 HOP = 320
 # The noise estimate of this front end remembers all that it has heard.
@@ -52,7 +51,7 @@ def _compile(cli: Cli, model: bytes, board: str, *options: str) -> None:
 
 
 def _read_little_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (folder_samples, folder_batches, recordings, batches):
+    for module in (folder_samples, folder_batches, module_samples, batches):
         monkeypatch.setattr(module, "AT_ONCE", 40 * HOP)
     monkeypatch.setattr(batches, "_PIECE_BYTES", 2 * 30 * HOP)
 

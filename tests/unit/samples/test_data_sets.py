@@ -18,8 +18,8 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.quantise.calibration import load_calibration
-from tinymlaas.running.detect.sources import find_recordings
 from tinymlaas.samples import ModelTensors, check_file
+from tinymlaas.samples.events.sources import find_recordings
 from tinymlaas.samples.folder_samples import open_samples
 from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.recordings import load_recording_part, split_into_calls

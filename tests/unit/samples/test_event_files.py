@@ -8,7 +8,7 @@ import pytest
 
 from tests.fuzz.data_sets.layouts import encode_wav
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.running.detect import sources
+from tinymlaas.samples.events import sources
 from tinymlaas.samples.folders.data_sets import FileNotes
 from tinymlaas.samples.folders.event_files import NotEventFile, read_events
 

@@ -9,7 +9,8 @@ import pytest
 
 from tests.support.samples.files import npy, npz, read, spec, values
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples import check_file, check_labelled, load_samples
+from tinymlaas.samples import check_file
+from tinymlaas.samples.loading import check_labelled, load_samples
 
 
 def zipped(member: str) -> bytes:

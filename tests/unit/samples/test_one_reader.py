@@ -16,10 +16,10 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Detector
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.evaluate.event_classes import DetectorClasses
-from tinymlaas.running.detect.log_takes import LogTake, read_takes
-from tinymlaas.running.detect.sources import RecordingSource, find_recordings
 from tinymlaas.running.features.training_files import write_features
 from tinymlaas.samples import LoadResult, ModelTensors, load
+from tinymlaas.samples.events.log_takes import LogTake, read_takes
+from tinymlaas.samples.events.sources import RecordingSource, find_recordings
 from tinymlaas.samples.folder_samples import open_samples
 from tinymlaas.samples.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.formats.clips import CutSettings

@@ -16,12 +16,12 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.features.image import ImageExtractor
-from tinymlaas.running import folder_batches
 from tinymlaas.samples import (
     LoadResult,
     ModelTensors,
     check_file,
     encode_npz,
+    folder_batches,
     folder_samples,
     load,
 )

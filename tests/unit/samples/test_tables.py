@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from tests.support.samples.files import read, spec, values
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples import check_labelled
+from tinymlaas.samples.loading import check_labelled
 
 NUMBERS = np.array([[0.5, -1.25, 3, 1000], [2.125, 0, 0.001, 12.5], [7, 8, 9, 10]])
 LABELS = [2, 0, 1]

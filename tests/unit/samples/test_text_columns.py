@@ -10,8 +10,9 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.input_columns import encode_columns, read_embedded
-from tinymlaas.samples import ModelTensors, load_excerpt
+from tinymlaas.samples import ModelTensors
 from tinymlaas.samples.formats.python_objects import pack_samples
+from tinymlaas.samples.loading import load_excerpt
 from tinymlaas.toolchain.c_helpers import category_code
 from tinymlaas.user_files.excerpts import Excerpt
 

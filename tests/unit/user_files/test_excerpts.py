@@ -9,7 +9,8 @@ import pytest
 
 from tests.support.samples.files import spec, values
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
-from tinymlaas.samples import LoadResult, ModelTensors, load_excerpt
+from tinymlaas.samples import LoadResult, ModelTensors
+from tinymlaas.samples.loading import load_excerpt
 from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
 from tinymlaas.user_files.excerpts import Excerpt, MissingRange, UserFile
 

@@ -25,7 +25,7 @@ from tinymlaas.module.record import read_record
 from tinymlaas.outputs.delivery import check_file, write_module
 from tinymlaas.running import modules
 from tinymlaas.running.detect.measurement import DetectorRequest, measure_detector
-from tinymlaas.samples.formats.python_objects import pack_samples
+from tinymlaas.samples import pack_samples
 from tinymlaas.system.sandbox_choice import takes_choice
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay import archive_run

@@ -15,8 +15,7 @@ from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.quantise.precheck import ModelInput, inspect_samples
-from tinymlaas.samples import ModelTensors, require_labels
-from tinymlaas.samples.sandboxed import read_samples
+from tinymlaas.samples import ModelTensors, read_samples, require_labels
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore

@@ -40,10 +40,13 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
 from tinymlaas.running import modules
-from tinymlaas.running.detect import sources
-from tinymlaas.running.detect.playback import Player, seconds_to_hops
-from tinymlaas.samples import ModelTensors
-from tinymlaas.samples.folders.index_files import IndexFile
+from tinymlaas.samples import (
+    IndexFile,
+    ModelTensors,
+    Player,
+    find_recordings,
+    seconds_to_hops,
+)
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.user_files.excerpts import UserFile
@@ -139,7 +142,7 @@ def _measure(
     spec = tensors.outputs[score_output]
     header = read_record(archive).detector
     folder_classes = () if request.positive else tensors.classes
-    recordings = sources.find_recordings(
+    recordings = find_recordings(
         request.recordings,
         request.events,
         remarks,

@@ -72,7 +72,7 @@ def _load_clip(
     """
     import numpy as np
 
-    from tinymlaas.samples.formats.sound import is_sound_file, open_sound
+    from tinymlaas.samples import is_sound_file, open_sound
 
     path = Path(clip) if isinstance(clip, str | PathLike) else None
     if path or is_log(clip, definition):
@@ -100,8 +100,7 @@ def _read_array(path: Path) -> Array:
     """Return the one array of real numbers in a file."""
     import numpy as np
 
-    from tinymlaas.samples.formats.file_formats import open_arrays
-    from tinymlaas.samples.formats.sound import is_sound
+    from tinymlaas.samples import is_sound, open_arrays
     from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
     data = read_input(path, "features", MAX_FILE_BYTES)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import replace
 from itertools import islice
 from os import PathLike
@@ -28,7 +27,7 @@ from tinymlaas.system import guardian, seals
 
 if TYPE_CHECKING:
     from tinymlaas.models.arrays import Array
-    from tinymlaas.samples.training_sets.recording_reader import ReadOptions, Recording
+    from tinymlaas.samples import ReadOptions, Recording
 
 _SAMPLES_AT_ONCE = 1 << 20
 _MAX_SAMPLES = 1 << 24
@@ -59,7 +58,7 @@ def write_features(
         UsageError: the features are malformed, or a recording cannot be read.
         Failure: `output` cannot be written.
     """
-    from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
+    from tinymlaas.samples import unpack_if_zipped
 
     feature_settings = signal_features(features)
     definition = feature_settings.definition
@@ -116,37 +115,22 @@ class _ClipFeatures:
     """Cuts the recordings of a folder's training split into clips, and computes their features."""
 
     def __init__(self, features: Features, folder: Path, options: ReadOptions) -> None:
-        from tinymlaas.samples.folders.data_sets import choose_split
-        from tinymlaas.samples.training_sets.data_set_files import FileList
-        from tinymlaas.samples.training_sets.file_listing import (
-            HasPictures,
-            choose_takes,
-            list_data_set,
-            to_sound_folder,
-        )
-        from tinymlaas.samples.training_sets.recording_reader import RecordingReader
+        from tinymlaas.samples import open_training_split
 
         if not folder.is_dir():
             raise UsageError(f"{folder} is not a folder of recordings")
         self._definition = features.definition
         self._name = folder.resolve().name
         self._is_motion = features.kind == "motion"
-        files = None
-        with suppress(HasPictures):
-            files = list_data_set(folder, options.folder_choice, [])
-        if not isinstance(files, FileList) or files.is_audio == self._is_motion:
-            raise UsageError(f"{folder} has no {'CSV' if self._is_motion else 'WAV'} files")
-        split = choose_split(folder, [], training=True)
-        files = choose_takes(files, split, training=True)
-        self._prefix = "" if split.folder == folder else f"{split.name}/"
-        self.reader = RecordingReader(files, options)
+        split = open_training_split(folder, options, is_audio=not self._is_motion)
+        self._prefix = split.prefix
+        self.reader = split.reader
         # `samples` is the length of a clip. Unless the settings state it, it is one window for
         # motion, and the median length of the files for audio.
         self._is_stated = features.samples is not None
         self.samples = features.samples or self._definition.window
-        if files.is_audio and not self._is_stated:
-            seconds = [take.frames / take.rate for take in to_sound_folder(files).files]
-            self.samples = _median_length(seconds, self._definition)
+        if not (self._is_motion or self._is_stated):
+            self.samples = _median_length(split.list_seconds(), self._definition)
         if not self._definition.frames(self.samples):
             raise UsageError(
                 f"clips of {self.samples:,} samples are too short for a frame of features"
@@ -177,8 +161,7 @@ class _ClipFeatures:
         """
         import numpy as np
 
-        from tinymlaas.samples.folders.file_labels import to_labels
-        from tinymlaas.samples.training_sets.whole_data_set import number_classes_and_groups
+        from tinymlaas.samples import number_classes_and_groups, to_labels
 
         numbered = number_classes_and_groups(self._clips)
         clips = numbered.recordings

@@ -17,7 +17,7 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.graph import FLOAT, Graph, Tensor, constant
 from tinymlaas.graph.operators import ACTIVATION, FUSED, VALID
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.samples import DataSet
 from tinymlaas.training.front_ends import Keys
 from tinymlaas.training.model_files import add_dense
 from tinymlaas.training.request import Design, TrainingRequest

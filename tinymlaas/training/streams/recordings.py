@@ -24,11 +24,11 @@ from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import (
+from tinymlaas.samples import (
     MIN_READINGS,
     UNLABELLED,
     DataSet,
+    Recording,
     class_of,
     has_named_groups,
 )

@@ -33,7 +33,7 @@ from tinymlaas.contract.module.training_report import (
 )
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, has_named_groups
+from tinymlaas.samples import DataSet, has_named_groups
 from tinymlaas.training.former_model import select_new_recordings
 from tinymlaas.training.former_test import compare_events, run_former
 from tinymlaas.training.front_ends import compute_inputs, to_module_input

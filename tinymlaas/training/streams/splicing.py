@@ -14,8 +14,7 @@ from typing import NamedTuple
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.samples import DataSet, Recording
 from tinymlaas.training.streams.activity import find_active_part
 from tinymlaas.training.streams.recordings import (
     BACKGROUND,

@@ -11,8 +11,7 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Meaning, MetricLimit
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.labels.class_labels import confusion_counts
-from tinymlaas.samples.labels.foreign_labels import UNJUDGED
+from tinymlaas.samples import UNJUDGED, confusion_counts, load_module_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import CachedWork
@@ -20,7 +19,6 @@ from tinymlaas.storage.port import ObjectStore
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import Runners, get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs, get_accuracy_metric, is_logit
-from tinymlaas.verify.replay.recordings import load_samples
 from tinymlaas.verify.replay.unrounded import samples_for_evaluation
 
 
@@ -75,7 +73,7 @@ def measure_archive_accuracy(
     # A stream must hear the samples of a class that is left out, too.
     tensors = replace(get_io_tensors(archive), is_test=True, keeps_foreign=manifest.is_streaming)
     tensors = tensors.with_sensor(sensor)
-    read = partial(load_samples, manifest, data)
+    read = partial(load_module_samples, manifest, data)
     loaded = read(tensors)
     accuracy = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
     record = read_record(archive)

@@ -6,7 +6,7 @@ state. The *golden* inputs and outputs are the test vectors in its archive.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -15,17 +15,14 @@ import numpy as np
 
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import Failure, VerificationError
-from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
+from tinymlaas.samples import Call, Hop
 from tinymlaas.verify.replay.archive_run import Runners, run_archive, verify_golden
 from tinymlaas.verify.replay.sources_run import HostLibrary
 from tinymlaas.verify.run import can_resume
 from tinymlaas.verify.run_job import RunResult
 
-Hop = Sequence[Array]
-Call = tuple[Hop, bool]
-"""The inputs of one call, and whether the module is reset before it."""
 # The most bytes of input, and the most hops, in one piece.
 _PIECE_BYTES = 8 << 20
 _PIECE_HOPS = 20_000

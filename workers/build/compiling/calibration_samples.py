@@ -15,8 +15,7 @@ from tinymlaas.contract.module.compiler import CalibrationSamples, CompileTask
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names, input_columns
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import ModelTensors
-from tinymlaas.samples.sandboxed import read_samples
+from tinymlaas.samples import ModelTensors, read_samples
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.harness_streams import Sample

@@ -32,8 +32,7 @@ from tinymlaas.models import input_columns
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.quantising import quantised, to_real_values
-from tinymlaas.samples import ModelTensors
-from tinymlaas.samples.sandboxed import read_samples
+from tinymlaas.samples import ModelTensors, read_samples
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles

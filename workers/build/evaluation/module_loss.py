@@ -33,8 +33,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.labels.class_labels import confusion_counts
-from tinymlaas.samples.network_inputs import history_in_calls
+from tinymlaas.samples import confusion_counts, history_in_calls, load_module_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import CachedWork
@@ -43,7 +42,6 @@ from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import is_logit
-from tinymlaas.verify.replay.recordings import load_samples
 from tinymlaas.verify.replay.sources_run import HostLibrary
 from tinymlaas.verify.run import RunResult
 from tinymlaas.workers.build.build_tools import BuildTools
@@ -208,7 +206,9 @@ def _without_seen_samples(
     """Leave out the samples with which the module's compiler has calibrated."""
     tensors = get_io_tensors(archive)
     unseen = find_unseen(
-        load_samples(archive.manifest, file, tensors).samples, calibration_samples, tensors.inputs
+        load_module_samples(archive.manifest, file, tensors).samples,
+        calibration_samples,
+        tensors.inputs,
     )
     if not (unseen_positions := np.flatnonzero(np.isin(held_out.indices, unseen))).size:
         raise UsageError(
@@ -236,7 +236,7 @@ def _measure_loss(
     manifest = archive.manifest
     tensors = get_io_tensors(archive)
     samples_per_run = budget.user_count(job.task)
-    loaded = load_samples(manifest, file, tensors)
+    loaded = load_module_samples(manifest, file, tensors)
     if len(loaded.samples) <= all_held_out.indices.max():
         raise Failure(f"{file.name} has fewer samples for the module than for the original")
     runner = _SampleRunner(archive, loaded.samples, samples_per_run, tools, loaded.starts)

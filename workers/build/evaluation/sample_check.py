@@ -22,7 +22,7 @@ from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.sandboxed import read_samples
+from tinymlaas.samples import load_module_samples, read_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import sample_check_key
 from tinymlaas.storage.box_pictures import box_picture_key
@@ -33,7 +33,6 @@ from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
-from tinymlaas.verify.replay.recordings import load_samples
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.evaluation.box_picture import make_box_picture
 from tinymlaas.workers.build.evaluation.sample_selection import count_user_samples, select_samples
@@ -225,7 +224,9 @@ def _pick_samples(
     limit = max(min(_READ_BYTES // size, _MAX_SAMPLES_READ), 1)
     max_samples = count_user_samples(job.task)
     if summary.streams:  # each sample continues the one before, so take the first ones
-        samples = load_samples(archive.manifest, file, get_io_tensors(archive), max_samples).samples
+        samples = load_module_samples(
+            archive.manifest, file, get_io_tensors(archive), max_samples
+        ).samples
         picked = samples[:max_samples]
         is_cut = len(samples) >= max_samples
     else:

@@ -26,16 +26,13 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import split_samples
 from tinymlaas.module.record import read_record
-from tinymlaas.samples import Samples
-from tinymlaas.samples.groups import take_groups
-from tinymlaas.samples.network_inputs import real_values
+from tinymlaas.samples import Samples, load_module_samples, real_values, take_groups
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs
-from tinymlaas.verify.replay.recordings import load_samples
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.compiling.calibration_samples import find_unseen, select_calibration
 from tinymlaas.workers.build.verification.plausible_outputs import check_plausible
@@ -95,7 +92,7 @@ def _measure_task_loss(
     manifest = archive.manifest
     tensors = get_io_tensors(archive)
     keeps_state = work.sequence or manifest.is_streaming
-    loaded = load_samples(manifest, files[0], tensors)
+    loaded = load_module_samples(manifest, files[0], tensors)
     remarks = list[str]()
     # Where samples are plain inputs of the network, leave out those used for calibration.
     if manifest.front_end is None and not manifest.is_streaming:

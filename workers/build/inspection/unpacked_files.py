@@ -150,8 +150,7 @@ def _read_model(path: Path, name: str) -> _Content:
 
 
 def _read_samples(folder: Path, task: UnpackTask, index: bytes) -> _Content:
-    from tinymlaas.samples.folder_samples import open_job_path
-    from tinymlaas.samples.folders.index_files import IndexFile
+    from tinymlaas.samples import IndexFile, open_job_path
 
     packed = open_job_path(
         folder,
@@ -166,9 +165,7 @@ def _read_samples(folder: Path, task: UnpackTask, index: bytes) -> _Content:
 
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
     """Read recordings for training, and pack them. `index` is the table that describes them."""
-    from tinymlaas.samples.folders.index_files import IndexFile
-    from tinymlaas.samples.training_sets import given_recordings
-    from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+    from tinymlaas.samples import IndexFile, ReadOptions, name_classes, read_for_training
     from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.previews import summarise_for_page
 
@@ -185,7 +182,7 @@ def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
         averages_channels=sensor.averages_channels,
         index=IndexFile(task.index.filename, index) if task.index else None,
     )
-    data = given_recordings.read_for_training(path, None, options, training)
+    data = read_for_training(path, None, options, training)
     if task.classes is not None:
-        data = given_recordings.name_classes(data, task.classes)
+        data = name_classes(data, task.classes)
     return _Content(pack_data_set(data), data.notes, summarise_for_page(data))

@@ -79,8 +79,7 @@ from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_for
 from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model, quantise_and_repair
 from tinymlaas.quantise.scales import share_scales_always
 from tinymlaas.quantise.source_model import FloatModel, RunWithVariables, reject_non_finite_outputs
-from tinymlaas.samples import accuracy
-from tinymlaas.samples.loading import MAX_OUT_BYTES
+from tinymlaas.samples import MAX_OUT_BYTES, accuracy
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore

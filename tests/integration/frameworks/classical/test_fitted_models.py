@@ -26,7 +26,7 @@ from tinymlaas.inputs.model_files import read_model, serialise_model
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples import load_samples
+from tinymlaas.samples.loading import load_samples
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):

@@ -24,8 +24,9 @@ from tinymlaas.models import class_names
 from tinymlaas.models.input_columns import read_embedded
 from tinymlaas.models.missing_values import model_accepts_nan
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples import ModelTensors, load_excerpt
+from tinymlaas.samples import ModelTensors
 from tinymlaas.samples.formats.python_objects import pack_samples
+from tinymlaas.samples.loading import load_excerpt
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "imblearn", "pandas"):

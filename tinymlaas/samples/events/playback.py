@@ -18,21 +18,21 @@ from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
 from tinymlaas.models.quantising import quantised
-from tinymlaas.running.detect.log_takes import LogTake, list_periods, read_takes, split_into_batches
-from tinymlaas.running.detect.sources import RecordingSource
-from tinymlaas.samples import ModelTensors, Samples, file_types
+from tinymlaas.samples import file_types
+from tinymlaas.samples.events.log_takes import LogTake, list_periods, read_takes, split_into_batches
+from tinymlaas.samples.events.sources import RecordingSource
 from tinymlaas.samples.folder_samples import open_samples, open_sound_part
 from tinymlaas.samples.folders.event_files import MarkedEvent
 from tinymlaas.samples.folders.index_files import IndexRow
 from tinymlaas.samples.formats.clips import check_one_rate, needs_no_resampling
 from tinymlaas.samples.formats.sound import SoundFiles, check_channels, resampled_note
-from tinymlaas.samples.loading import MAX_OUT_BYTES
-from tinymlaas.samples.recordings import Recording
+from tinymlaas.samples.loading import MAX_OUT_BYTES, Samples
+from tinymlaas.samples.model_tensors import ModelTensors
+from tinymlaas.samples.module_samples import cut_settings, load_in_parts, load_module_samples
+from tinymlaas.samples.recordings import Call, Hop, StreamSamples
 from tinymlaas.samples.tables.logs import LogClock
 from tinymlaas.samples.training_sets.list_clocks import LogSpan, choose_clocks
 from tinymlaas.user_files.excerpts import UserFile
-from tinymlaas.verify.replay.long_runs import Call, Hop
-from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples
 
 _MAX_NOTES = 20
 _AUDIO_SAMPLES_AT_ONCE = 1 << 20
@@ -268,7 +268,7 @@ class Player:
             takes, remarks = read_takes(batch, cut_settings(self._manifest), self._tensors)
         else:
             tensors = replace(self._tensors, any_labels=True, needs_clock=bool(source.marks))
-            loaded = load_samples(self._manifest, _open_recording(source), tensors)
+            loaded = load_module_samples(self._manifest, _open_recording(source), tensors)
             takes = [_to_take(source, loaded)]
             remarks = loaded.remarks
         for remark in remarks:
@@ -322,7 +322,7 @@ def _to_take(source: RecordingSource, loaded: Samples) -> LogTake:
     """Return a log that was read on its own. A label file overrules the labels in its rows."""
     if loaded.labels is None or loaded.words == ("",) or source.marked_in is not None:
         return LogTake(source, loaded.samples, folder=source.folder, clock=loaded.clock)
-    if isinstance(loaded, Recording) and loaded.ends:  # clips, played one after another
+    if isinstance(loaded, StreamSamples) and loaded.ends:  # clips, played one after another
         edges = pairwise([0, *(last + 1 for last in loaded.ends)])
         labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]
         periods = [(*hops, loaded.words[label]) for hops, label in zip(edges, labels, strict=True)]

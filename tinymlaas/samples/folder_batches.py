@@ -11,7 +11,6 @@ import numpy as np
 
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.contract.text import path_text
-from tinymlaas.samples import LoadResult, ModelTensors, encode_npz, load
 from tinymlaas.samples.folder_samples import AT_ONCE
 from tinymlaas.samples.folders.sample_folders import (
     MAX_PICTURE_BYTES,
@@ -20,7 +19,10 @@ from tinymlaas.samples.folders.sample_folders import (
     SoundEntry,
 )
 from tinymlaas.samples.formats.clips import RATE, CutSettings, check_one_rate
+from tinymlaas.samples.formats.python_objects import encode_npz
 from tinymlaas.samples.formats.sound import check_channels
+from tinymlaas.samples.loading import LoadResult, load
+from tinymlaas.samples.model_tensors import ModelTensors
 from tinymlaas.samples.naming import ANONYMOUS, LABELS, OMISSIONS
 from tinymlaas.samples.resampling import FILTER_REACH
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader

@@ -14,10 +14,10 @@ from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.module.manifest import ModuleManifest
-from tinymlaas.samples import ModelTensors, Samples
 from tinymlaas.samples.folder_samples import AT_ONCE
 from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult
+from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult, Samples
+from tinymlaas.samples.model_tensors import ModelTensors
 from tinymlaas.samples.recordings import (
     load_recording_part,
     split_into_calls,
@@ -36,7 +36,7 @@ def cut_settings(
     )
 
 
-def load_samples(
+def load_module_samples(
     manifest: ModuleManifest,
     file: UserFile,
     tensors: ModelTensors,
@@ -70,7 +70,7 @@ def load_in_parts(
 ) -> Iterator[tuple[Samples, int]]:
     """Yield the samples of `file` in parts, each with the number of samples in all of them.
 
-    Only a sound file has several parts, all with the same remarks. See `load_samples` for errors.
+    Only a sound file has several parts, all with the same remarks.
     A user's own sound file need not be `sandboxed`, which would take longer than playing a clip.
     """
     while True:
