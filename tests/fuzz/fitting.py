@@ -63,11 +63,11 @@ def check_case(seed: int, folder: Path) -> tuple[str, str]:
     if not (roomy.flash_bytes and roomy.ram_bytes):
         return "refused", "; ".join(roomy.reasons)
     if rng.random() < 0.6:
-        spare = int(rng.integers(0, 500))
-        size = max(_MIN_BYTES, round(roomy.ram_bytes * rng.uniform(0.3, 1.1)) + spare)
+        spare = int(rng.integers(0, 600)) if rng.random() < 0.5 else 0  # for the stack
+        size = max(_MIN_BYTES, round(roomy.ram_bytes * rng.uniform(0.2, 1.1)) + spare)
         options = replace(options, ram_size=size // 16 * 16)
     else:
-        size = max(_MIN_BYTES, round(roomy.flash_bytes * rng.uniform(0.5, 1.6)))
+        size = max(_MIN_BYTES, round(roomy.flash_bytes * rng.uniform(0.3, 1.7)))
         options = replace(options, flash_size=size // 16 * 16)
     answer = ask_fit(machine, model, catalog.get(name, Overrides.of(options)), options)
     line = (

@@ -106,7 +106,7 @@ def test_an_interrupt_stops_the_job_and_the_kernel_compiles_again(cli: Cli) -> N
         assert eventually(lambda: "sleep 1017 " not in family.living())
 
         *_, (kind, error) = compile_net("compiler='native', flash_size='4k'", "digits.onnx")
-        assert error["traceback"][0].startswith("Rejection: needs ")
+        assert error["traceback"][0].startswith("Rejection: the model misses ")
         assert "'tinymlaas fit digits.onnx'" in error["traceback"][-1]
         *_, (kind, result) = compile_net("compiler='native'")
         assert "yes, on nucleo-f446re" in result["data"]["text/html"]

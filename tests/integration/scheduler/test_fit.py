@@ -31,7 +31,7 @@ def test_fit_lists_boards_by_estimate(cli: Cli) -> None:
     ran = cli("fit", DIGITS / "digits.onnx", "--option", "objective=flash", "--json")
     assert ran.status == 0, ran.err
     by_name = {board["board"]: board for board in ran.json["boards"]}
-    assert ran.json["boards"][0]["board"] == "msp-exp430f5529lp"
+    assert ran.json["boards"][0]["board"] == "arduino-leonardo"
     assert "host" not in by_name
     assert by_name["nucleo-l4r5zi"]["verdict"] == "fits"
     assert by_name["msp-exp430g2et"]["verdict"] == "no"
