@@ -32,8 +32,11 @@ FARM_FILES = 49_996  # with four folders, as many as a farm unpacks
 TIMER = """
 import sys, time
 from tinymlaas.contract.job.training import Training
-from tinymlaas.samples.training_sets import given_recordings
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+try:
+    from tinymlaas.samples.training_sets import given_recordings
+except ImportError:  # the other checkout may have them here
+    from tinymlaas.samples.readers.training_sets import given_recordings
+ReadOptions = given_recordings.ReadOptions
 readers = (given_recordings.read_for_training, given_recordings.read_recordings)
 for read, more in zip(readers, ([Training()], [])):
     times = []

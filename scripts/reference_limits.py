@@ -29,7 +29,7 @@ from tinymlaas.models.tflite import tensor_lists
 from tinymlaas.module import archive, stored_zip
 from tinymlaas.samples import loading
 from tinymlaas.samples.folders import sample_folders
-from tinymlaas.samples.formats import file_formats, picture_files
+from tinymlaas.samples.formats import compressed_sound, file_formats, picture_files
 from tinymlaas.samples.tables import table_text
 from tinymlaas.scheduler.jobs import saved_cancellations
 from tinymlaas.signing import dsse, keyring, trust
@@ -79,6 +79,9 @@ def _files() -> Rows:
             f"{_size(loading._MAX_BYTES)} to calibrate, {_size(loading.MAX_OUT_BYTES)} to run"
         ),
         "table (CSV and the like)": _size(table_text.MAX_TEXT_BYTES),
+        "compressed sound file": (
+            f"{_size(compressed_sound.MAX_BYTES)} and {compressed_sound.MAX_SAMPLES:,} samples"
+        ),
         "PNG or JPEG file; camera's frame": (
             f"{_size(sample_folders.MAX_PICTURE_BYTES)} and {picture_files.MAX_PIXELS:,} pixels; "
             f"{_size(MAX_FRAME_BYTES)}"

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import functools
+import io
 import json
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
+import soundfile
 
 from tests.fuzz import archives_, json_, protobuf_, seeds_, tflite_
 from tests.fuzz.bytes_ import BYTES, Mutation
@@ -23,12 +25,14 @@ from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.summary import InspectedModel
 from tinymlaas.module import archive, archive_changes
 from tinymlaas.samples import check_file
+from tinymlaas.samples.formats.sound import read_sound
 from tinymlaas.samples.loading import check_labelled, load_samples
 from tinymlaas.sandbox import decoder, encoder, error_transfer
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import PAYLOAD_TYPE
 from tinymlaas.signing.verify import trusted_key, verify_module
+from tinymlaas.system.sandbox_choice import use_sandbox
 
 
 @dataclass(frozen=True)
@@ -82,6 +86,31 @@ def _samples(data: bytes, name: str = "s.csv") -> None:
         assert np.isfinite(sample[0]).all()
     load_samples(data, name, [_INT8], 100)
     check_file(data, name)
+
+
+def _sounds() -> tuple[bytes, ...]:
+    # Ogg is left out: its checksums reject most changes, and each file has a random serial number.
+    codecs = (
+        "WAV PCM_16",
+        "WAVEX PCM_24",
+        "RF64 PCM_U8",
+        "WAV ULAW",
+        "WAV MS_ADPCM",
+        "FLAC PCM_16",
+    )
+    sounds = []
+    for container, codec in map(str.split, codecs):
+        file = io.BytesIO()
+        soundfile.write(file, np.sin(np.arange(120)).reshape(-1, 2), 8000, codec, format=container)
+        sounds.append(file.getvalue())
+    return tuple(sounds)
+
+
+def _sound(data: bytes) -> None:
+    with use_sandbox(False):
+        samples = read_sound(io.BytesIO(data), len(data), "s.wav").read_resampled(16000, 1000)
+    assert len(samples)
+    assert np.isfinite(samples).all()
 
 
 def _npz(data: bytes) -> None:
@@ -205,7 +234,8 @@ def targets() -> tuple[Target, ...]:
         Target("npz", 5, seeds_.read("npz", "found/npz"), (*BYTES, archives_.repacked), _npz),
         Target("npy", 2, seeds_.read("npy", "found/npy"), BYTES, _samples),
         Target("table", 5, seeds_.read("table", "found/table"), BYTES, _samples),
-        Target("message", 18, seeds_.read("messages", "found/message"), json_mutations, _message),
+        Target("sound", 2, _sounds(), BYTES, _sound),
+        Target("message", 16, seeds_.read("messages", "found/message"), json_mutations, _message),
         Target(
             "archive",
             8,
