@@ -13,10 +13,15 @@ import unicodedata
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 
-_MAX_NAME_CHARS = 40
+MAX_NAME_CHARS = 48
+"""The length of a module's name. The limits of all other names follow from it."""
+MAX_SYMBOL_CHARS = 2 * MAX_NAME_CHARS
+"""The length of a C symbol, which is a module's name with a suffix such as ``_image_setup``."""
+# A name that is made of a file's name leaves room for a prefix such as m_.
+_MAX_STEM_CHARS = MAX_NAME_CHARS - 8
 # A transliterated name that is too long is cut to this, and gets _ and six digits of its digest.
-_MAX_PREFIX_CHARS = _MAX_NAME_CHARS - 7
-_IDENTIFIER = re.compile(r"[a-z_][a-z0-9_]{0,47}")
+_MAX_PREFIX_CHARS = _MAX_STEM_CHARS - 7
+_IDENTIFIER = re.compile(rf"[a-z_][a-z0-9_]{{0,{MAX_NAME_CHARS - 1}}}")
 
 # Headers of the C library: ISO C, POSIX, glibc, newlib, picolibc, avr-libc, and gcc's own.
 _HEADERS = """
@@ -76,7 +81,7 @@ def module_name(stem: str) -> str:
     name = _to_snake_case(stem)
     if not re.search("[a-z]", name) and not stem.isascii():
         name = _spell_in_ascii(stem)
-    name = name[:_MAX_NAME_CHARS] or "model"
+    name = name[:_MAX_STEM_CHARS] or "model"
     return name if name[0].isalpha() else f"m_{name}"
 
 
@@ -88,8 +93,8 @@ def to_identifier(text: str) -> str:
     """
     if _IDENTIFIER.fullmatch(text):
         return text
-    if len(text) > _MAX_NAME_CHARS or not any(map(str.isalnum, text)):
-        raise UsageError(f"--name {text[:80]!a}: write up to {_MAX_NAME_CHARS} letters and digits")
+    if len(text) > _MAX_STEM_CHARS or not any(map(str.isalnum, text)):
+        raise UsageError(f"--name {text[:80]!a}: write up to {_MAX_STEM_CHARS} letters and digits")
     return module_name(text)
 
 
@@ -108,7 +113,7 @@ def _to_snake_case(text: str) -> str:
 def _spell_in_ascii(text: str) -> str:
     """Return `text` with each letter replaced by its base letter (a to z) or its code point."""
     name = _to_snake_case("".join(map(_transliterate, unicodedata.normalize("NFKC", text))))
-    if len(name) <= _MAX_NAME_CHARS:
+    if len(name) <= _MAX_STEM_CHARS:
         return name
     return f"{name[:_MAX_PREFIX_CHARS].rstrip('_')}_{sha256(text.encode())[:6]}"
 

@@ -18,12 +18,15 @@ from tinymlaas.contract.front_ends.features import AnyFrontEnd
 from tinymlaas.contract.front_ends.stream import Stream
 from tinymlaas.contract.models.model import QUANTISED_TYPES, ModelFormat, ModelSummary, OperatorUse
 from tinymlaas.contract.module.abilities import NONE, Abilities
+from tinymlaas.contract.names import MAX_NAME_CHARS, MAX_SYMBOL_CHARS
 from tinymlaas.contract.requests.wire_options import BuildOptions
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 INTERFACE_VERSION = 1
 
-CIdentifier = Annotated[str, Field(pattern=r"^[a-z_][a-z0-9_]*$", max_length=48)]
+_C_NAME = r"^[a-z_][a-z0-9_]*$"
+CIdentifier = Annotated[str, Field(pattern=_C_NAME, max_length=MAX_NAME_CHARS)]
+CSymbol = Annotated[str, Field(pattern=_C_NAME, max_length=MAX_SYMBOL_CHARS)]
 _Symbol = Annotated[str, Field(pattern=r"^[A-Za-z_][A-Za-z0-9_]*$", max_length=200)]
 _PART = r"[A-Za-z0-9_+-][A-Za-z0-9_.+-]*"  # no leading dot, hence neither "." nor ".."
 RelativePath = Annotated[str, Field(pattern=rf"^{_PART}(/{_PART})*$", max_length=200)]
@@ -525,9 +528,9 @@ class Compiled(Model):
     compiler: str
     version: str
     # The C function that runs one inference on the arena.
-    entry: CIdentifier
+    entry: CSymbol
     # A C function that <name>_init runs once.
-    init: CIdentifier | None = None
+    init: CSymbol | None = None
     # The input tensors, with their places in the arena.
     inputs: tuple[ArenaTensor, ...]
     # The output tensors, with their places in the arena.
