@@ -80,6 +80,10 @@ class Code(Enum):
 
     # Notes on a job
     DID_NOT_RACE = "did not race: {compilers}{advice}"
+    SAMPLES_BESIDE_MODEL = (
+        "the samples beside the model were not used ({files}): give them as --data for an "
+        "accuracy, or as --calibration to quantise with"
+    )
     OWN_COMPILER_DEFECT = _Warns(
         "our own compiler has a bug: {candidates} did not build or gave wrong numbers, so you may "
         "miss a faster or smaller module; please report it, with the model if you can"

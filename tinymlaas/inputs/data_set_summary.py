@@ -52,6 +52,18 @@ def is_data_set(path: Path) -> bool:
     return path.suffix.lower() in DATA_SUFFIXES
 
 
+def list_sample_files(paths: Sequence[tuple[str, ...]]) -> list[str]:
+    """Return those of the `paths`, each in its parts, that are samples and no part of a model."""
+    model_folders = {parts[:-1] for parts in paths if parts[-1] in _MODEL_MEMBERS}
+    return [
+        "/".join(parts)
+        for parts in paths
+        if parts[-1].lower().endswith(SAMPLE_SUFFIXES)
+        and not _BESIDE_MODEL.search(parts[-1])
+        and not any(parts[:depth] in model_folders for depth in range(len(parts)))
+    ]
+
+
 def _holds_samples(paths: Sequence[tuple[str, ...]]) -> bool:
     """Return whether a folder with these `paths`, each in its parts, is not just a model's.
 
@@ -59,14 +71,8 @@ def _holds_samples(paths: Sequence[tuple[str, ...]]) -> bool:
     """
     from tinymlaas.frameworks.model_folders import find_kind
 
-    model_folders = {parts[:-1] for parts in paths if parts[-1] in _MODEL_MEMBERS}
-    sample_count = sum(
-        parts[-1].lower().endswith(SAMPLE_SUFFIXES)
-        and not _BESIDE_MODEL.search(parts[-1])
-        and not any(parts[:depth] in model_folders for depth in range(len(parts)))
-        for parts in paths
-    )
-    if model_folders or any(parts[-1] in _ARCHIVE_MEMBERS for parts in paths):
+    sample_count = len(list_sample_files(paths))
+    if any(parts[-1] in (*_MODEL_MEMBERS, *_ARCHIVE_MEMBERS) for parts in paths):
         return sample_count > 1  # a packed model may bring an example of its input
     return bool(sample_count) or not any(find_kind(parts[-1]) for parts in paths)
 

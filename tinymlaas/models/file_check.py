@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import re
+
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.onnx.checks import check_onnx
-from tinymlaas.models.other_files import guess_file_kind
+from tinymlaas.models.onnx.protobuf_check import MalformedProtobuf
+from tinymlaas.models.other_files import GIVE_MODEL, guess_file_kind
 from tinymlaas.models.tflite.checks import check_tflite
 from tinymlaas.models.tflite.schema import IDENTIFIER
 
 _CONVERTER_MARKS = (b"min_runtime_version", b"MLIR Converted.", b"TOCO Converted.")
+# Protobuf's libraries write fields in the order of their numbers. So an ONNX file begins with its
+# small `ir_version`, and then the tag of one of the fields 2 to 8 of ModelProto.
+_ONNX_START = re.compile(rb"\x08[\x01-\x3f]([\x12\x1a\x22\x28\x32\x3a\x42]|\Z)")
 _REWRITTEN = (
     "one that a tool has packed or rewritten without the identifier TFL3: give the file that "
     "TensorFlow's converter wrote"
@@ -27,7 +33,7 @@ def check_format(data: bytes, name: str, limits: ModelLimits = DEFAULT_LIMITS) -
         InvalidModel: empty, too large, of another kind, damaged, or using a forbidden feature.
     """
     if not data:
-        raise InvalidModel(f"{name}: the file is empty")
+        raise InvalidModel(f"{name}: the file is empty: {GIVE_MODEL}")
     if len(data) > limits.file_bytes:
         raise InvalidModel(
             f"{name}: {len(data)} bytes; the limit for a model is {limits.file_bytes}"
@@ -40,16 +46,28 @@ def check_format(data: bytes, name: str, limits: ModelLimits = DEFAULT_LIMITS) -
             raise InvalidModel(_wrong_format_message(data, "a TFLite"))
         if guess_file_kind(data):
             raise InvalidModel(_wrong_format_message(data, "an ONNX or TFLite"))
-        check_onnx(data, limits)
+        _check_presumed_onnx(data, limits)
     except InvalidModel as error:
         raise InvalidModel(*(f"{name}: {reason}" for reason in error.reasons)) from error
     return ModelFormat.ONNX
+
+
+def _check_presumed_onnx(data: bytes, limits: ModelLimits) -> None:
+    """Check a file of no known kind as ONNX; it is called damaged only if it begins like that."""
+    try:
+        check_onnx(data, limits)
+    except MalformedProtobuf:
+        if _ONNX_START.match(data):
+            raise
+        raise InvalidModel(_wrong_format_message(data, "an ONNX or TFLite")) from None
 
 
 def _wrong_format_message(data: bytes, expected_format: str) -> str:
     file_kind = guess_file_kind(data)
     if file_kind is None and any(mark in data for mark in _CONVERTER_MARKS):
         file_kind = _REWRITTEN
-    return f"not {expected_format} model: " + (
-        f"it looks like {file_kind}" if file_kind else "unknown contents"
-    )
+    if file_kind is None and _ONNX_START.match(data):
+        file_kind = "an ONNX model: let its name end in .onnx"
+    if file_kind is None:
+        file_kind = f"other binary data, such as firmware or raw weights: {GIVE_MODEL}"
+    return f"not {expected_format} model: it looks like {file_kind}"

@@ -20,33 +20,41 @@ _PICKLED_MODULE = (
 _MODULE_MARK = b"_forward_hooks"  # an attribute of every nn.Module
 # Before PyTorch 1.6, torch.save wrote no ZIP file, but began with this pickled magic number.
 _OLD_TORCH_SAVE = b"\x80\x02\x8a\x0a\x6c\xfc\x9c\x46\xf9\x20\x6a\xa8\x50\x19"
+GIVE_MODEL = "give the binary .onnx or .tflite file that your training framework exports"
 _PICKLE = "a Python pickle of no known library: export the model to ONNX"
 _ZLIB = "zlib-compressed data, such as a joblib file that holds no model"
-_PREFIXES: tuple[tuple[bytes, str], ...] = (
+_GIVE_SAMPLES = f"{GIVE_MODEL}, and your samples as --data"
+# Files from which no model can be had.
+_UNRELATED: tuple[tuple[bytes, str], ...] = (
     (_HDF5, "an HDF5 file"),
     (b"\x89PNG", "a PNG image"),
     (b"\xff\xd8\xff", "a JPEG image"),
     (b"GIF8", "a GIF image"),
     (b"BM", "a BMP image"),
     (b"%PDF", "a PDF document"),
-    (b"\x1f\x8b", "a gzip archive: unpack it first"),
     *((bytes((0x78, level)), _ZLIB) for level in (0x01, 0x5E, 0x9C, 0xDA)),
+    (b"\x7fELF", "an ELF program or object"),
+    (b"MZ", "a Windows program"),
+    (b"UF2\nWQ]\x9e", "firmware in the UF2 format"),
+    (b"GGUF", "a GGUF language model"),
+    (b"RIFF", "a WAV, AVI or WebP file"),
+    (b"<!DOCTYPE", "a web page (a failed download?)"),
+    (b"<html", "a web page (a failed download?)"),
+    (b"#!", "a script"),
+    (b"PK\x05\x06", "an empty ZIP archive"),
+)
+_PREFIXES: tuple[tuple[bytes, str], ...] = (
+    *((prefix, f"{kind}: {GIVE_MODEL}") for prefix, kind in _UNRELATED),
+    (b"\x1f\x8b", "a gzip archive: unpack it first"),
     (b"BZh", "a bzip2 archive: unpack it first"),
     (b"\xfd7zXZ", "an xz archive: unpack it first"),
     (b"\x28\xb5\x2f\xfd", "a zstd archive: unpack it first"),
-    (b"\x7fELF", "an ELF program or object"),
-    (b"MZ", "a Windows program"),
-    (b"\x93NUMPY", "a NumPy array"),
+    (b"\x93NUMPY", f"a NumPy array: {_GIVE_SAMPLES}"),
     (b"\x80\x02", _PICKLE),
     (b"\x80\x03", _PICKLE),
     (b"\x80\x04", _PICKLE),
     (b"\x80\x05", _PICKLE),
-    (b"GGUF", "a GGUF language model"),
-    (b"RIFF", "a WAV, AVI or WebP file"),
     (b"version https://git-lfs", "a Git LFS pointer: fetch the file itself with `git lfs pull`"),
-    (b"<!DOCTYPE", "a web page (a failed download?)"),
-    (b"<html", "a web page (a failed download?)"),
-    (b"#!", "a script"),
 )
 _ZIP = b"PK\x03\x04"
 # Members of the archives of torch.export.save, since PyTorch 2.8 and before.
@@ -60,18 +68,18 @@ _CLASSICAL = (
     "a saved estimator or booster, which a farm does not load since that can run code: send it as "
     "ONNX, or give it to the tinymlaas command, which converts it on your machine"
 )
+_NUMPY_ARCHIVE = "a ZIP file of NumPy arrays (.npz), which are samples or weights but no network"
 # What an archive of each kind holds uncompressed; the first that is found decides.
 _ARCHIVES: tuple[tuple[tuple[bytes, ...], str], ...] = (
     ((b"constants.pkl",), "TorchScript: call tinymlaas.compile(torch.jit.load(FILE), ...)"),
     ((b"data.pkl", _MODULE_MARK), _PICKLED_MODULE),
     ((b"data.pkl",), _STATE_DICT),
-    ((b".npy",), "a ZIP file of NumPy arrays (.npz), which are samples or weights but no network"),
+    ((b".npy",), f"{_NUMPY_ARCHIVE}: {_GIVE_SAMPLES}"),
 )
 # The identifiers of ExecuTorch's flatbuffers, after the offset of the root table.
 _EXECUTORCH = re.compile(rb"(?s).{4}(ET|FT)[0-9]{2}")
 _OF_TENSORFLOW = (b"model.weights.h5", b"saved_model.pb")
 _TAR_MAGIC_AT = 257
-_GIVE_MODEL = "give the binary .onnx or .tflite file that your training framework exports"
 EON_EXPORT = (
     "an export of Edge Impulse's EON Compiler, which is C++ code without a model file: download "
     "the TensorFlow Lite model from your project's dashboard, and give that"
@@ -95,7 +103,7 @@ def is_exported_program(data: bytes) -> bool:
 
 
 def guess_file_kind(data: bytes) -> str | None:
-    """Return the kind of file that `data` looks like ("a PNG image"); None if it is unknown."""
+    """Return the kind of file that `data` looks like, with what to do; None if it is unknown."""
     if data.startswith(_OLD_TORCH_SAVE):
         return _PICKLED_MODULE if _MODULE_MARK in data else _STATE_DICT
     # Safetensors and ExecuTorch files are tried first: they begin with a length or an offset,
@@ -109,13 +117,13 @@ def guess_file_kind(data: bytes) -> str | None:
     if data[_TAR_MAGIC_AT : _TAR_MAGIC_AT + 5] == b"ustar":
         return "a tar archive: unpack it first"
     if data[:_TEXT_PROBE].strip().startswith((b"{", b"[")):
-        return f"a JSON text: {_GIVE_MODEL}"
+        return f"a JSON text: {GIVE_MODEL}"
     return _describe_text(data) if _is_text(data[:_TEXT_PROBE]) else None
 
 
 def _describe_text(data: bytes) -> str:
     is_eon = all(mark in data for mark in _OF_EON_SOURCE)
-    return EON_EXPORT if is_eon else f"a text file: {_GIVE_MODEL}"
+    return EON_EXPORT if is_eon else f"a text file: {GIVE_MODEL}"
 
 
 def _is_text(start: bytes) -> bool:

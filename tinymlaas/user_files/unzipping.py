@@ -13,6 +13,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.user_files.zip_files import (
     UTF8_FLAG,
     BadZip,
+    OversizedZip,
     ZipLimits,
     open_zip,
     printable,
@@ -57,10 +58,12 @@ def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
         raise UsageError(f"{name}: cannot be unpacked (two members have the same path)") from None
     except (*_UNREADABLE, OSError) as error:
         reason = getattr(error, "strerror", None) or str(error) or "it is truncated"
-        raise UsageError(
-            f"{name}: cannot be unpacked ({reason}): zip only the files that are needed, or give "
-            "their folder to the tinymlaas command"
-        ) from None
+        advice = (
+            "zip only the files that are needed, or give their folder to the tinymlaas command"
+            if isinstance(error, OversizedZip | OSError)
+            else "zip your files again, or give their folder"
+        )
+        raise UsageError(f"{name}: cannot be unpacked ({reason}): {advice}") from None
     inside = [*folder.glob("[!.]*")]
     return inside[0] if len(inside) == 1 and inside[0].is_dir() else folder
 
@@ -84,7 +87,7 @@ def _list_paths(
             continue
         entries.update(parts[: end + 1] for end in range(len(parts)))
         if len(entries) > limits.members:
-            raise BadZip(f"it has more than {limits.members:,} files and folders")
+            raise OversizedZip(f"it has more than {limits.members:,} files and folders")
         member_paths.append((member, parts))
     files = [parts[-1].lower() for member, parts in member_paths if not _is_folder(member)]
     if not files:

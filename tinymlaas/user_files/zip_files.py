@@ -29,6 +29,10 @@ class BadZip(Exception):
     """A user's ZIP file is damaged, unsafe or too large. The message says why."""
 
 
+class OversizedZip(BadZip):
+    """A user's ZIP file is sound, but exceeds a limit."""
+
+
 @dataclass(frozen=True)
 class ZipLimits:
     """The limits within which a user's ZIP file is opened.
@@ -58,7 +62,7 @@ def open_zip(data: bytes | ExcerptReader, limits: ZipLimits) -> zipfile.ZipFile:
     # Checked first, since zipfile makes an object for each entry, and any file has room for
     # millions.
     if data.count(_DIRECTORY_ENTRY) > limits.members:
-        raise BadZip(f"it has more than {limits.members} members, the limit for a ZIP file")
+        raise OversizedZip(f"it has more than {limits.members} members, the limit for a ZIP file")
     try:
         archive = zipfile.ZipFile(io.BytesIO(data) if isinstance(data, bytes) else data)
     except Exception as error:  # a forged file can cause almost any exception
@@ -71,7 +75,7 @@ def open_zip(data: bytes | ExcerptReader, limits: ZipLimits) -> zipfile.ZipFile:
         if count > 1:
             raise BadZip(f"it has member {printable(name)} twice")
     if sum(info.file_size for info in members) > limits.unpacked_bytes:
-        raise BadZip(f"it unpacks to more than {limits.unpacked_bytes >> 20:,} MiB")
+        raise OversizedZip(f"it unpacks to more than {limits.unpacked_bytes >> 20:,} MiB")
     return archive
 
 

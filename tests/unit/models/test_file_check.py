@@ -36,7 +36,23 @@ def test_valid_models_are_recognised_by_content_not_name():
 
 
 def test_empty_model_file_is_refused():
-    assert reason(b"") == "m.onnx: the file is empty"
+    assert reason(b"").startswith("m.onnx: the file is empty: give the binary .onnx")
+
+
+def test_binary_data_is_never_called_a_damaged_or_newer_model():
+    generator = np.random.default_rng(0)
+    kinds = ("f4", "f2", "i1") * 99
+    dumps = [generator.normal(0, 30, 200).astype(kind).tobytes() for kind in kinds]
+    firmware = b"UF2\nWQ]\x9e" + bytes(504)
+    for data in (*dumps, firmware, b"\x89PNG\r\n", b"%PDF-1.7", b"\x93NUMPY", b"PK\x03\x04x.npy"):
+        assert "not an ONNX or TFLite model: it looks like" in reason(data)
+    assert "raw weights: give the binary .onnx" in reason(dumps[0])
+    assert "UF2 format: give the binary .onnx" in reason(firmware)
+
+
+@pytest.mark.parametrize("model", [tiny_onnx(), tiny_tflite()], ids=["onnx", "tflite"])
+def test_a_truncated_model_gets_a_next_step(model):
+    assert reason(model[: len(model) // 2]).endswith("copy or export the model again")
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,10 @@ def check_onnx(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> None:
     check_onnx_wire(data, limits)
     model = parse_onnx(data)
     if not model.HasField("graph") or not (model.graph.node or model.graph.output):
-        raise InvalidModel("the ONNX model holds no graph (truncated, or not a model at all)")
+        raise InvalidModel(
+            "the ONNX model holds no graph (truncated, or not a model at all): copy or export the "
+            "model again"
+        )
     check_domains(model, limits)
     for message in iter_messages(model):
         match message.DESCRIPTOR.name:

@@ -28,6 +28,10 @@ _CONTINUATION_BYTES = bytes(range(0x80, 0x100))  # all bytes of a varint but its
 _TOO_LONG = re.compile(rb"[\x80-\xff]{10}")
 
 
+class MalformedProtobuf(InvalidModel):
+    """The data is no message of the schema. It may be damaged, or a file of another kind."""
+
+
 @dataclass(frozen=True)
 class WireField:
     """The schema of one protobuf field.
@@ -237,11 +241,13 @@ class _WireChecker:
         wire = tag & 7
         if any(schema_tag >> 3 == number for schema_tag in self.schema[name]):
             return _error(f"field {number} of {name} has wire type {wire}", offset)
-        return InvalidModel(
+        return MalformedProtobuf(
             f"field {number} of {name} at byte {offset} is unknown: the file is damaged, or uses a "
             "newer version of its format; export it for an older version"
         )
 
 
 def _error(problem: str, offset: int) -> InvalidModel:
-    return InvalidModel(f"damaged or truncated protobuf: {problem} at byte {offset}")
+    return MalformedProtobuf(
+        f"damaged or truncated protobuf: {problem} at byte {offset}; copy or export the model again"
+    )

@@ -84,7 +84,10 @@ class _Verifier:
         self.seen: set[tuple[str, int]] = set()
 
     def error(self, position: int, problem: str) -> InvalidModel:
-        return InvalidModel(f"damaged or truncated flatbuffer: {problem} at byte {position}")
+        return InvalidModel(
+            f"damaged or truncated flatbuffer: {problem} at byte {position}; copy or export the "
+            "model again"
+        )
 
     def check_bounds(self, position: int, count: int, align: int, subject: str) -> None:
         if position < 0 or position + count > len(self.data):

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas import sandbox
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
@@ -141,12 +142,25 @@ def _read_model(path: Path, name: str) -> _Content:
     from tinymlaas.frameworks.plain_models import read_plain_model
     from tinymlaas.models.file_check import check_format
 
+    notes: tuple[str, ...] = ()
     if path.is_dir():
+        notes = _note_unused_samples(path)
         path = find_model(path, name, MAX_FILE_BYTES)
     data = read_plain_model(path, MAX_FILE_BYTES)
     if is_zipped_folder(data) or not is_tensorflow_model(data):
         check_format(data, path.name)  # here, the refusal of a pickle can name its file
-    return _Content(data)
+    return _Content(data, notes)
+
+
+def _note_unused_samples(folder: Path) -> tuple[str, ...]:
+    """Return a note if the `folder` of a model holds samples too, which its sender may count on."""
+    from tinymlaas.inputs.data_set_summary import list_sample_files
+    from tinymlaas.samples.naming import name_list
+
+    names = list_sample_files(sorted(path.relative_to(folder).parts for path in folder.rglob("*")))
+    if not names:
+        return ()
+    return (Code.SAMPLES_BESIDE_MODEL(files=name_list([name[-80:] for name in names])),)
 
 
 def _read_samples(folder: Path, task: UnpackTask, index: bytes) -> _Content:
