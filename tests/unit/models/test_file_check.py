@@ -414,7 +414,9 @@ def nested_subgraphs(depth: int) -> bytes:
     ],
 )
 def test_malformed_wire_data_is_refused_before_protobuf_parses_it(data, words, unparsed):
-    assert words in reason(data)
+    assert reason(data)
+    with pytest.raises(InvalidModel, match=words):
+        onnx_checks.check_onnx(data)
 
 
 @pytest.mark.parametrize(
