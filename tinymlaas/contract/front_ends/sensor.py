@@ -6,7 +6,7 @@ as a single gesture.
 
 from __future__ import annotations
 
-from typing import Annotated, Any
+from typing import Annotated, Any, ClassVar
 
 from pydantic import Field
 
@@ -15,6 +15,8 @@ from tinymlaas.contract.front_ends.stream import Rate
 
 USUAL_LABELS = "label"
 """As the column of a regression: whatever would be the labels otherwise."""
+NO_COLUMN = "none"
+"""As the column of labels or groups: a table has none, whatever its headings suggest."""
 MAX_COLUMNS = 1024
 MAX_HEADING_CHARS = 200
 RATE_TOLERANCE = 0.02  # a sensor's clock may be off by this share
@@ -37,6 +39,21 @@ class TrainedWindows(Model):
     is_raw: bool = False
     rate: Rate | None = None
     min_take_share: Annotated[float, Field(ge=0, le=1)] = 1
+
+
+class KnownRecordings(Model):
+    """The recordings that have trained a model, so that its test can refuse them.
+
+    Attributes:
+        fingerprints: The lowest of those in the training's report.
+        rate: The rate in hertz at which the training has read them.
+    """
+
+    # An order has 16 KiB, and a fingerprint takes four characters.
+    MAX_FINGERPRINTS: ClassVar[int] = 1024
+
+    fingerprints: Annotated[str, Field(pattern="^([A-Za-z0-9+/]{4})+$", max_length=4096)]
+    rate: Rate | None = None
 
 
 class Sensor(Model):

@@ -398,11 +398,11 @@ class Options:
         MODEL_FILE, needs="max_loss", affects="model", label="Student model",
     )
     label_column: str | int | None = _option(
-        None, "The column of a table with the labels, by heading or by number from 1.",
+        None, "The column of a table with the labels, by heading or by number from 1, or none.",
         "COLUMN", SAMPLE_FILES, parse_column, affects="build", wire_type=str,
     )
     group_column: str | int | None = _option(
-        None, "The column of a table with each row's person, machine or recording.",
+        None, "The column of a table with each row's person, machine or recording, or none.",
         "COLUMN", SAMPLE_FILES, parse_column, affects="build", wire_type=str,
     )
     file_pattern: str | None = _option(

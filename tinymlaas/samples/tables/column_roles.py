@@ -17,6 +17,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import NO_COLUMN
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.requests.option_parsers import write_columns
 from tinymlaas.models.arrays import Array
@@ -57,6 +58,7 @@ class TextRoles:
     group: int | None = None
     is_label_named: bool = False
     lacking: tuple[str, ...] = ()
+    lacks_groups: bool = False  # as the user says
 
 
 @dataclass(frozen=True)
@@ -88,7 +90,11 @@ def find_text_roles(
     hold text, are guessed.
     """
     requests = {"--label-column": selection.label, "--group-column": selection.group}
-    column_of_flag = {flag: _find_named(names, len(first), x) for flag, x in requests.items() if x}
+    column_of_flag = {
+        flag: _find_named(names, len(first), heading)
+        for flag, heading in requests.items()
+        if heading and heading != NO_COLUMN
+    }
     headings_text = (
         name_list([heading[:40] for heading in names])
         if names
@@ -103,7 +109,8 @@ def find_text_roles(
     label, group = (column_of_flag.get(flag) for flag in requests)
     unassigned_columns = [column for column in worded if column not in (label, group)]
     is_named = label is not None
-    if label is None and names:
+    may_guess_label = label is None and selection.label != NO_COLUMN
+    if may_guess_label and names:
         label_tests = (LABELS.__eq__, is_label, headings.may_be_label)
         label = next(
             (
@@ -114,15 +121,33 @@ def find_text_roles(
             ),
             None,
         )
-    elif label is None and selection.guesses_labels:
+    elif may_guess_label and selection.guesses_labels:
         words = [
             column for column in unassigned_columns if first[column] and not is_stamp(first[column])
         ]
         label = words[0] if len(words) == 1 else None
-    if group is None and names:
+    if group is None and names and selection.group != NO_COLUMN:
         position = headings.find_group_heading([names[column] for column in unassigned_columns])
         group = None if position is None else unassigned_columns[position]
-    return TextRoles(label, group, is_named, problems)
+    return TextRoles(label, group, is_named, problems, selection.group == NO_COLUMN)
+
+
+def list_denied_columns(names: Sequence[str], selection: ColumnSelection) -> list[int]:
+    """Return the columns that are headed as labels or groups, if the user says there are none."""
+    input_columns = {_find_named(names, len(names), x) for x in selection.columns or ()}
+    return [
+        column
+        for column, name in enumerate(names)
+        if column not in input_columns
+        and (
+            (selection.label == NO_COLUMN and _is_headed_as_label(name))
+            or (selection.group == NO_COLUMN and headings.find_group_heading([name]) is not None)
+        )
+    ]
+
+
+def _is_headed_as_label(name: str) -> bool:
+    return (is_label(name) and name.casefold() != "y") or headings.may_be_label(name)
 
 
 def list_unused_columns(

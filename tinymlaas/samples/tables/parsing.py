@@ -330,7 +330,7 @@ def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
     words, groups = (
         _read_cells_at(body, form, rows, column) for column in (roles.label, roles.group)
     )
-    has_subjects = any(map(is_subject, form.columns))
+    has_subjects = any(map(is_subject, form.columns)) and not roles.lacks_groups
     table = replace(
         table,
         groups=groups,

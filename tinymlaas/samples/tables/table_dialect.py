@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from tinymlaas.samples.naming import LABELS, is_label
-from tinymlaas.samples.tables.column_roles import TextRoles, find_text_roles
+from tinymlaas.samples.tables.column_roles import TextRoles, find_text_roles, list_denied_columns
 from tinymlaas.samples.tables.headings import (
     find_group_heading,
     has_usual_headings,
@@ -347,6 +347,9 @@ def _with_column_kinds(
         text_columns = (
             text_columns if all(map(is_number, cells)) else sorted([*text_columns, group])
         )
+    # A column that the user has denied its role is not read, like any other text.
+    denied = list_denied_columns(names, selection)
+    text_columns = sorted({*text_columns, *denied})
     roles = find_text_roles(names, rows[0], text_columns, selection)
     role_columns = (roles.label, roles.group)
     used = tuple(sorted(set(range(form.width)).difference(text_columns, role_columns)))

@@ -13,6 +13,7 @@ from functools import partial
 import numpy as np
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.front_ends.sensor import NO_COLUMN
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.results.data_set_summary import ColumnRole, ColumnUse
 from tinymlaas.models.arrays import Array
@@ -307,6 +308,7 @@ def _settle_labels(
     """
     first = logs[0].table
     is_settled = signal.width and first.columns and not signal.guesses_labels  # as for a model
+    is_settled = is_settled or signal.label == NO_COLUMN
     if first.words is not None or roles.label is not None or is_settled:
         return signal
     label_candidates = [
@@ -355,7 +357,7 @@ def _list_uses(
         uses[table.label_column] = ("unused", "hold text")
     elif table.label_column and has_numeric_labels:
         uses[table.label_column] = ("unused", "hold other labels")
-    elif label := table.label_column or signal.label:
+    elif (label := table.label_column or signal.label) and label != NO_COLUMN:
         uses[label] = ("label", "hold what is to be predicted")
     if headings.is_take(table.group_column):
         uses[table.group_column] = ("take", "number the takes")

@@ -14,7 +14,7 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
+from tinymlaas.contract.front_ends.sensor import NO_COLUMN, USUAL_LABELS
 from tinymlaas.contract.results.data_set_summary import ColumnUse
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.folders.data_sets import BadFiles, FileNotes
@@ -185,7 +185,7 @@ class RecordingReader:
         training_files = files.list_training_files()
         has_path_groups = any(x.group is not None and _leaves_group_open(x) for x in training_files)
         # Whether the data or the user names people or machines, so that groups are not just files.
-        self.has_stated_groups = has_path_groups or options.group_column is not None
+        self.has_stated_groups = has_path_groups or options.group_column not in (None, NO_COLUMN)
         self._signal = (
             options.model.signal
             if options.model

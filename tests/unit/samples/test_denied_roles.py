@@ -1,0 +1,28 @@
+"""With ``none`` as the column of labels or groups, the paths give these instead."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.samples.logs import noise, read, to_lines, write
+
+
+@pytest.mark.parametrize("heading", ["label", "activity"])
+@pytest.mark.parametrize("cells", [("ann", "bob"), ("3", "4")], ids=["words", "numbers"])
+@pytest.mark.parametrize("columns", [None, ("x", "y", "z")])
+def test_folders_give_the_classes_and_files_the_groups(
+    tmp_path: Path, heading: str, cells: tuple[str, str], columns: tuple[str, ...] | None
+) -> None:
+    for number in range(8):
+        cell = cells[number // 2 % 2]
+        lines = (f"{line},{cell},{cell}" for line in to_lines(noise(number)))
+        path = tmp_path / ("idle", "walk")[number % 2] / f"{number}.csv"
+        write(path, f"x,y,z,{heading},subject", *lines)
+    assert read(tmp_path, columns=columns).classes == cells
+    data = read(tmp_path, columns=columns, label_column="none", group_column="none")
+    assert (data.classes, len(data.groups)) == (("idle", "walk"), 8)
+    assert not data.has_stated_groups
+    roles = {column.name: column.role for column in data.columns}
+    assert roles == dict.fromkeys("xyz", "input") | {heading: "unused", "subject": "unused"}
