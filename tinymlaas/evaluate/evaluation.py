@@ -152,6 +152,12 @@ class _Case:
         return self.got if self.want is None else self.want
 
     @property
+    def is_trained_detector(self) -> bool:
+        """Whether it is an anomaly score as `train` makes them, which raises its alarm at 0.5."""
+        has_names = tuple(self.context.classes) == ("normal", anomalies.ANOMALY)
+        return has_names and self.output.stated and self.output.meaning is Meaning.SCORE
+
+    @property
     def folds(self) -> Array:
         """Each sample's fold of the jackknife."""
         return self.context.dependence.assign_folds(len(self.got))
@@ -212,6 +218,9 @@ def _measure_classes(case: _Case) -> Iterator[Metric]:
     if is_binary and labels is not None and (labels == 0).any() and labels.any():
         dependence = case.context.dependence
         yield anomalies.auc_metric(output.output, case.want, case.got, labels != 0, dependence)
+    if is_binary and labels is not None and (labels == 0).any() and case.is_trained_detector:
+        context = replace(case.context, header_threshold=_THRESHOLD)
+        yield next(anomalies.alarm_metrics(output.output, None, case.got, context))
     # Unless the user or labels say that only the class counts, the numbers are kept too.
     if labels is not None or output.stated:
         return
@@ -411,7 +420,8 @@ def _measure_anomalies(case: _Case) -> Iterator[Metric]:
     ):
         yield next(_class_metrics(case))
     # The context's thresholds belong to another output.
-    score_context = replace(case.context, header_threshold=None, original_threshold=None)
+    threshold = _THRESHOLD if case.is_trained_detector and labels is not None else None
+    score_context = replace(case.context, header_threshold=threshold, original_threshold=None)
     yield from anomalies.alarm_metrics(name, case.want, case.got, score_context)
     yield from case.errors(Meaning.VALUES)  # the user's threshold is unknown, so all must be kept
 

@@ -4,6 +4,7 @@ import numpy as np
 import pytest
 from sklearn.metrics import roc_auc_score
 
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.limits import check_default_limits
 from tinymlaas.evaluate.meanings import Context
@@ -41,3 +42,13 @@ def test_a_classifier_whose_score_overshoots_1_keeps_its_accuracy() -> None:
         assert found["accuracy"] == np.mean((scores[:, 0] >= 0.5) == LABELS)
     unparted = evaluate(None, [SCORES], Context(["y"], labels=LABELS)).metrics
     assert "accuracy" not in [each.name.value for each in unparted]
+
+
+@pytest.mark.parametrize("lowest", [0.2, 0.45, 0.6])
+def test_a_trained_detectors_false_alarms_are_counted_at_its_own_threshold(lowest: float) -> None:
+    scores = np.random.default_rng(2).uniform(lowest, 0.7, (1000, 1)) + 0.3 * LABELS[:, None]
+    names = ("normal", "anomaly")
+    context = Context(["y"], stated={"y": Meaning.SCORE}, labels=LABELS, classes=names)
+    metrics = evaluate(None, [scores], context).all_metrics
+    false_alarms = next(metric for metric in metrics if metric.name == "false-alarms")
+    assert false_alarms.module.value == np.mean(scores[LABELS == 0] > 0.5)
