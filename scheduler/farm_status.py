@@ -128,8 +128,7 @@ def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Ite
     return (
         job
         for job in possible_matches
-        # The slice leaves out the name: the filter takes the board and the labels.
-        if job_filter.matches(job.state, *_name_board_and_labels(job)[1:])
+        if job_filter.matches(job.job_id, job.state, *_name_board_and_labels(job))
     )
 
 

@@ -451,6 +451,8 @@ class FinishedJobs:
         lines = (line for line in reversed(self._ended.values()) if of in {None, line.tenant})
         if job_filter is not None:
             lines = (
-                line for line in lines if job_filter.matches(line.state, line.board, line.labels)
+                line
+                for line in lines
+                if job_filter.matches(line.job_id, line.state, line.name, line.board, line.labels)
             )
         return islice(lines, max_jobs)

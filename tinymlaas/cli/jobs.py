@@ -269,6 +269,10 @@ def jobs(
     until: Annotated[
         str | None, typer.Option(metavar="WHEN", help="Only jobs that ended before this time.")
     ] = None,
+    search: Annotated[
+        str | None,
+        typer.Option(metavar="TEXT", help="The start of an id, or a part of a model or board."),
+    ] = None,
     cursor: Annotated[
         str | None, typer.Option(metavar="NEXT", help="Go on where the last list ended.")
     ] = None,
@@ -282,7 +286,13 @@ def jobs(
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
         page = partial(
-            client.jobs, state=state or (), board=board, labels=label, since=since, until=until
+            client.jobs,
+            state=state or (),
+            board=board,
+            labels=label,
+            since=since,
+            until=until,
+            search=search,
         )
         job_list = page(most, cursor=cursor)
         while job_list.next is not None and len(job_list.ended) < most:  # the search was cut short

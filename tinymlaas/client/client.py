@@ -402,19 +402,21 @@ class Client(JobClient):
         labels: Mapping[str, str] | Sequence[str] | str | None = None,
         since: When | None = None,
         until: When | None = None,
+        search: str | None = None,
         cursor: str | None = None,
     ) -> JobList:
         """List up to `most` unfinished and up to `most` finished jobs of the tenant.
 
         Only those are listed that are in a `state`, for `board`, have all `labels`, and ended from
         `since` to before `until`: a time with its zone, a day, or an age such as ``"12h"``.
+        `search` is the beginning of an id, or a part of a module's or a board's name.
         For earlier jobs, call it again with the answer's `next` as `cursor`.
 
         Raises:
             UsageError: an argument is malformed.
             NoScheduler: none answers within `timeout` seconds.
         """
-        job_filter = parse_job_filter(datetime.now(UTC), state, board, labels, since, until)
+        job_filter = parse_job_filter(datetime.now(UTC), state, board, labels, since, until, search)
 
         def view(count: int, only: JobFilter) -> FarmView:
             farm_view = self._query_farm_view(timeout, jobs=count, job_filter=only)

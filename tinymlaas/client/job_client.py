@@ -91,6 +91,7 @@ class JobClient(Protocol):
         labels: Mapping[str, str] | Sequence[str] | str | None = None,
         since: When | None = None,
         until: When | None = None,
+        search: str | None = None,
         cursor: str | None = None,
     ) -> JobList:
         """List up to `most` unfinished and up to `most` finished jobs of the tenant."""

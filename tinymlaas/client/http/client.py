@@ -233,10 +233,11 @@ class HttpClient(JobClient):
         labels: Mapping[str, str] | Sequence[str] | str | None = None,
         since: When | None = None,
         until: When | None = None,
+        search: str | None = None,
         cursor: str | None = None,
     ) -> JobList:
         """List the tenant's compile jobs; see `Client.jobs`."""
-        job_filter = parse_job_filter(datetime.now(UTC), state, board, labels, since, until)
+        job_filter = parse_job_filter(datetime.now(UTC), state, board, labels, since, until, search)
         fields = {
             "limit": max(1, min(most, MAX_LISTED)),
             "state": job_filter.states,
@@ -244,6 +245,7 @@ class HttpClient(JobClient):
             "label": [f"{name}={value}" for name, value in job_filter.labels.items()],
             "since": job_filter.since and job_filter.since.isoformat(),
             "until": job_filter.until and job_filter.until.isoformat(),
+            "search": job_filter.search,
             "cursor": cursor,
         }
         query = urlencode({name: value for name, value in fields.items() if value}, doseq=True)

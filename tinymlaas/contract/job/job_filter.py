@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from datetime import UTC, datetime, timedelta
+from typing import Annotated
 
-from pydantic import AwareDatetime, ValidationError
+from pydantic import AwareDatetime, Field, ValidationError
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import Labels
@@ -21,10 +22,14 @@ When = datetime | timedelta | str
 _YEARS = range(1970, 3000)
 
 
+MAX_SEARCH_CHARS = 64
+
+
 class JobFilter(Model):
     """A filter for listing jobs by `states`, `board`, `labels` and the time when they ended.
 
-    A job must have all `labels`, and have ended from `since` to before `until`. A field that is not
+    A job must have all `labels`, and have ended from `since` to before `until`. `search` is the
+    beginning of its id, or a part of its module's or board's name, in any case. A field that is not
     given excludes no job.
     """
 
@@ -33,10 +38,20 @@ class JobFilter(Model):
     labels: Labels = {}
     since: AwareDatetime | None = None
     until: AwareDatetime | None = None
+    search: Annotated[str, Field(max_length=MAX_SEARCH_CHARS)] = omittable("")
 
-    def matches(self, state: JobState, board: str | None, labels: Mapping[str, str]) -> bool:
-        """Return whether a job with this state, board and labels passes the filter, time aside."""
-        return (
+    def matches(
+        self, job_id: str, state: JobState, name: str, board: str | None, labels: Mapping[str, str]
+    ) -> bool:
+        """Return whether a job passes the filter, time aside. `name` is that of its module."""
+        text = self.search.lower()
+        # A module's name has underscores in place of the other signs of its file's name.
+        is_found = (
+            job_id.lower().startswith(text)
+            or re.sub("[-. ]", "_", text) in name
+            or text.replace("_", "-") in (board or "").lower()
+        )
+        return is_found and (
             (not self.states or state in self.states)
             and (self.board is None or self.board.lower() == (board or "").lower())
             and self.labels.items() <= labels.items()
@@ -59,6 +74,7 @@ def parse_job_filter(
     labels: object = None,
     since: When | None = None,
     until: When | None = None,
+    search: str | None = None,
 ) -> JobFilter:
     """Parse a user's arguments into a filter for listing jobs.
 
@@ -72,6 +88,7 @@ def parse_job_filter(
             labels=parse(read_labels, labels or {}, "label"),
             since=parse(lambda value: _parse_time(value, now), since, "since") if since else None,
             until=parse(lambda value: _parse_time(value, now), until, "until") if until else None,
+            search=(search or "").strip().removesuffix("…"),  # as lists shorten an id
         )
     except ValidationError as error:
         raise UsageError(format_error(error)) from None

@@ -34,6 +34,7 @@ from tinymlaas.contract.client_errors import (
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UnknownBoard, UsageError
 from tinymlaas.contract.job.client_messages import CandidateStanding, JobEnd, JobState
+from tinymlaas.contract.job.job_filter import MAX_SEARCH_CHARS
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, JobList
@@ -101,7 +102,7 @@ def _validate_job_id(text: str) -> str:
     return text
 
 
-_JobId = Annotated[
+NewJobId = Annotated[
     str, AfterValidator(_validate_job_id), Field(json_schema_extra={"pattern": f"^{JOB_ID}$"})
 ]
 
@@ -121,7 +122,7 @@ class NewJob(build_options_model(File)):  # type: ignore[misc]
         Annotated[str, Field(max_length=64, description="A board, part number or core.")] | None
     ) = None
     device: DeviceProfile | None = None
-    job_id: _JobId | None = None
+    job_id: NewJobId | None = None
     prepared: Prepared | None = None
     training: Training | None = None
 
@@ -159,6 +160,13 @@ class _Listing(Model):
     label: Annotated[tuple[str, ...], Field(description="Only jobs with each NAME=VALUE.")] = ()
     since: Annotated[str, Field(description=f"Only jobs that ended then or later: {_WHEN}")] = ""
     until: Annotated[str, Field(description=f"Only jobs that ended before: {_WHEN}")] = ""
+    search: Annotated[
+        str,
+        Field(
+            max_length=MAX_SEARCH_CHARS,
+            description="Only jobs whose id begins with this, or whose module or board has it.",
+        ),
+    ] = ""
     cursor: Annotated[_Cursor, Field(description="The `next` of the page before.")] = ""
 
 
