@@ -50,7 +50,7 @@ from tinymlaas.scheduler.phases.waking import wake_pools
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.rules.open_splits import apply_splits, find_splits
 from tinymlaas.scheduler.rules.plan import Phase, Plan
-from tinymlaas.scheduler.rules.unpacking import has_zipped_samples
+from tinymlaas.scheduler.rules.unpacking import must_read_samples_first
 from tinymlaas.scheduler.work_items import WorkItem
 
 _Runner = TypeVar("_Runner", bound=JobPhase)
@@ -139,7 +139,7 @@ class Lifecycle:
             shared.meter.record_queue_time(job.tenant, job.times.waited_seconds)
         job.times.stage_began_at = now
         order = read_order(job.order)
-        unpacks = job.has_packed_file or has_zipped_samples(order) or order.index is not None
+        unpacks = job.has_packed_file or must_read_samples_first(order)
         job.plan = Plan(order, unpacks=unpacks)
         if job.splits:
             apply_splits(job.plan, job.splits)

@@ -14,13 +14,15 @@ from tinymlaas.contract.job.unpacking import FileRole, UnpackedFile, UnpackTask
 from tinymlaas.contract.prepared import Prepared
 
 
-def has_zipped_samples(order: CompileOrder) -> bool:
-    """Return whether the order's test or calibration samples have a name that ends in ``.zip``.
+def must_read_samples_first(order: CompileOrder) -> bool:
+    """Return whether the order's samples have an index, must be new, or are named ``.zip``.
 
     Such samples are unpacked first, because a worker would notice them only after a build. The
     model's name is no such sign: a client keeps the name ``net.zip`` after it has unpacked the
     model.
     """
+    if order.index is not None or (order.prepared and order.prepared.known_recordings):
+        return True
     samples = (order.data, order.calibration.samples if order.calibration else None)
     return any(payload and payload.filename.lower().endswith(".zip") for payload in samples)
 
@@ -37,6 +39,8 @@ def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
             fields["whole"] = order.race.limits.loss is not None
         if role == "recordings":
             fields |= {"sensor": Sensor.of(order, order.rate), "training": order.training}
+        if role == "data" and order.prepared and order.prepared.known_recordings:
+            fields |= {"sensor": order.sensor, "known_recordings": order.prepared.known_recordings}
         if role in ("recordings", "data") and (index := order.index):
             field = "index" if role == "recordings" else "data_index"
             fields[field] = ModelFile(digest=index.digest, filename=index.filename)

@@ -10,10 +10,8 @@ from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.inputs.data_set_summary import to_read_options
-from tinymlaas.samples import is_for_testing, read_for_training
-from tinymlaas.training.fingerprints import make_novelty_test
-
-_MAX_KNOWN_SHARE = 0.1
+from tinymlaas.samples import read_for_training
+from tinymlaas.training.fingerprints import repeats_training
 
 
 def has_trained_on(record: ModuleRecord, options: Options) -> bool:
@@ -32,7 +30,4 @@ def has_trained_on(record: ModuleRecord, options: Options) -> bool:
         data = read_for_training(options.data, None, reading, Training(design=report.design))
     except UsageError:
         return False  # samples that `train` refuses have trained nothing
-    tests = [recording for recording in data.recordings if is_for_testing(recording.split)]
-    recordings = tests or data.recordings
-    new_count = sum(map(make_novelty_test(report.trained_on), recordings))
-    return len(recordings) - new_count > _MAX_KNOWN_SHARE * len(recordings)
+    return repeats_training(data, report.trained_on)

@@ -463,6 +463,10 @@ class Code(Enum):
         "the model has no class {labels}; its classes are {classes}. Correct the labels, or add "
         "--leave-out-classes for a figure without them"
     )
+    TEST_ON_KNOWN_RECORDINGS = _Stops(
+        "{file}: the model has learnt from these recordings, so their figure would be too good: "
+        "test it on those of another day or person"
+    )
     CLASS_WITHOUT_FILES = _Stops(
         "there is no usable recording or sample of {classes}, but only of {others}: add some, or "
         "add --leave-out-classes to go on without"

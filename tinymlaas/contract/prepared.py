@@ -8,7 +8,7 @@ from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.front_ends.sensor import TrainedWindows
+from tinymlaas.contract.front_ends.sensor import KnownRecordings, TrainedWindows
 from tinymlaas.contract.requests.race import Share
 
 MAX_HEADINGS_BYTES = 6000  # as JSON; a farm takes orders of 16 KiB
@@ -27,6 +27,7 @@ class Prepared(Model):
     - `min_accuracy`: the limit that the client applies to a training.
     - `address`: where the client downloaded the model.
     - `trained_windows`: how its training cut recordings, if the model is from a trained module.
+    - `known_recordings`: those that have trained it, if the job tests it on new ones.
     - `user_files`: the SHA-256 of each file or folder of samples that the client has packed.
     - `farm_judges`: no client will reject a poor training of packed recordings, so the farm does.
     """
@@ -36,5 +37,6 @@ class Prepared(Model):
     min_accuracy: Share | None = omittable(None)
     address: ModelAddress | None = omittable(None)
     trained_windows: TrainedWindows | None = omittable(None)
+    known_recordings: KnownRecordings | None = omittable(None)
     user_files: dict[SampleRole, Sha256] = omittable({})
     farm_judges: bool = omittable(False)

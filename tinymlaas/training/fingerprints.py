@@ -19,6 +19,7 @@ _FINGERPRINT_BYTES = 3
 MAX_FINGERPRINTS = 8192
 # Only the beginning is hashed, so that a log is still known after it has grown.
 _HASHED_READINGS = 256
+_MAX_KNOWN_SHARE = 0.1
 
 
 def _fingerprint(recording: Recording) -> bytes:
@@ -41,11 +42,29 @@ def encode_fingerprints(data: DataSet) -> str:
     return base64.b64encode(b"".join(sorted(fingerprints)[:MAX_FINGERPRINTS])).decode()
 
 
-def make_novelty_test(encoded: str) -> Callable[[Recording], bool]:
-    """Return a function that tells whether a recording is known not to be among the `encoded`."""
+def _decode(encoded: str) -> set[bytes]:
     content = base64.b64decode(encoded)
     starts = range(0, len(content), _FINGERPRINT_BYTES)
-    fingerprints = {content[start : start + _FINGERPRINT_BYTES] for start in starts}
+    return {content[start : start + _FINGERPRINT_BYTES] for start in starts}
+
+
+def repeats_training(data: DataSet, encoded: str, capacity: int = MAX_FINGERPRINTS) -> bool:
+    """Return whether over a tenth of `data`, or of its test split, is among the `encoded`.
+
+    If they fill their `capacity`, only the recordings with as low a fingerprint are counted.
+    """
+    fingerprints = _decode(encoded)
+    tests = [recording for recording in data.recordings if is_for_testing(recording.split)]
+    counted = [*map(_fingerprint, tests or data.recordings)]
+    if len(fingerprints) >= capacity:
+        highest = max(fingerprints)
+        counted = [fingerprint for fingerprint in counted if fingerprint <= highest]
+    return sum(map(fingerprints.__contains__, counted)) > _MAX_KNOWN_SHARE * len(counted)
+
+
+def make_novelty_test(encoded: str) -> Callable[[Recording], bool]:
+    """Return a function that tells whether a recording is known not to be among the `encoded`."""
+    fingerprints = _decode(encoded)
     highest = max(fingerprints) if len(fingerprints) >= MAX_FINGERPRINTS else None
 
     def is_new(recording: Recording) -> bool:

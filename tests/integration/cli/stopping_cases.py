@@ -49,6 +49,10 @@ TESTED_ELSEWHERE = {
         "test_a_lost_module_is_built_again_a_few_times",
     ),
     Code.NEEDS_UNPACKING: ("unit/scheduler/test_unpacking.py", "test_a_file_is_unpacked_only_once"),
+    Code.TEST_ON_KNOWN_RECORDINGS: (
+        "integration/web/test_page_trainings.py",
+        "test_the_files_of_the_training_are_no_test",
+    ),
     Code.FAR_BEYOND_KEPT_RANGE: (
         "unit/training/test_units.py",
         "test_readings_that_the_module_would_clip_are_refused",

@@ -15,7 +15,8 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.evaluate.sample_verdict import SampleVerdict
 from tinymlaas.inputs.data_set_summary import to_read_options
 from tinymlaas.samples.training_sets.given_recordings import read_for_training
-from tinymlaas.training.fingerprints import encode_fingerprints
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.training.fingerprints import encode_fingerprints, repeats_training
 
 
 def write_logs(folder: Path, seed: int) -> Path:
@@ -44,3 +45,13 @@ def test_a_head_start_excuses_only_a_small_loss(loss: float, code: str) -> None:
     verdict = SampleVerdict("figures", "worse", least_loss=loss)
     comparison = verdict.to_comparison("samples", accepts_worse=False, has_head_start=True)
     assert comparison.to_message().code == code
+
+
+def test_the_lowest_fingerprints_stand_for_all(tmp_path: Path) -> None:
+    old, new = (
+        read_for_training(write_logs(tmp_path / str(seed), seed), None, ReadOptions(), Training())
+        for seed in (0, 1)
+    )
+    lowest_two = encode_fingerprints(old)[:8]
+    assert repeats_training(old, lowest_two, capacity=2)
+    assert not repeats_training(new, lowest_two, capacity=2)

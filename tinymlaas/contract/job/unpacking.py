@@ -7,7 +7,7 @@ from typing import Literal
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.sensor import KnownRecordings, Sensor
 from tinymlaas.contract.job.pool_messages import ModelFile
 from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
@@ -28,6 +28,7 @@ class UnpackTask(Model):
         training: The training's settings, some of which say how to read recordings.
         index: The table that describes recordings.
         data_index: The same for the role "data".
+        known_recordings: Those that the "data" must not repeat.
         must_understand: The fields that a worker may not ignore.
     """
 
@@ -40,6 +41,7 @@ class UnpackTask(Model):
     training: Training | None = None
     index: ModelFile | None = omittable(None)
     data_index: ModelFile | None = omittable(None)
+    known_recordings: KnownRecordings | None = omittable(None)
     must_understand: tuple[str, ...] = omittable(())
 
 

@@ -270,6 +270,9 @@ def _class_name_indices(texts: Array, names: Sequence[str]) -> Array:
         class_list = name_list([repr(name[:40]) for name in names])
         unknown = str(distinct_texts[indices.index(None)])
         problem = f"label {unknown[:40]!r} is not one of the model's classes: {class_list}"
+        if len(distinct_texts) > 1:
+            labels = name_list([repr(str(text)[:40]) for text in distinct_texts])
+            problem += f"; the samples have the labels {labels}"
         raise UnknownClasses(problem, unknown)
     uses = Counter(names)
     if shared := [names[n] for n in indices if n is not None and uses[names[n]] > 1]:

@@ -6,14 +6,16 @@ from http import HTTPStatus
 from typing import Annotated
 
 from fastapi import Response
-from pydantic import Field
+from pydantic import Field, ValidationError
 
 from tinymlaas.client.jobs.module_download import module_digest
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.front_ends.sensor import KnownRecordings, Sensor
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.prepared import Prepared
+from tinymlaas.contract.wire import format_error
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 from tinymlaas.module.record import read_record
@@ -22,7 +24,7 @@ from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.web.api.bodies import File
 from tinymlaas.web.api.errors import HttpError
 from tinymlaas.web.api.export_routes import MAX_BYTES
-from tinymlaas.web.api.job_routes import Id, NewJob, submit_without_waiting
+from tinymlaas.web.api.job_routes import Id, NewJob, NewJobId, submit_without_waiting
 from tinymlaas.web.api.repeat_routes import find_order
 from tinymlaas.web.api.routing import Call, make_router
 
@@ -34,10 +36,15 @@ class NewTest(Model):
     """Labelled recordings in `data`: a table, a NumPy file, or a folder as a ZIP file.
 
     `file_pattern` says where the folder's paths have the class, and `index` is the table that
-    describes its takes. `leave_out_classes` and `average_channels` are as for a job.
+    describes its takes. The columns keep the roles that they had in the training, unless
+    `columns`, `label_column` or `group_column` name others. All fields are as for a job.
     """
 
     data: File
+    job_id: NewJobId | None = None
+    columns: str | None = None
+    label_column: str | None = None
+    group_column: str | None = None
     file_pattern: Annotated[str, Field(max_length=200)] | None = None
     index: File | None = None
     leave_out_classes: bool = False
@@ -49,6 +56,7 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
     """Send a job that tests this job's trained model on new recordings.
 
     The new job has the label ``tests`` with this job's id. Its winner has the `evaluation`.
+    Recordings that the model has learnt from are refused.
     """
     archive = _load_module(call, id)
     record = read_record(archive)
@@ -58,6 +66,12 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         advice = _ON_YOUR_MACHINE.format(command="detect")
         raise Rejection(f"a detector of events is tested on a long recording: {advice}")
     training_order = find_order(call, id)
+    data = test.data.to_user_file()
+    if data.digest == training_order.model.digest:  # a table has no fingerprints
+        raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=data.name or "data"))
+    test.data.as_stream().seek(0)
+    fingerprints = report.trained_on[: 4 * KnownRecordings.MAX_FINGERPRINTS]
+    known = KnownRecordings(fingerprints=fingerprints, rate=report.rate) if fingerprints else None
     sensor = record.sensor or Sensor()
     fields = {
         "model": File(filename="trained", content=archive.members[TRAINED_MODEL_PATH]),
@@ -69,9 +83,11 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         "features": report.design.get("features"),
         "classes": report.classes or None,
         "meanings": record.meanings,
-        "columns": sensor.columns or report.columns or None,
-        "label_column": sensor.label,
-        "prepared": Prepared(trained_windows=report.windows),
+        "job_id": test.job_id,
+        "columns": test.columns or sensor.columns or report.columns or None,
+        "label_column": test.label_column or sensor.label,
+        "group_column": test.group_column or sensor.group,
+        "prepared": Prepared(trained_windows=report.windows, known_recordings=known),
         "data": test.data,
         "file_pattern": test.file_pattern,
         "index": test.index,
@@ -79,7 +95,10 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         "average_channels": test.average_channels or sensor.averages_channels,
         "labels": {"tests": id},
     }
-    order = NewJob.model_validate({name: x for name, x in fields.items() if x is not None})
+    try:
+        order = NewJob.model_validate({name: x for name, x in fields.items() if x is not None})
+    except ValidationError as error:
+        raise UsageError(format_error(error)) from None
     return submit_without_waiting(call, order)
 
 

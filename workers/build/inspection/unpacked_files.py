@@ -6,8 +6,9 @@ Python client uploads for such an input.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code
@@ -24,6 +25,9 @@ from tinymlaas.models.zip_formats import is_zip, is_zipped_folder
 from tinymlaas.storage import keys
 from tinymlaas.user_files.unzipping import FARM_LIMITS, unzip
 from tinymlaas.workers.build.build_tools import BuildTools
+
+if TYPE_CHECKING:
+    from tinymlaas.samples import ReadOptions
 
 _MODEL_ROLES = ("model", "student")  # a student is a smaller model to train in place of the first
 # The room for files in the sandbox. So much also gives it an inode for each member of a ZIP file.
@@ -64,7 +68,8 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     data = tools.store.get(keys.blob(task.file.digest))
     index_file = task.index or task.data_index
     is_indexed_log = task.data_index is not None and not is_zip(data)
-    if not (is_indexed_log or needs_unpacking(data, task.role, task.file.filename)):
+    is_packed_here = is_indexed_log or needs_unpacking(data, task.role, task.file.filename)
+    if not (is_packed_here or task.known_recordings):
         if index_file is not None:
             raise UsageError("the index describes original files: send the recordings again")
         return UnpackedFile()
@@ -110,6 +115,7 @@ def read_upload(data: bytes, task: UnpackTask, index: bytes = b"") -> _Content:
     elif task.role == "recordings":
         content = _read_recordings(path, task, index)
     else:
+        _refuse_known_recordings(path, task, index)
         content = _read_samples(path, task, index)
     if len(content.data) > MAX_FILE_BYTES:
         raise UsageError(
@@ -155,7 +161,7 @@ def _read_model(path: Path, name: str) -> _Content:
 def _note_unused_samples(folder: Path) -> tuple[str, ...]:
     """Return a note if the `folder` of a model holds samples too, which its sender may count on."""
     from tinymlaas.inputs.data_set_summary import list_sample_files
-    from tinymlaas.samples.naming import name_list
+    from tinymlaas.samples import name_list
 
     names = list_sample_files(sorted(path.relative_to(folder).parts for path in folder.rglob("*")))
     if not names:
@@ -163,40 +169,63 @@ def _note_unused_samples(folder: Path) -> tuple[str, ...]:
     return (Code.SAMPLES_BESIDE_MODEL(files=name_list([name[-80:] for name in names])),)
 
 
-def _read_samples(folder: Path, task: UnpackTask, index: bytes) -> _Content:
+def _read_samples(path: Path, task: UnpackTask, index: bytes) -> _Content:
     from tinymlaas.samples import IndexFile, open_job_path
 
     packed = open_job_path(
-        folder,
+        path,
         is_data=task.role == "data",
         read_all=task.whole or task.role == "data",
         classes=task.classes,
         pattern=task.file_pattern,
         index=IndexFile(task.data_index.filename, index) if task.data_index else None,
     )
-    return _Content(packed.data or b"")
+    return _Content(packed.data or path.read_bytes())  # a single file is not packed
+
+
+def _refuse_known_recordings(path: Path, task: UnpackTask, index: bytes) -> None:
+    """Raise UsageError if the recordings of a test have trained its model."""
+    if (known := task.known_recordings) is None:
+        return
+    from tinymlaas.samples import read_for_training
+    from tinymlaas.training.fingerprints import repeats_training
+
+    # A fingerprint matches only if the recordings are read as they were for the training.
+    options = replace(_to_read_options(task, index), rate=known.rate, leaves_out_classes=True)
+    try:
+        data = read_for_training(path, None, options, Training())
+    except UsageError:
+        return  # samples that `train` refuses have trained nothing
+    if repeats_training(data, known.fingerprints, known.MAX_FINGERPRINTS):
+        raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=task.file.filename))
 
 
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
     """Read recordings for training, and pack them. `index` is the table that describes them."""
-    from tinymlaas.samples import IndexFile, ReadOptions, name_classes, read_for_training
+    from tinymlaas.samples import name_classes, read_for_training
     from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.previews import summarise_for_page
 
+    options = _to_read_options(task, index)
+    data = read_for_training(path, None, options, task.training or Training())
+    if task.classes is not None:
+        data = name_classes(data, task.classes)
+    return _Content(pack_data_set(data), data.notes, summarise_for_page(data))
+
+
+def _to_read_options(task: UnpackTask, index: bytes) -> ReadOptions:
+    from tinymlaas.samples import IndexFile, ReadOptions
+
     sensor = task.sensor or Sensor()
-    training = task.training or Training()
-    options = ReadOptions(
+    index_file = task.index or task.data_index
+    return ReadOptions(
         columns=sensor.columns,
         label_column=sensor.label,
         group_column=sensor.group,
         file_pattern=task.file_pattern,
         rate=sensor.rate,
-        axes=training.axes,
+        axes=task.training.axes if task.training else None,
         leaves_out_classes=sensor.leaves_out_classes,
         averages_channels=sensor.averages_channels,
-        index=IndexFile(task.index.filename, index) if task.index else None,
+        index=IndexFile(index_file.filename, index) if index_file else None,
     )
-    data = read_for_training(path, None, options, training)
-    if task.classes is not None:
-        data = name_classes(data, task.classes)
-    return _Content(pack_data_set(data), data.notes, summarise_for_page(data))
