@@ -73,11 +73,11 @@ def test_jobs_and_the_status_page_say_why_a_worker_is_paused() -> None:
     world.submit(request("a", "1"))
     wait(world, 3)
     assert standing(world).waits_for == (fault.waiting_status_text("cc"),)
-    assert overview_values(farm_overview(world.core))["limitations"] == [
+    assert overview_values(farm_overview(world.core))["faults"] == [
         "Pool cc has 1 paused worker, because its disk is full"
     ]
     wait(world, 20)
-    assert overview_values(farm_overview(world.core))["limitations"] == [], "the worker is gone"
+    assert overview_values(farm_overview(world.core))["faults"] == [], "the worker is gone"
 
 
 def test_long_tries_on_one_worker_are_not_repeated_for_free() -> None:

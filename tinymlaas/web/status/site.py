@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import logging
 import re
@@ -125,7 +126,13 @@ class StatusSite:
 
         def endpoint(request: Request) -> Response:
             request.scope["user"] = self._guard.authenticate(request)
-            return page(request) if request.user else self._unauthenticated_response(request)
+            try:
+                return page(request) if request.user else self._unauthenticated_response(request)
+            except StoreUnavailable as error:
+                if "text/html" not in request.headers.get("accept", ""):
+                    raise
+                title = "The store does not answer"
+                return self._error(request, HTTPStatus.SERVICE_UNAVAILABLE, title, str(error))
 
         return endpoint
 
@@ -298,7 +305,7 @@ class StatusSite:
 
     def _handle_search(self, request: Request) -> Response:
         tenant = request.query_params.get("tenant", "").strip()
-        job = request.query_params.get("job", "").strip()
+        job = request.query_params.get("job", "").strip().removesuffix("…")
         wrong = ""
         if not re.fullmatch(TENANT, tenant):
             wrong = (
@@ -311,7 +318,30 @@ class StatusSite:
             )
         if wrong:
             return self._error(request, HTTPStatus.BAD_REQUEST, "Invalid name", wrong)
-        return redirect_to(f"/jobs/{tenant}/{job}")
+        paths = self._find_listed_jobs(tenant, job) or {f"{tenant}/{job}"}
+        if len(paths) > 1:
+            reason = f"The ids of {len(paths)} jobs begin with {job}: type more of it."
+            return self._error(request, HTTPStatus.BAD_REQUEST, "Several jobs", reason)
+        return redirect_to(f"/jobs/{paths.pop()}")
+
+    def _find_listed_jobs(self, tenant: str, beginning: str) -> set[str]:
+        """Return ``TENANT/ID`` for each job in the lists whose id has this `beginning`.
+
+        A whole id wins, also that of a job which is no longer listed. Then those of `tenant` do.
+        """
+        records = self._records()
+        with contextlib.suppress(StoreError):
+            if records is not None and records.read_end(tenant, beginning):
+                return set()
+        for list_tenant in (tenant, None) if self._status_client else ():
+            event = self._status_client and self._status_client.overview(list_tenant).event
+            lines = (
+                (*event.data.jobs, *event.data.ended) if isinstance(event, QueueStatusReply) else ()
+            )
+            paths = {f"{x.tenant}/{x.job_id}" for x in lines if x.job_id.startswith(beginning)}
+            if paths:
+                return paths & {f"{tenant}/{beginning}"} or paths
+        return set()
 
     def _download(self, request: Request) -> Response:
         records = self._records()

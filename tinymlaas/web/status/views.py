@@ -25,10 +25,13 @@ def overview_values(view: FarmView) -> dict[str, Any]:
         for state, count in tenant.jobs.items():
             totals[state] += count
     unfinished = sum(totals.values())
-    queued = totals[JobState.QUEUED]
+    # A job runs if a worker has begun one of its tasks. Such jobs head the list, which may be cut.
+    running = sum(job.stage is not None for job in view.jobs)
+    if running == len(view.jobs):
+        running = max(running, unfinished - totals[JobState.QUEUED])
     counts = {
-        "running": unfinished - queued,
-        "waiting": queued,
+        "running": running,
+        "waiting": max(0, unfinished - running),
         "more": max(0, unfinished - len(view.jobs)),
         "workers": sum(pool.workers for pool in view.pools),
         "busy": sum(pool.busy for pool in view.pools),
@@ -39,10 +42,15 @@ def overview_values(view: FarmView) -> dict[str, Any]:
         for pool in view.pools
         for limitation in describe_missing_kernels(pool.missing_kernels)
     ]
-    limitations += [line for pool in view.pools for line in pool.describe_pauses()]
-    limitations += [f"The {name} cannot reach the store" for name in view.without_store]
-    limitations += [f"The {name} cannot reach RabbitMQ, or has died" for name in view.silent]
-    return {"view": view, "counts": counts, "limitations": limitations}
+    faults = [
+        f"Pool {pool.pool} has no workers, and jobs wait for it"
+        for pool in view.pools
+        if not (pool.workers or pool.paused) and (pool.waiting or pool.sent)
+    ]
+    faults += [line for pool in view.pools for line in pool.describe_pauses()]
+    faults += [f"The {name} cannot reach the store" for name in view.without_store]
+    faults += [f"The {name} cannot reach RabbitMQ, or has died" for name in view.silent]
+    return {"view": view, "counts": counts, "limitations": limitations, "faults": faults}
 
 
 def unfinished_job_values(event: JobChanged) -> dict[str, Any]:

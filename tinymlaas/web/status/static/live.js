@@ -4,7 +4,9 @@
 (() => {
   const body = document.body;
   const live = document.getElementById("live");
+  const offline = document.getElementById("offline");
   const MOST_SECONDS = 30;
+  const PATIENCE_SECONDS = 8; // the farm answers sooner, also without a scheduler
   let seconds = Number(body.dataset.poll);
   let tag = body.dataset.tag;
   let failures = 0;
@@ -80,7 +82,7 @@
 
   async function look() {
     const headers = tag ? { "If-None-Match": tag } : {};
-    const signal = AbortSignal.timeout(1000 * MOST_SECONDS); // a line that is gone says nothing
+    const signal = AbortSignal.timeout(1000 * PATIENCE_SECONDS); // a line that is gone says nothing
     const how = { headers, signal, cache: "no-store", redirect: "manual" };
     const answer = await fetch(location.href, how);
     const out = answer.type === "opaqueredirect" || [401, 403].includes(answer.status);
@@ -109,8 +111,9 @@
       say(seconds ? "Kept up to date." : "This page is final.");
     } catch {
       failures += 1;
-      say("Not up to date: the farm does not answer.");
+      say("Not up to date.");
     }
+    if (offline) offline.hidden = !failures; // a page that reports a problem has none
     busy = false;
     if (seconds) {
       timer = setTimeout(again, 1000 * Math.min(seconds * 2 ** failures, MOST_SECONDS));
@@ -120,6 +123,7 @@
   document.addEventListener("visibilitychange", () => {
     if (!document.hidden && seconds) again();
   });
+  for (const change of ["offline", "online"]) addEventListener(change, () => seconds && again());
   say("Kept up to date.");
   timer = setTimeout(again, 1000 * seconds);
 })();
