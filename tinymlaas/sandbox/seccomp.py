@@ -66,9 +66,11 @@ _PROCESS = (
 # For pairs of connected sockets, the only kind that a job can create.
 _PAIRS = "sendmsg recvmsg sendto recvfrom shutdown getsockopt setsockopt getsockname getpeername"
 _TOOLS = "execve execveat"
-# Newer calls that the C library can do without, and io_uring, which QEMU tries at each start. Users
-# need not read about these.
-_UNKNOWN = "clone3 statmount listmount map_shadow_stack cachestat fchmodat2 mseal io_uring_setup"
+# Newer calls that the C library can do without, and those that QEMU (io_uring) and NumPy's OpenBLAS
+# (mbind) try at each start. Users need not read about these.
+_UNKNOWN = (
+    "clone3 statmount listmount map_shadow_stack cachestat fchmodat2 mseal io_uring_setup mbind"
+)
 # What QEMU and its libnuma try at each start, and do without, by an argument and its value. These
 # fail in the same quiet way; the calls with other arguments are reported.
 _PROBES = (

@@ -58,13 +58,14 @@ def place() -> Iterator[Place]:
             yield Place(running)
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture(scope="package")
 def real_farm() -> Iterator[str]:
     """The URL of a farm that has our own compiler, the stub, and a keyring."""
     tokens = f"acme={API_TOKENS['acme']}"
     with guardian.scratch_folder("test-page") as folder:
         stub, pools = install(folder / "stub").folder, ["native", "stub"]
-        with farm(folder / "farm", pools, compilers=[stub], TINYMLAAS_API_TOKENS=tokens) as running:
+        variables = {"TINYMLAAS_API_TOKENS": tokens, "TINYMLAAS_STATUS_TOKEN": TOKEN}
+        with farm(folder / "farm", pools, compilers=[stub], **variables) as running:
             keyring = Path(running.environment["TINYMLAAS_KEYS"], "keyring.json")
             scheduler = running.scheduler(TINYMLAAS_KEYRING=str(keyring))
             running.await_ready()

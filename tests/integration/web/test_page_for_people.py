@@ -297,7 +297,7 @@ def test_the_job_list_has_times_a_filter_and_pages(page, client: Client):
     until(lambda: len(rows(page, "compared")) == 2)
     assert f"#{ids[10]},{ids[0]}/" in page.current_url
 
-    page.find_element(By.ID, "filter-board").send_keys("rpi-pico", Keys.ENTER)
+    page.find_element(By.ID, "filter-search").send_keys("rpi-pico", Keys.ENTER)
     await_jobs(page, [refused.id])
     # In this zone it is often another day than in UTC.
     page.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": "Etc/GMT-14"})
@@ -410,7 +410,9 @@ window.fetch = async (url, options) => {
 """
 
 
-def test_examples_are_sent_once_and_leave_no_settings_for_the_users_files(page, client: Client):
+def test_examples_are_sent_once_and_leave_no_settings_or_boards_for_the_users_files(
+    page, client: Client
+):
     page.execute_script(HOLD_JOBS, client.submit(model(), board=FAST).id)
 
     def click_twice(id: str) -> list[dict[str, str]]:
@@ -426,12 +428,15 @@ def test_examples_are_sent_once_and_leave_no_settings_for_the_users_files(page, 
     assert [each["board"] for each in compared] == ["nucleo-l4r5zi", "rpi-pico", "nucleo-f746zg"]
     assert compared[0]["data"] == "test_digits.npz"
     drop(page, model(), "m.onnx")
-    assert not {"calibration", "data"} & set(click_twice("send")[0])
+    search_board(page, "xiao-nrf52840")
+    (own,) = click_twice("send")
+    assert (own["board"], {"calibration", "data"} & set(own)) == ("xiao-nrf52840", set())
 
     (example,) = click_twice("example-train")
     assert (example["model"], json.loads(example["training"])["window"]) == ("exercises.zip", 32)
     page.find_element(By.ID, "training-seed").send_keys("7")
     drop(page, b"1,2", "mine.csv")
+    search_board(page, "rpi-pico")
     (own,) = click_twice("send")
     assert (own["model"], json.loads(own["training"])) == ("mine.csv", {"seed": 7})
 

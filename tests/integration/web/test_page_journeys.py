@@ -200,7 +200,7 @@ def test_an_index_gives_the_classes_and_new_recordings_test_the_module(page, tmp
     choose(page, "Choose a folder", tmp_path / "tuesday", into="new-test")
     activate(page, "button Test the module")
     refusal = until(lambda: shown(page, "test-notes"), seconds=COMPILE_SECONDS)
-    assert ("no class 'fsat'" in refusal, "tick “Leave out classes”" in refusal) == (True, True)
+    assert ("no class 'fsat'" in refusal, "tick Leave out classes" in refusal) == (True, True)
     type_into(page, "test-leave-out-classes", Keys.SPACE)
     activate(page, "button Test the module")
     figures = until(lambda: shown(page, "test-figures"), seconds=COMPILE_SECONDS)

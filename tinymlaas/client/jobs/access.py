@@ -464,8 +464,8 @@ class JobAccess:
             else ""
         )
         return UnknownJob(
-            f"tenant {key[0]} has no job {key[1]}: check the id and --tenant, or its record has "
-            f"expired{unread_note}"
+            f"tenant {key[0]} has no job {key[1]}: check the id and the tenant, or its record "
+            f"has expired{unread_note}"
         )
 
     def no_scheduler_error(self, known_fact: str) -> NoScheduler:

@@ -27,7 +27,8 @@ function proxyReason({ status }) {
   return "the proxy in front of the farm refuses an upload of this size (413): ask its operator to raise the limit, in nginx client_max_body_size";
 }
 
-export async function call(path, options = {}) {
+// Returns the answer, or its body as "json" or "text" if that is given as `format`.
+export async function call(path, options = {}, format = undefined) {
   if (!/^[!-~]+$/.test(token.get() ?? "")) throw new ApiError(401, ["that is not a token"], false);
   // hints.js turns the flags in messages into links to the form's fields.
   const headers = { Authorization: `Bearer ${token.get()}`, "Tinymlaas-Spelling": "flags" };
@@ -37,17 +38,14 @@ export async function call(path, options = {}) {
   } catch {
     throw unreachable();
   }
-  if (answer.ok) return answer;
+  if (answer.ok) return format ? answer[format]().catch(() => Promise.reject(unreachable())) : answer; // it may be cut off
   // A proxy in front of the farm does not answer in JSON.
   const said = await answer.json().catch(() => ({}));
   const reasons = said.reasons ?? [proxyReason(answer)];
   throw new ApiError(answer.status, reasons, said.retryable ?? (answer.status >= 500 || answer.status === 429));
 }
 
-export async function get(path) {
-  const answer = await call(path, { signal: AbortSignal.timeout(ANSWER_MS) });
-  return answer.json().catch(() => Promise.reject(unreachable())); // it was cut off
-}
+export const get = (path, format = "json") => call(path, { signal: AbortSignal.timeout(ANSWER_MS) }, format);
 
 // A link cannot carry the token, so the file is fetched first.
 export async function download(path, name = "") {

@@ -6,12 +6,13 @@ import { addBoard, listBoards } from "./boards.js";
 import { drawCharts } from "./charts.js";
 import { drawComparison } from "./comparison.js";
 import { readRoles } from "./data_set.js";
-import { $ } from "./dom.js";
+import { $, fill } from "./dom.js";
 import { runExample } from "./examples.js";
+import { hint } from "./hints.js";
 import { boardOf, draw, isFinal } from "./job.js";
 import { compareMarkedJobs, listJobs, listLatestJobs } from "./job_list.js";
 import { offerTest } from "./new_test.js";
-import { clearForm, fillInJob, readForm, send } from "./order.js";
+import { clearForm, fillInJob, isSending, readForm, send } from "./order.js";
 import { guarded, say } from "./problems.js";
 
 const POLL_MS = 700;
@@ -53,9 +54,11 @@ async function listCompilers() {
   const { compilers, missing_extras: missing = [] } = await get("compilers");
   for (const note of document.querySelectorAll("[data-missing]")) note.hidden = !missing.includes(note.dataset.missing);
   const names = compilers.flatMap(({ pool, description }) => {
-    const libraries = [...(description?.kernels ?? []), ...(description?.abilities?.named_kernels ?? [])];
-    const kernels = libraries.length > 1 ? libraries : [];
-    return [pool, ...kernels.map((each) => `${pool}/${each}`)].map((name) => new Option(name));
+    const isInstalled = (kernels) => !description.unavailable?.[kernels];
+    const usual = description?.kernels.filter(isInstalled);
+    const libraries = [...(usual ?? []), ...(description?.abilities?.named_kernels ?? []).filter(isInstalled)];
+    const hasUsualKernels = !description?.kernels.length || usual.length;
+    return [...(hasUsualKernels ? [pool] : []), ...libraries.map((each) => `${pool}/${each}`)].map((name) => new Option(name));
   });
   $("compiler").length = 2; // inserting "auto" and "all" again would select the latter
   $("compiler").append(...names);
@@ -84,7 +87,7 @@ async function loadView(id, known, withForm) {
 // A job whose report is gone is shown without charts.
 async function loadReport() {
   try {
-    return await (await call(`${shown()}/report?with_data=true`)).text();
+    return await get(`${shown()}/report?with_data=true`, "text");
   } catch (error) {
     if (error.retryable || error.status === 401) throw error;
     say(error.message);
@@ -104,6 +107,7 @@ async function follow() {
   if (!ids.length) $("welcome-title").focus();
   $("report").open = $("log").open = false;
   $("charts").replaceChildren();
+  $("roles").reset();
   offerTest();
   document.title = TITLE;
   const start = performance.now();
@@ -157,10 +161,24 @@ function offerExports(race) {
   $("export").hidden = !systems.length;
 }
 
-const whenOpened = (id, show) =>
-  $(id).addEventListener("toggle", () => {
-    if ($(id).open) guarded(async () => show($(id).lastElementChild, await (await call(`${shown()}/${id}`)).text()))();
-  });
+// The section `id` has a line for errors and then its content, which is loaded each time it opens.
+function whenOpened(id, show) {
+  const [, problem, content] = $(id).children;
+  $(id).ontoggle = async () => {
+    const mine = turn;
+    content.hidden = true;
+    fill(problem);
+    if (!$(id).open) return;
+    try {
+      const body = await get(`${shown()}/${id}`, "text");
+      if (mine !== turn) return;
+      show(content, body);
+      content.hidden = false;
+    } catch (error) {
+      if (mine === turn) fill(problem, hint(`The ${id} cannot be loaded: ${error.message}`));
+    }
+  };
+}
 
 $("sign-in").onsubmit = guarded(() => {
   token.set($("token").value.trim());
@@ -182,6 +200,7 @@ $("repeat").onclick = guarded(() => fillInJob(readAddress().selected));
 $("roles").onsubmit = guarded(async () => {
   const { selected } = readAddress();
   const isRunning = !$("cancel").hidden;
+  if (isSending()) return;
   await fillInJob(selected, readRoles());
   await send((accepted, earlier) => {
     if (isRunning) guarded(() => call(jobPath(selected), { method: "DELETE" }))();

@@ -41,7 +41,7 @@ function formatSize(bytes) {
   return `${(bytes / size).toLocaleString("en", { maximumFractionDigits: 1 })} ${unit}`;
 }
 
-function factsOf(board, { withClock = true } = {}) {
+export function factsOf(board, { withClock = true } = {}) {
   const memory = (kind, name) => capacity(board, kind) && `${formatSize(capacity(board, kind))} ${name}`;
   const hasCore = !board.accelerator || !["host", "custom"].includes(board.core); // an FPGA has none
   const clock = withClock && board.clock_hz && `${board.clock_hz / 1e6} MHz`;
@@ -118,7 +118,7 @@ function update() {
   if (!picked) list(query);
   if (profile) return say(`The board is that of ${profile.name}. Search to choose another.`);
   describe();
-  updated = askFarm(query, mine).catch((error) => mine === turn && say(hint(error.message, true)));
+  updated = askFarm(query, mine).catch((error) => mine === turn && say(hint(error.message, { isRefusal: true })));
 }
 
 function search(profile) {
@@ -149,6 +149,22 @@ export function chooseBoard(name, profile) {
   search(profile);
 }
 
+// Shows a job's `device` as a board with its clock and sizes, if the farm makes the same of these.
+export async function chooseDevice(device) {
+  const lookUp = async (overrides) => (await get(`boards?${new URLSearchParams({ board: device.name, ...overrides })}`)).boards[0];
+  const settingsOf = (board) => ({ clock: board?.clock_hz, flash_size: capacity(board, "flash"), ram_size: capacity(board, "ram") });
+  const write = (id, value) => (id === "clock" ? `${value / 1e6}MHz` : value % 1024 ? `${value}` : `${value / 1024}k`);
+  const usual = settingsOf(await lookUp({}));
+  const changes = Object.entries(settingsOf(device)).filter(([id, value]) => value && value !== usual[id]);
+  const overrides = Object.fromEntries(changes.map(([id, value]) => [id, write(id, value)]));
+  const isSame = JSON.stringify(await lookUp(overrides)) === JSON.stringify(device);
+  for (const id of OVERRIDES) $(id).value = (isSame && overrides[id]) || "";
+  $("chip").open ||= !isSame || changes.length > 0;
+  if (isSame) return chooseBoard(device.name);
+  chooseBoard("", new File([JSON.stringify(device)], `${device.name}.json`, { lastModified: 0 }));
+  $("board-facts").prepend(element("p", "", factsOf(device)));
+}
+
 // Returns a title and the API's fields for each board that gets a job.
 export function chosenBoards() {
   const [profile] = $("device").files;
@@ -170,7 +186,10 @@ function setAdded(all) {
   }));
 }
 
-export const clearAddedBoards = () => setAdded([]);
+export function clearBoards() {
+  setAdded([]);
+  chooseBoard("");
+}
 
 // Keeps the chosen board with its clock and memory, and empties the fields for the next one.
 export async function addBoard() {

@@ -1,10 +1,11 @@
 // Draws several jobs side by side: one model on several boards, or a job and its repetition.
 
 import { addressOf } from "./address.js";
+import { factsOf } from "./boards.js";
 import { $, badge, cell, element, fillRows, text } from "./dom.js";
 import { costCells, percent } from "./figures.js";
 import { hint, labelOf } from "./hints.js";
-import { accuracyOf, boardOf, stateOf, title } from "./job.js";
+import { accuracyOf, boardOf, reasonsOf, stateOf, title } from "./job.js";
 
 const IN_TITLE = ["name", "board", "device"];
 const MAX_VALUE_CHARS = 40;
@@ -33,9 +34,8 @@ export function drawComparison(views, selected) {
     const link = element("a", "", ...(race.name ? title(race.name, race.board) : [job.job_id]));
     link.href = addressOf(ids, job.job_id);
     if (job.job_id === selected) link.ariaCurrent = "true";
-    const chip = board && [board.core, board.clock_hz && `${board.clock_hz / 1e6} MHz`].filter(Boolean).join(", ");
-    const lines = [chip, ...differences(view, views)].filter(Boolean).map((line) => text(line));
-    if (job.reasons.length) lines.push(hint(job.reasons[0]));
+    const lines = [board && factsOf(board), ...differences(view, views)].filter(Boolean).map((line) => text(line));
+    lines.push(...reasonsOf(job).slice(0, 1).map((line) => hint(line)));
     const head = element("th", "", link, ...lines.map((line) => element("small", "", line)));
     head.scope = "row";
     const accuracy = cell("accuracy", "number", percent(accuracyOf(job)));

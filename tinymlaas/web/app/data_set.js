@@ -79,12 +79,12 @@ export function readRoles() {
     const [name, other] = named(role);
     const before = shown.columns.find((each) => each.role === role)?.name;
     if (other) throw new Error(`Only one column can be the ${role}: ${name} or ${other}.`);
-    if (!name && named("unused").includes(before)) throw new Error(`Make another column the ${role}, or remove ${before} from the files.`);
-    if (name !== before) fields[`${role}_column`] = name ?? "";
+    if (name !== before) fields[`${role}_column`] = name ?? "none";
   }
   return fields;
 }
 
+$("roles").onreset = () => ($("train-again").disabled = true);
 $("roles").onchange = () => {
   $("train-again").disabled = choices().every((each) => each.selectedOptions[0].defaultSelected);
 };

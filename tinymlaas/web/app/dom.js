@@ -26,11 +26,15 @@ export function fill(target, ...children) {
   if (!next.isEqualNode(target)) target.replaceChildren(...next.childNodes);
 }
 
-// Only cells that change are written, so that a link keeps the keyboard's focus.
+// Each row has a link to its job. Only cells that change are written, and the keyboard's focus stays with its job.
 export function fillRows(body, rows) {
+  const linkOf = (row) => row?.querySelector("a").hash;
+  const focused = body.contains(document.activeElement) ? document.activeElement : null;
+  const focusedLink = linkOf(focused?.closest("tr"));
   const before = [...body.rows];
   if (before.length !== rows.length) body.replaceChildren(...rows);
   else rows.forEach((each, n) => [...each.cells].forEach((made, m) => fill(before[n].cells[m], ...made.childNodes)));
+  if (focused) [...body.rows].find((row) => linkOf(row) === focusedLink)?.querySelector(focused.localName)?.focus({ preventScroll: true });
 }
 
 // Without a `file`, the input is emptied.

@@ -19,7 +19,7 @@ const EXAMPLES = {
 async function loadFile([field, name]) {
   const answer = await fetch(`example/${name}`).catch(() => null);
   if (!answer?.ok) throw new Error(`the example cannot be loaded: ${answer ? `the server answered ${answer.status}` : "the farm cannot be reached"}`);
-  return [field, new File([await answer.blob()], name)];
+  return [field, new File([await answer.blob()], name, { lastModified: 0 })];
 }
 
 // `show` gets the accepted jobs, as from `send`.

@@ -1,6 +1,6 @@
 // Draws a job.
 
-import { boardNamed } from "./boards.js";
+import { boardNamed, factsOf } from "./boards.js";
 import { drawDataSet } from "./data_set.js";
 import { $, badge, cell, element, fill, text } from "./dom.js";
 import { bytes, costCells, leftOutLines, percent, shareOfBoard, time } from "./figures.js";
@@ -10,6 +10,7 @@ const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
 const WORKING = "which is working on it";
 // How a figure is known, where the bare word would not say it.
 const LEVELS = { modelled: "modelled and not measured", linked: "as linked for this board", simulated: "in a simulator" };
+const DETECTOR = "This is an anomaly detector, which has learnt from one class only what is normal. ";
 const NOT_APPLICABLE = ["other-format", "needs-int8"];
 
 export const isFinal = (job) => !["queued", "planning", "compiling"].includes(job.status);
@@ -17,6 +18,9 @@ export const isFinal = (job) => !["queued", "planning", "compiling"].includes(jo
 export const stateOf = (state, isTraining) => (isTraining && state === "planning" ? "training" : state);
 export const boardOf = (race) => race.device ?? boardNamed(race.board);
 export const accuracyOf = (job) => job.training?.accuracy?.value ?? job.candidates[job.chosen]?.accuracy;
+export const isAnomalyDetector = (training) => training?.design.outputs === 1 && !training.regression && !training.stream;
+// A cancelled job's only reason repeats its state.
+export const reasonsOf = (job) => job.reasons.filter((line) => line !== job.status);
 export const title = (name, board) => [text(name), " on ", text(board ?? "its own board")];
 
 function verdict(report) {
@@ -85,7 +89,8 @@ function figures(report, board, training, doubts) {
 }
 
 function progress(job, race) {
-  if (job.chosen != null) return race.headline ?? "The model was compiled.";
+  if (job.chosen != null) return `${isAnomalyDetector(job.training) ? DETECTOR : ""}${race.headline ?? "The model was compiled."}`;
+  if (job.codes?.some((each) => each.code === "misses-board")) return "The model does not fit the board.";
   if (isFinal(job)) return "There is no module.";
   const causes = job.waits_for.filter((each) => !each.endsWith(WORKING));
   const parts = causes.map((each) => `waiting for ${each}`);
@@ -104,6 +109,7 @@ export function draw(job, race) {
   const state = stateOf(job.status, race.is_training);
   document.title = `${$("job-title").textContent}: ${state} · tinymlaas`;
   fill($("job-id"), job.job_id);
+  fill($("job-board"), race.device ? `, for ${factsOf(race.device)}` : "");
   fill($("standing"), badge(state), " ", text(progress(job, race)));
   $("standing").classList.toggle("headline", isFinal(job));
   $("progress").hidden = $("cancel").hidden = isFinal(job);
@@ -113,7 +119,7 @@ export function draw(job, race) {
   else $("progress").removeAttribute("value");
   const doubts = race.doubts ?? [race.doubt ?? job.training?.doubt].filter(Boolean);
   fill($("figures"), ...(chosen ? figures(chosen, board, job.training, doubts) : []));
-  fill($("reasons"), ...job.reasons.map((line) => element("p", "", hint(line))));
+  fill($("reasons"), ...reasonsOf(job).map((line) => element("p", "", hint(line))));
   const skipped = job.codes?.find((each) => each.code === "did-not-race")?.text;
   const notes = job.notes.filter((line) => (line !== skipped || !chosen) && !job.data_set?.notes.includes(line));
   drawDataSet(job);

@@ -40,7 +40,7 @@ export function compareMarkedJobs() {
 }
 
 function row(job) {
-  const link = element("a", "", ...title(job.name, job.board));
+  const link = element("a", "", job.labels?.tests ? "Test of " : "", ...title(job.name, job.board));
   link.href = addressOf([job.job_id]);
   const labels = Object.entries(job.labels ?? {}).map((pair) => pair.join("="));
   const head = element("th", "", markBox(job), link);

@@ -1,101 +1,126 @@
 // Tests a trained module on new recordings, and shows that figure beside the stated one.
 
-import { call, get, jobPath } from "./api.js";
+import { get, jobPath } from "./api.js";
 import { $, element, fill, text } from "./dom.js";
 import { leftOutLines, percent } from "./figures.js";
-import { hint, labelOf } from "./hints.js";
-import { isFinal } from "./job.js";
+import { hint } from "./hints.js";
+import { isAnomalyDetector, isFinal } from "./job.js";
 import { listLatestJobs } from "./job_list.js";
 import { readForm } from "./order.js";
 import { choiceOf, packChoice, setChoice } from "./pickers.js";
 import { guarded } from "./problems.js";
+import { makeSender } from "./sender.js";
 
 const POLL_MS = 1000;
 // For each kind of model: the field of its training, the metric of an evaluation, and their name.
-const FIGURES = [["r2", "r2", "R²"], ["accuracy", "accuracy", "accuracy"], ["false_alarms", "false-alarms", "false alarms"]];
-// The checkboxes of this form, by the flags that messages name.
-const SWITCHES = ["leave-out-classes", "average-channels"];
+const REGRESSION = ["r2", "r2", "R²"];
+const CLASSIFIER = ["accuracy", "accuracy", "accuracy"];
+const DETECTOR = ["false_alarms", "false-alarms", "false alarms"];
+const form = $("test-form");
+const sender = makeSender($("test-send"), $("test-stop"));
 let trained; // the job that is shown
 let turn = 0; // rises with each job and test, which ends the loop of the former
+
+const controls = () => [...form.querySelectorAll("input[name]")];
+const findFigure = (training) => (training.regression ? REGRESSION : isAnomalyDetector(training) ? DETECTOR : CLASSIFIER);
 
 function tile({ value, low, high }, ...words) {
   const interval = element("small", "", `${percent(low)} to ${percent(high)}, with 95% confidence`);
   return element("li", "", element("span", "figure", percent(value)), " ", ...words, interval);
 }
 
-// An untested training has no figure that shows its kind of model.
-function findFigure(training) {
-  const untestedField = training.regression ? "r2" : training.design.outputs === 1 ? "false_alarms" : "accuracy";
-  return FIGURES.find(([name]) => (training.untested ? name === untestedField : training[name]));
+function show(standing = "", tiles = [], lines = []) {
+  fill($("test-standing"), text(standing));
+  fill($("test-figures"), ...tiles);
+  fill($("test-notes"), ...lines.map((line) => element("li", "", hint(line, { form, isRefusal: true }))));
 }
 
-// `hint` would link these flags to the fields for a new job.
-function nameSwitches(line) {
-  return SWITCHES.reduce((words, flag) => words.replace(`add --${flag}`, `tick “${labelOf($(`test-${flag}`)).trim()}”`), line);
+// Ends the loop of the former test, and takes its result from the screen.
+function forgetTest() {
+  show();
+  return ++turn;
+}
+
+function drawFigures(evaluation, fileName) {
+  const [field, metricName, title] = findFigure(trained.training);
+  const metrics = evaluation?.labelled ? [...(evaluation.task_metrics ?? []), ...evaluation.metrics] : [];
+  const measure = (metric, what) => tile(metric.module, `${what} on ${metric.samples.toLocaleString("en")} samples of `, text(fileName));
+  const metric = metrics.find((each) => each.name === metricName && each.part == null);
+  const anomalies = isAnomalyDetector(trained.training) && metrics.find((each) => each.name === "recall" && each.number === 1 && each.samples);
+  const stated = trained.training[field];
+  const tiles = [metric && measure(metric, title), anomalies && measure(anomalies, "anomalies found")].filter(Boolean);
+  tiles[0]?.append(...leftOutLines(evaluation.left_out));
+  if (!metric || !stated) return tiles;
+  const isWorse = field === "false_alarms" ? metric.module.low > stated.high : metric.module.high < stated.low;
+  if (isWorse) tiles[0].append(element("small", "doubt", "worse than stated: add such recordings to the training"));
+  return [tile(stated, `${title}, as stated by the training`), ...tiles];
+}
+
+function explainMissingFigure({ regression, classes }) {
+  if (regression) return `There is no figure: the module needs differing values in the column “${regression}”.`;
+  return `There is no figure: the module needs recordings that are labelled ${classes.map((name) => `“${name}”`).join(", ")}.`;
 }
 
 function drawTest(test, fileName) {
-  const [field, metricName, title] = findFigure(trained.training);
-  const evaluation = test.candidates?.[test.chosen]?.evaluation;
-  const metrics = [...(evaluation?.task_metrics ?? []), ...(evaluation?.metrics ?? [])];
-  const metric = evaluation?.labelled && metrics.find((each) => each.name === metricName && each.part == null);
-  const tiles = [];
-  let standing = isFinal(test) ? "" : "The test is running.";
-  if (metric) {
-    const stated = trained.training[field];
-    if (stated) tiles.push(tile(stated, `${title}, as stated by the training`));
-    const measured = tile(metric.module, `${title} on ${metric.samples.toLocaleString("en")} samples of `, text(fileName));
-    measured.append(...leftOutLines(evaluation.left_out));
-    tiles.push(measured);
-    const isWorse = stated && (field === "false_alarms" ? metric.module.low > stated.high : metric.module.high < stated.low);
-    if (isWorse) measured.append(element("small", "doubt", "worse than stated: add such recordings to the training"));
-  } else if (test.chosen != null) standing = "These recordings have no labels that the module knows, so there is no figure.";
-  else if (isFinal(test)) standing = `The test was ${test.status === "failed" ? "broken off" : test.status}.`;
-  fill($("test-standing"), standing);
-  fill($("test-figures"), ...tiles);
+  const tiles = drawFigures(test.candidates?.[test.chosen]?.evaluation, fileName);
+  let standing = "";
+  if (!isFinal(test)) standing = "The test is running.";
+  else if (test.chosen == null) standing = `The test was ${test.status === "failed" ? "broken off" : test.status}.`;
+  else if (!tiles.length) standing = explainMissingFigure(trained.training);
   const notes = (test.notes ?? []).filter((line) => !trained.notes.includes(line));
-  fill($("test-notes"), ...[...test.reasons, ...notes].map((line) => element("li", "", hint(nameSwitches(line)))));
+  show(standing, tiles, [...test.reasons, ...notes]);
 }
 
-async function followTest(id) {
-  const mine = ++turn;
-  let fileName;
+async function followTest(id, mine) {
   while (mine === turn) {
-    const test = await get(jobPath(id)).catch((error) => (error.retryable ? null : Promise.reject(error)));
-    if (test?.chosen != null) fileName = (await readForm(id)).files.data;
-    if (mine !== turn) return;
-    if (test) drawTest(test, fileName);
-    if (test && isFinal(test)) return listLatestJobs();
+    try {
+      const test = await get(jobPath(id));
+      const fileName = test.chosen != null && (await readForm(id)).files.data;
+      if (mine !== turn) return;
+      drawTest(test, fileName);
+      if (isFinal(test)) return listLatestJobs();
+    } catch (error) {
+      if (!error.retryable) throw error;
+      if (mine === turn) show(`${error.message}. The test is not lost; this page keeps trying.`);
+    }
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }
 }
 
 // Without a `job` that has trained a module, the section is hidden. A stream needs `detect`.
 export async function offerTest(job) {
-  const mine = ++turn;
+  const mine = forgetTest();
   trained = job?.module && job.training && !job.training.stream ? job : undefined;
   $("new-test").hidden = !trained;
-  for (const id of ["test-standing", "test-figures", "test-notes"]) fill($(id));
   if (!trained) return;
+  form.reset();
   setChoice("test-data");
-  $("test-index").value = "";
-  $("test-classes").hidden = findFigure(job.training)[0] !== "false_alarms";
-  for (const flag of SWITCHES) $(`test-${flag}`).checked = false;
-  const [form, tests] = await Promise.all([readForm(job.job_id), get(`jobs?limit=1&label=tests=${job.job_id}`)]);
-  if (mine !== turn) return;
-  $("test-pattern").value = form.values.file_pattern ?? "";
+  $("test-classes").hidden = !isAnomalyDetector(job.training);
+  const [{ values }, tests] = await Promise.all([readForm(job.job_id), get(`jobs?limit=1&label=tests=${job.job_id}`)]);
+  if (job !== trained) return;
+  $("test-pattern").value ||= values.file_pattern ?? "";
   const [latest] = [...tests.jobs, ...tests.ended];
-  if (latest) await followTest(latest.job_id);
+  if (latest) await followTest(latest.job_id, mine);
 }
 
-$("test-form").onsubmit = guarded(async () => {
+async function collectFields() {
   if (!choiceOf("test-data")) throw new Error("Choose the new recordings first.");
-  const job = trained;
-  const body = new FormData();
-  body.append("data", await packChoice("test-data"));
-  if ($("test-pattern").value.trim()) body.append("file_pattern", $("test-pattern").value.trim());
-  for (const index of $("test-index").files) body.append("index", index);
-  for (const flag of SWITCHES) if ($(`test-${flag}`).checked) body.append(flag.replaceAll("-", "_"), "true");
-  const accepted = await (await call(`${jobPath(job.job_id)}/test`, { method: "POST", body })).json();
-  if (job === trained) await followTest(accepted.job_id);
+  const valueOf = ({ type, checked, files, value }) => ({ checkbox: checked && "true", file: files?.[0] })[type] ?? value.trim();
+  const fields = controls().map((control) => [control.name, valueOf(control)]);
+  return [["data", await packChoice("test-data")], ...fields.filter(([, value]) => value)];
+}
+
+form.onsubmit = guarded(async () => {
+  if (sender.isBusy()) return;
+  const mine = forgetTest();
+  const path = `${jobPath(trained.job_id)}/test`;
+  let accepted;
+  try {
+    await sender.run(async (post) => (accepted = await post(path, await collectFields())));
+    await followTest(accepted.job_id, mine);
+  } catch (error) {
+    if (error.status === 401) throw error;
+    if (mine === turn) show("There is no figure.", [], [error.message]);
+  }
 });
+$("test-data").addEventListener("choice", forgetTest);

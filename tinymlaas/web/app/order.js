@@ -1,16 +1,19 @@
 // The form of a new job: switches its task, fills it in, and sends a job for each board.
 
-import { call, get, jobPath } from "./api.js";
-import { addBoard, awaitBoard, BOARD_FIELDS, chooseBoard, chosenBoards, clearAddedBoards } from "./boards.js";
+import { get, jobPath } from "./api.js";
+import { addBoard, awaitBoard, BOARD_FIELDS, chooseBoard, chooseDevice, chosenBoards, clearBoards } from "./boards.js";
 import { $, setFile } from "./dom.js";
 import { choiceOf, packChoice, setChoice, singleFile } from "./pickers.js";
+import { makeSender } from "./sender.js";
 
 const TRAINING = "training.";
 const pickers = [...$("order").querySelectorAll(".picker")];
 let earlierName; // of the job that is being repeated
-let exampleValues = {}; // what an example has put into the controls, by their names
+let example; // what an example has put into the form: `values` by the controls' names, and `boards`
 
-export const isSending = () => $("send").ariaDisabled === "true";
+const sender = makeSender($("send"), $("stop"));
+export const isSending = sender.isBusy;
+const boardTitles = () => chosenBoards().map((board) => board.title).join();
 const task = () => $("order").elements.task.value;
 const controls = () => [...$("order").querySelectorAll(":is(input, select, textarea)[name]:not([type=radio])")];
 
@@ -27,35 +30,36 @@ function reset(newTask) {
   $("order").reset();
   earlierName = undefined;
   $("order").elements.task.value = newTask;
-  exampleValues = {};
+  example = undefined;
   for (const { name } of pickers) setChoice(name);
+  clearBoards();
   showTask();
 }
 
 export function clearForm() {
+  sender.stop();
   reset(task());
-  clearAddedBoards();
-  chooseBoard("");
 }
 
 // `files` are pairs of a field's name and its file.
 export async function fillInExample({ task: newTask, files, boards, values = {} }) {
   reset(newTask);
-  clearAddedBoards();
   for (const [field, file] of files) setChoice(field, { ...singleFile(file), isExample: true });
   setControls(values);
-  exampleValues = values;
   for (const [index, board] of boards.entries()) {
     if (index) await addBoard();
     chooseBoard(board);
   }
+  example = { values, boards: boardTitles() };
 }
 
-// The example's samples and settings would not fit the user's own files.
+// The example's samples, settings and boards would not fit the user's own files.
 function forgetExample() {
+  if (!example) return;
   for (const { name } of pickers) if (choiceOf(name)?.isExample) setChoice(name);
-  for (const each of controls()) if (each.value === exampleValues[each.name]) each.value = "";
-  exampleValues = {};
+  for (const each of controls()) if (each.value === example.values[each.name]) each.value = "";
+  if (boardTitles() === example.boards) clearBoards();
+  example = undefined;
 }
 
 // Returns a job's task, the names of its files, and its other values by the names of the controls.
@@ -70,7 +74,7 @@ export async function readForm(id) {
 
 function setControl(control, value) {
   if (control.type === "checkbox") control.checked = true;
-  else if (control.type === "file") setFile(control, new File([value], `${control.name}.json`));
+  else if (control.type === "file") setFile(control, new File([value], `${control.name}.json`, { lastModified: 0 }));
   else {
     if (control.options && ![...control.options].some((each) => each.value === value)) control.add(new Option(value));
     control.value = value;
@@ -87,16 +91,16 @@ export async function fillInJob(id, changes = {}) {
   const form = await readForm(id);
   const { board, device, name: moduleName, ...values } = form.values;
   reset(form.task);
-  clearAddedBoards();
   for (const [field, name] of Object.entries(form.files)) {
     setChoice(field, { name, job: id, inherited: form.inherited });
     $(field).closest("details")?.setAttribute("open", "");
   }
   const { label_column: label, ...others } = changes;
-  const isRegression = label && `${TRAINING}regression` in values;
+  const isRegression = label && label !== "none" && `${TRAINING}regression` in values;
   setControls({ ...values, ...(isRegression ? { ...others, [`${TRAINING}regression`]: label } : changes) });
   $("name").value = earlierName = moduleName; // every job has one, so its section stays closed
-  chooseBoard(board ?? "", device && new File([device], `${JSON.parse(device).name}.json`));
+  if (device) await chooseDevice(JSON.parse(device));
+  else chooseBoard(board);
   $("order-title").focus();
 }
 
@@ -135,24 +139,20 @@ function checkForm() {
 export async function send(show) {
   await awaitBoard();
   if (isSending() || !checkForm()) return;
-  // Not `disabled`, which would lose the keyboard's focus.
-  Object.assign($("send"), { ariaDisabled: "true", textContent: "Sending…" });
+  $("send").textContent = "Sending…";
   const boards = chosenBoards();
   const accepted = [];
   let shared;
   try {
-    shared = await collectFields();
-    const path = shared.earlier ? `${jobPath(shared.earlier)}/repeat` : "jobs";
-    for (const board of boards) {
-      const body = new FormData();
-      for (const [name, value] of [...shared.fields, ...board.fields]) body.append(name, value);
-      accepted.push(await (await call(path, { method: "POST", body })).json());
-    }
+    await sender.run(async (post) => {
+      shared = await collectFields();
+      const path = shared.earlier ? `${jobPath(shared.earlier)}/repeat` : "jobs";
+      for (const board of boards) accepted.push(await post(path, [...shared.fields, ...board.fields]));
+    });
   } catch (error) {
     if (accepted.length) error.message += `. No job was sent for ${boards.slice(accepted.length).map((each) => each.title).join(", ")}.`;
     throw error;
   } finally {
-    $("send").ariaDisabled = "false";
     showTask();
     if (accepted.length) show(accepted, shared.earlier);
   }

@@ -66,7 +66,8 @@ export async function packChoice(field) {
   if (!content || content.size > MAX_BYTES) {
     throw new Error(`${field}: a farm takes at most ${MAX_BYTES >> 20} MiB, and ${name} has more${isSingle ? "" : " even when it is compressed"}`);
   }
-  return isSingle ? file : new File([content], `${name}.zip`);
+  const lastModified = entries.reduce((latest, each) => Math.max(latest, each.file.lastModified), 0);
+  return isSingle ? file : new File([content], `${name}.zip`, { lastModified });
 }
 
 async function collect(entry, found) {
@@ -110,10 +111,12 @@ for (const { name } of pickers) {
   };
 }
 
-// Files that are dropped beside all fields are the model or the recordings.
+// Returns the field for dropped files, or the section if that has several. Files that are dropped
+// beside all fields are the model or the recordings, or on a trained module's result its test.
 function dropTarget({ target, dataTransfer }) {
   if (!dataTransfer.types.includes("Files") || target.type === "file") return null;
-  return target.closest?.(".picker") ?? $("model");
+  const isOnResult = target.closest?.("#job") && !$("new-test").hidden;
+  return target.closest?.(".picker") ?? (isOnResult ? $("test-data") : target.closest?.("details:has(.picker)")) ?? $("model");
 }
 
 const highlight = (target) => pickers.forEach((each) => each.classList.toggle("dropping", each === target));
@@ -128,6 +131,10 @@ addEventListener("drop", guarded(async (event) => {
   highlight(null);
   if (!target) return;
   event.preventDefault();
+  if (!pickers.includes(target)) {
+    target.open = true;
+    throw new Error(`Drop the files on one of the fields under “${target.firstElementChild.textContent}”.`);
+  }
   choose(target.name, await readDropped(event.dataTransfer));
   if (target === $("model")) $("board-search").focus();
 }));

@@ -3,7 +3,7 @@
 import { $, fill } from "./dom.js";
 import { hint } from "./hints.js";
 
-export const say = (words) => fill($("problem"), ...(words ? [hint(words, true)] : []));
+export const say = (words) => fill($("problem"), ...(words ? [hint(words, { isRefusal: true })] : []));
 
 // Returns a handler of events that shows the errors of `action`.
 export const guarded = (action) => async (event) => {
