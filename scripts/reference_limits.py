@@ -16,13 +16,13 @@ from tinymlaas.contract.front_ends import stream
 from tinymlaas.contract.front_ends.image_keys import MAX_FRAME_BYTES
 from tinymlaas.contract.job import pins
 from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder
-from tinymlaas.contract.models import classes
+from tinymlaas.contract.models import classes, head_description
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS
 from tinymlaas.contract.webhooks import WebhookOrder
 from tinymlaas.devices import lwm2m
 from tinymlaas.devices.management import fleet_devices
 from tinymlaas.farm import http_server
-from tinymlaas.inputs import feature_files
+from tinymlaas.inputs import feature_files, head_files
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 from tinymlaas.models.tflite import tensor_lists
@@ -113,7 +113,11 @@ def _texts() -> Rows:
         ),
         "features; board profile; `tinymlaas.toml`": (
             f"{_size(feature_files.MAX_TOML_BYTES)}; {_size(check._MAX_FILE_BYTES)}; "
-            f"{_size(config._MAX_FILE_BYTES)}. A dotted key has {MAX_KEY_PARTS} parts"
+            f"{_size(config.MAX_FILE_BYTES)}. A dotted key has {MAX_KEY_PARTS} parts"
+        ),
+        "description of raw heads": (
+            f"{_size(head_files.MAX_BYTES)}, with {head_description.MAX_ANCHORS:,} anchors that "
+            f"compress to {head_description.MAX_PACKED_CHARS:,} characters"
         ),
         "shapes": (
             f"{shapes['maxProperties']}, of {shapes['additionalProperties']['maxItems']} dimensions"

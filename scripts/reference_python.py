@@ -67,7 +67,13 @@ from typing import TypedDict
 
 from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.requests.objective import Objective
-from tinymlaas.contract.requests.options import ClassNames, FeatureKeys, ModelSource, Samples
+from tinymlaas.contract.requests.options import (
+    ClassNames,
+    FeatureKeys,
+    HeadKeys,
+    ModelSource,
+    Samples,
+)
 from tinymlaas.contract.requests.race import Race
 
 

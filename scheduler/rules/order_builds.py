@@ -19,7 +19,8 @@ from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import BuildTask
 from tinymlaas.contract.models.classes import check_classes
-from tinymlaas.contract.models.detectors import select_box_meanings
+from tinymlaas.contract.models.detectors import find_image_size, select_box_meanings
+from tinymlaas.contract.models.head_layouts import check_head_shapes
 from tinymlaas.contract.models.heads import Head, find_binary_head
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.anomaly import AnomalyScore, find_reconstruction_output
@@ -98,7 +99,11 @@ def make_build_work_items(
         calibration=order.calibration.samples.digest if order.calibration else None,
         capable_compilers=_name_capable_compilers(descriptions, inspection.summary, device),
     )
-    check_classes(settings.module.classes, inspection.summary, settings.module.box_meanings)
+    summary = inspection.summary
+    if (heads := order.build_options().get("heads")) is None:
+        check_classes(settings.module.classes, summary, settings.module.box_meanings)
+    else:
+        check_head_shapes(heads, summary.outputs, find_image_size(summary), settings.module.classes)
     compilers = {compiler.name: compiler for compiler in contenders}
     for job in make_candidate_jobs(inspection, contenders, settings, service_of):
         if isinstance(job, CandidateReport):  # rejected without a build

@@ -1,6 +1,7 @@
 """Makes the outputs of object detectors in the layouts that people export, and tiny such models."""
 
 from dataclasses import dataclass, field, replace
+from itertools import cycle
 
 import numpy as np
 from onnx import TensorProto, helper, numpy_helper
@@ -8,6 +9,8 @@ from onnx import TensorProto, helper, numpy_helper
 from tinymlaas.contract.models.box_words import ChannelPlace
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.graph_facts import ColumnRun, GraphFacts
+from tinymlaas.contract.models.head_description import HeadDescription
+from tinymlaas.contract.models.head_layouts import fit_heads
 from tinymlaas.contract.models.model import ModelSummary, OperatorUse
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.evaluate.module_layout import DetectorFacts, LayoutDecision
@@ -71,6 +74,7 @@ class DetectorOutputs:
     meanings: dict = field(default_factory=dict)
     place: ChannelPlace = ChannelPlace.LAST
     yolov8_classes: int = 0  # as the metadata of YOLOv8 counts them
+    words: str | None = None  # of the --box-layout that it needs
 
     def transposed(self):
         """Return the export with the channels of each output first, and not last."""
@@ -93,7 +97,9 @@ class DetectorOutputs:
             lacks_objectness=self.yolov8_classes > 0,
         )
 
-    def decide(self, dtype="float32", names=0, words=None, meanings=None) -> LayoutDecision:
+    def decide(
+        self, dtype="float32", names=0, words=None, meanings=None, heads=None
+    ) -> LayoutDecision:
         """`names` are the class names, or their number."""
         names = names if isinstance(names, tuple) else tuple(f"class {n}" for n in range(names))
         specs = self.specs(dtype)
@@ -103,7 +109,9 @@ class DetectorOutputs:
             operators=[OperatorUse(name=x, dtype="float32", indices=(0,)) for x in self.operators],
         )
         meanings = self.meanings if meanings is None else meanings
-        facts = DetectorFacts(summary, self.graph_facts(), names, meanings, words)
+        heads = heads and HeadDescription.model_validate(heads)
+        words = words or self.words
+        facts = DetectorFacts(summary, self.graph_facts(), names, meanings, words, heads)
         return facts.decide(list(map(_round, self.outputs, specs)))
 
 
@@ -131,6 +139,15 @@ def _yolov5(random):
     classes = random.uniform(0.1, 0.5, (*boxes.shape[:2], 3))
     return DetectorOutputs(
         [np.dstack([boxes, low_scores(random, boxes, 1), classes])], ("other:4 sigmoid*:4",)
+    )
+
+
+def _in_percent(random):
+    (rows,) = _yolov5(random).outputs
+    return DetectorOutputs(
+        [rows * [WIDTH, HEIGHT, WIDTH, HEIGHT, 100, 100, 100, 100]],
+        ("other:4 sigmoid*:4",),
+        words="percent",
     )
 
 
@@ -187,6 +204,7 @@ def _fomo(random):
 EXPORTS = {
     "yolov5": _yolov5,
     "yolov8": _yolov8,
+    "percent": _in_percent,
     "numbered": _numbered,
     "separate": _separate,
     "ssd": _ssd,
@@ -199,6 +217,42 @@ EXPORTS = {
 
 def make_export(kind, seed=0) -> DetectorOutputs:
     return EXPORTS[kind](np.random.default_rng(seed))
+
+
+_GRIDS = [(HEIGHT // stride, WIDTH // stride) for stride in (8, 16, 32)]
+_SSD_KEYS = {
+    "kind": "ssd",
+    "anchors": [[(n % 12) / 12, n // 12 / 9, 0.1 + n % 3 / 10, 0.2] for n in range(108)],
+    "variances": [0.1, 0.1, 0.2, 0.3],
+}
+RAW_HEADS = {
+    "distributions": ({"kind": "yolov8", "activation": "sigmoid"}, [(1, 67, *x) for x in _GRIDS]),
+    "distances": (
+        {"kind": "yolov8", "activation": "none"},
+        [(1, *grid, width) for grid in _GRIDS for width in (3, 4)],
+    ),
+    "anchors": (
+        {"kind": "yolov5", "activation": "sigmoid", "anchors": [[10, 13, 16, 30]] * 3},
+        [(1, 2, *grid, 8) for grid in _GRIDS],
+    ),
+    "softmax": (
+        _SSD_KEYS | {"order": "yxhw", "activation": "softmax", "box_outputs": ["y1"]},
+        [(1, 108, 4)] * 2,
+    ),
+    "table": (_SSD_KEYS | {"order": "xywh", "activation": "none"}, [(1, 4, 108), (1, 3, 108)]),
+}
+"""The keys of a description of raw heads with three classes, and the shapes of their outputs."""
+
+
+def make_raw_heads(kind, dtypes="float32"):
+    """Return the layout and the outputs of such heads. The outputs take turns at the `dtypes`."""
+    keys, shapes = RAW_HEADS[kind]
+    specs = []
+    for number, (shape, dtype) in enumerate(zip(shapes, cycle(dtypes.split()))):
+        extremes = np.resize([-13 - number, 9], (1, *shape[1:]))
+        specs.append(_describe(f"y{number}", extremes.astype(float), dtype))
+    graph = GraphFacts(image=(WIDTH, HEIGHT))
+    return fit_heads(HeadDescription.model_validate(keys), specs, graph, "abc"), specs
 
 
 def colour_detector(gain=24.0, unit=64) -> bytes:

@@ -6,7 +6,13 @@ from typing import TypedDict
 
 from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.requests.objective import Objective
-from tinymlaas.contract.requests.options import ClassNames, FeatureKeys, ModelSource, Samples
+from tinymlaas.contract.requests.options import (
+    ClassNames,
+    FeatureKeys,
+    HeadKeys,
+    ModelSource,
+    Samples,
+)
 from tinymlaas.contract.requests.race import Race
 
 
@@ -74,4 +80,5 @@ class Keywords(TypedDict, total=False):
     index: Samples | None
     leave_out_classes: bool
     average_channels: bool
+    heads: HeadKeys | None
     groups: Samples | None

@@ -328,6 +328,7 @@ def _as_first_job(module: Archive, record: ModuleRecord, user_options: Options) 
         state=stream.state if stream else None,
         rate=sensor.rate,
         meanings=record.meanings or None,
+        heads=record.box_heads,
         calibration=user_options.calibration,
         data=user_options.data,
         groups=user_options.groups,
@@ -471,7 +472,10 @@ def _make_job(
     except UsageError as error:
         raise OtherArchitecture(str(error).removeprefix("features: ")) from None
     raise_stops(inspection.check_camera(accept_loss=order.race.limits.accept_loss))
-    check_classes(order.classes or (), inspection.summary, record.box_meanings or record.meanings)
+    if record.box_heads is None:  # the build compares the names with the heads
+        check_classes(
+            order.classes or (), inspection.summary, record.box_meanings or record.meanings
+        )
     return make_job(
         Candidate(description, PORTABLE, dict(manifest.compiler.options)),
         inspection,

@@ -293,6 +293,10 @@ def _build_order(
         from tinymlaas.inputs.feature_files import read_features
 
         fields["features"] = read_features(options.features)
+    if options.heads is not None:
+        from tinymlaas.inputs.head_files import read_head_description
+
+        fields["heads"] = read_head_description(options.heads)
     if options.classes is not None:
         fields["classes"] = classes_of(options.classes, options.classes_encoding)
     if isinstance(options.deadline, timedelta):

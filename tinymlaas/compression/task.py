@@ -192,6 +192,7 @@ class _ModelAndSamples:
             overlap=parts.overlap,
             truth=take_truth(evaluation_samples.truth, parts.checking),
             head=source_model.model.boundary.head,
+            box_layout=source_model.model.boundary.fit_heads(request.criteria.heads),
             graph_facts=source_model.model.boundary.graph_facts,
             groups=take_groups(evaluation_samples.groups, parts.checking),
         )

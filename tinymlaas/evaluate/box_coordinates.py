@@ -21,11 +21,9 @@ MIN_CANDIDATES = 12
 """Fewer candidates show no order."""
 _MAX_CELL_DISTANCE = 16  # YOLOv8's head predicts distances of up to so many cells
 _MIN_EXTENT = 0.1  # smaller coordinates show no unit
+_MIN_CORRELATION = 0.9  # of the two corners of a box along an axis
 # Reasons for doubts, as the user reads them.
-_NEEDS_ANCHORS = (
-    "its coordinates are offsets that still need anchors: export the model with the decoding of "
-    "its boxes"
-)
+_NEEDS_ANCHORS = "its coordinates are offsets that still need anchors"
 _ANCHORS_OPEN = "that its boxes need no anchors, since they do not follow its cells"
 
 
@@ -88,7 +86,7 @@ class CoordinateReader:
         if self._clues.graph.has_detection_operator:
             return BoxOrder.CORNERS_Y_FIRST
         ascending_share = self._share_of_corners()
-        if 0.9 < ascending_share <= 0.99 or not len(self._used_boxes):
+        if not len(self._used_boxes) or self._fit_both_orders(ascending_share):
             self._doubts.append(Doubt("how its boxes are written", tuple(BoxOrder)))
             return BoxOrder.CENTRE_AND_SIZE if len(self._used_boxes) else BoxOrder.CORNERS
         if ascending_share <= 0.9:
@@ -110,6 +108,29 @@ class CoordinateReader:
         self._assumes_order = True
         return BoxOrder.CORNERS
 
+    def _fit_both_orders(self, ascending_share: float) -> bool:
+        """Return whether the coordinates may be corners as well as a centre and a size."""
+        firsts = self._used_boxes[:, :2]
+        lasts = self._used_boxes[:, 2:]
+        if ascending_share <= 0.9:
+            # The corners of an untrained head need not ascend. But they move together, whereas a
+            # size does not grow with its centre.
+            if len(firsts) < MIN_CANDIDATES or not np.ptp(self._used_boxes, axis=0).all():
+                return False
+            correlations = np.diagonal(np.corrcoef(firsts.T, lasts.T), offset=2)
+            return bool(correlations.min() > _MIN_CORRELATION)
+        if ascending_share <= 0.99:
+            return True
+        if self._clues.graph.lacks_objectness and self._layout.class_numbers is not None:
+            return False  # Ultralytics's models that select their boxes write corners
+        # Sizes that fill the picture exceed every centre, and not only their own.
+        chances = [
+            np.searchsorted(np.sort(firsts[:, axis]), lasts[:, axis], "right").mean() / len(firsts)
+            for axis in range(2)
+        ]
+        may_be_centres = (firsts >= 0).all(axis=1).mean() > 0.9
+        return bool(may_be_centres and np.prod(chances) > 0.9)
+
     def _find_unit(self) -> CoordinateUnit:
         """Return whether the coordinates are shares or pixels, judged by their size."""
         if self._clues.stated.unit is not None:
@@ -118,7 +139,9 @@ class CoordinateReader:
             return CoordinateUnit.SHARES
         extent = self._extent()
         is_few_pixels = MAX_SHARE < extent < min(self._clues.graph.image or (0,)) / 4
-        if is_few_pixels or extent < _MIN_EXTENT:
+        # An untrained head's sizes may be many times the picture, while its centres stay inside.
+        has_small_centres = extent > MAX_SHARE >= np.percentile(abs(self._used_boxes[:, :2]), 95)
+        if is_few_pixels or has_small_centres or extent < _MIN_EXTENT:
             self._doubts.append(Doubt("the unit of its coordinates", tuple(CoordinateUnit)))
         return CoordinateUnit.SHARES if extent <= MAX_SHARE else CoordinateUnit.PIXELS
 

@@ -74,7 +74,8 @@ class BoxDecoder:
         steps = [_to_steps(values, spec) for values, spec in zip(outputs, self.specs, strict=True)]
         scales = [np.float32(s.quantization.scale if s.quantization else 1) for s in self.specs]
         min_score = np.float32(limits.min_score)
-        box_scale = scales[layout.main_output]
+        # Raw heads give real corners, and other outputs give them in their own steps.
+        box_scale = np.float32(1) if layout.heads else scales[layout.main_output]
         # A detector either lists candidate boxes, or gives a grid whose peaks are objects.
         if layout.grid is None:
             real = [values * scale for values, scale in zip(steps, scales, strict=True)]

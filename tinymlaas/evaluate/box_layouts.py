@@ -45,6 +45,13 @@ class LayoutGuess(NamedTuple):
         return self.layout is not None and all(doubt.is_open for doubt in self.doubts)
 
     @property
+    def may_need_anchors(self) -> bool:
+        """Whether the scores may be logits, or the coordinates offsets from cells or anchors."""
+        return RAW_HEAD in self.doubts or bool(
+            self.coordinates and self.coordinates.may_need_anchors
+        )
+
+    @property
     def follows_cells(self) -> bool:
         """Whether the boxes keep to their own places in all samples, and cover the input."""
         return self.coordinates is not None and self.coordinates.follows_cells
@@ -157,13 +164,12 @@ def _guess_rows(
     has_detector_shape = candidates >= MIN_CANDIDATES and (
         channels.count == COORDINATES or clues.count_anchors(candidates) > 0
     )
-    may_need_anchors = RAW_HEAD in score_doubts or coordinates.may_need_anchors
-    return LayoutGuess(
+    guess = LayoutGuess(
         layout.model_copy(update={"order": coordinates.order, "in_shares": coordinates.in_shares}),
         (*score_doubts, *coordinates.doubts),
         coordinates,
-        is_raw_head=has_detector_shape and may_need_anchors,
     )
+    return guess._replace(is_raw_head=has_detector_shape and guess.may_need_anchors)
 
 
 def _look_at(outputs: Sequence[Array]) -> list[Array]:

@@ -11,9 +11,14 @@ from math import prod
 
 import numpy as np
 
-from tinymlaas.contract.models.box_layout import MAX_CLASS_NUMBER, BoxLayout, OutputChannels
-from tinymlaas.contract.models.box_words import ChannelPlace, ScoreKind
-from tinymlaas.contract.models.detectors import COORDINATES
+from tinymlaas.contract.models.box_layout import (
+    MAX_CLASS_NUMBER,
+    PERCENT,
+    BoxLayout,
+    OutputChannels,
+)
+from tinymlaas.contract.models.box_words import ChannelPlace, ScoreKind, ScoreUnit
+from tinymlaas.contract.models.detectors import COORDINATES, begins_with_background
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.graph_facts import ColumnKind
 from tinymlaas.evaluate.box_clues import ANCHORS_PER_CELL, LOW_SCORE, Doubt, LayoutClues
@@ -22,7 +27,6 @@ from tinymlaas.evaluate.objects import read_channels
 from tinymlaas.evaluate.score_columns import (
     Reading,
     ScoreColumnChooser,
-    begins_with_background,
     question_first_name,
     question_first_score,
     refuse_names,
@@ -32,7 +36,8 @@ _SCORE_MARGIN = 0.05  # by which a quantised score may leave the range from 0 to
 _LOGITS = Doubt(
     "its scores do not lie between 0 and 1: export the model with its sigmoid or softmax"
 )
-RAW_HEAD = Doubt(f"{_LOGITS.reason}, and with the decoding of its boxes if they still need anchors")
+RAW_HEAD = Doubt("its scores do not lie between 0 and 1, so they may still need a sigmoid")
+_PERCENT_OPEN = Doubt("whether its scores, which exceed 1, run to 100", (ScoreUnit.PERCENT,))
 _NO_CLASS_NUMBERS = Doubt("no class numbers belong to its boxes")
 _OTHER_ORDER = Doubt(
     "its rows do not begin with four coordinates that the scores follow: export the model with "
@@ -74,6 +79,7 @@ class ScoreFinder:
         self._candidates = candidates
         self._clues = clues
         self._doubts: list[Doubt] = []
+        self._in_percent = clues.stated.score_unit is ScoreUnit.PERCENT
 
     def read_rows(self, row: OutputChannels) -> Scores | None:
         """Return the scores of the boxes with which each `row` begins; None if there are none."""
@@ -81,12 +87,23 @@ class ScoreFinder:
         if layout is None:
             return None
         # The detection operator gives its scores as it gets them, and only those of objects.
-        if not (self._clues.graph.has_detection_operator or self._are_scores(layout.scores)):
-            self._doubts.insert(0, RAW_HEAD)
-        return layout, tuple(self._doubts)
+        is_plausible = self._clues.graph.has_detection_operator or self._are_scores(layout.scores)
+        is_shown_in_percent = self._clues.list_runs(layout.scores)[0].in_percent
+        if not self._in_percent and (is_shown_in_percent or not is_plausible):
+            self._in_percent = True
+            if not self._are_scores(layout.scores):
+                return layout, (RAW_HEAD, *self._doubts)
+            self._doubts = [] if is_shown_in_percent else [_PERCENT_OPEN]
+            return self.read_rows(row)
+        if self._in_percent:
+            layout = layout.model_copy(
+                update={"in_percent": True, "must_understand": ("in_percent",)}
+            )
+        return layout, (*([] if is_plausible else [RAW_HEAD]), *self._doubts)
 
     def read_grid(self, channels: OutputChannels) -> Scores:
         """Return the scores of a map, whose cells have these `channels` and no others."""
+        self._in_percent = False  # the decoder of grids has no such factor
         stated_kind = self._clues.stated.scores
         names = self._clues.class_names
         is_softmax = self._clues.list_runs(channels)[0].is_whole_softmax
@@ -275,17 +292,27 @@ class ScoreFinder:
     def _read(self, channels: OutputChannels) -> Array:
         return read_channels(self._outputs[channels.output], channels, self._candidates)
 
+    @property
+    def _score_factor(self) -> float:
+        return PERCENT if self._in_percent else 1
+
+    def _read_scores(self, channels: OutputChannels) -> Array:
+        return self._read(channels) * self._score_factor
+
     def _are_scores(self, channels: OutputChannels) -> bool:
-        """Return whether the values of `channels` lie roughly from 0 to 1."""
-        values = self._read(channels)
-        margin = max(_SCORE_MARGIN, self._clues.find_step(channels) / 2)
-        return bool(values.min() >= -margin and values.max() <= 1 + margin)
+        """Return whether the scores in `channels` lie roughly from 0 to 1."""
+        values = self._read_scores(channels)
+        half_step = self._clues.find_step(channels) * self._score_factor / 2
+        if values.min() < -max(_SCORE_MARGIN * self._score_factor, half_step):
+            return False
+        margin = max(_SCORE_MARGIN, half_step)
+        return bool(values.max() <= 1 + margin)
 
     def _is_hidden_softmax(self, channels: OutputChannels) -> bool:
         """Return whether `channels` add up to 1, although the graph shows no score in them."""
         if channels.count == 1 or self._find_kind(channels).is_score:
             return False
-        return class_axis(self._read(channels)) == 2  # the channels are axis 2
+        return class_axis(self._read_scores(channels)) == 2  # the channels are axis 2
 
     def _are_class_numbers(self, channel: OutputChannels) -> bool:
         """Return whether `channel` has only whole numbers, from -1 to the highest class number."""
@@ -303,7 +330,7 @@ class ScoreFinder:
             return None
         names = self._clues.class_names
         # Nearly all candidates are empty, so the medians describe an empty one.
-        scores = self._read(channels.part(0, count))
+        scores = self._read_scores(channels.part(0, count))
         first = float(np.median(scores[..., 0]))
         rest_sum = float(np.median(scores[..., 1:].sum(axis=-1)))
         rest_max = float(np.median(scores[..., 1:].max(axis=-1)))

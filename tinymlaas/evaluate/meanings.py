@@ -74,7 +74,7 @@ class Context:
         groups: A number for each sample's person, machine or recording.
         header_threshold: The anomaly threshold in the module's header.
         original_threshold: The original's anomaly threshold, if other samples have set it.
-        box_layout: The layout that a detector's module has recorded.
+        box_layout: The layout that a detector's module has recorded, or that of described heads.
         graph_facts: What the file of a detector without such a layout says.
         box_words: The ``--box-layout`` that such a detector was compiled with.
     """
@@ -109,6 +109,13 @@ class Context:
 
     def truth_of(self, position: int) -> Truth | None:
         """Return the samples' truth if it belongs to the model output at `position`, or None."""
+        if (
+            self.box_layout
+            and self.box_layout.heads
+            and self.truth
+            and self.truth.kind is TruthKind.BOXES
+        ):
+            return self.truth if position == self.box_layout.main_output else None
         return self.truth if position == self.labelled_output else None
 
     def labels_of(self, position: int) -> Array | None:
@@ -130,6 +137,10 @@ def infer_meanings(outputs: Sequence[Array], context: Context) -> tuple[OutputMe
     for position, (name, raw) in enumerate(zip(context.outputs, outputs, strict=True)):
         stated_meaning = context.stated.get(name)
         values = squeeze_inner(raw)
+        if (layout := context.box_layout) is not None and layout.heads is not None:
+            # All heads together give the boxes, whose metrics stand with the first of them.
+            is_main = position == layout.main_output
+            stated_meaning = Meaning.BOXES if is_main else stated_meaning or Meaning.VALUES
         if stated_meaning is None:
             stated_meaning = context.stated.get(EVERY_OUTPUT)
             is_other_output = reconstructs and not _has_same_size_as_input(values, context)

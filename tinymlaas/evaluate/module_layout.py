@@ -16,7 +16,7 @@ import numpy as np
 from tinymlaas.contract.codes import Code, Message
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
-from tinymlaas.contract.models.box_layout import BoxLayout, BoxUnit
+from tinymlaas.contract.models.box_layout import PERCENT, BoxLayout, BoxUnit
 from tinymlaas.contract.models.box_words import BoxOrder, ExtraColumns, StatedLayout
 from tinymlaas.contract.models.classes import TFLITE_DETECTION_OPERATOR, check_names_match_scores
 from tinymlaas.contract.models.detectors import (
@@ -27,11 +27,15 @@ from tinymlaas.contract.models.detectors import (
     list_grid_strides,
     long_axes,
     looks_like_detector,
+    may_have_raw_heads,
 )
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
 from tinymlaas.contract.models.graph_facts import ColumnKind, GraphFacts
+from tinymlaas.contract.models.head_description import Activation, HeadDescription
+from tinymlaas.contract.models.head_layouts import fit_heads
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.evaluate import raw_heads
 from tinymlaas.evaluate.box_clues import Doubt, LayoutClues
 from tinymlaas.evaluate.box_layouts import (
     LayoutGuess,
@@ -46,12 +50,20 @@ _MAX_SCORE_STEP = 0.5  # a larger one leaves at most two values from 0 to 1
 # Above these steps of a score, and of a coordinate as a share of the input, the user is warned.
 _COARSE_SCORE_STEP = 0.05
 _COARSE_BOX_STEP = 1 / 32
-_MIN_RAW_STRIDE = 16  # a single finer grid of logits is more likely a segmentation
 _FINER_STEPS = (
     "export the model with coordinates from 0 to 1, and with masks, key points or scores in an "
     "output of their own"
 )
-_SCORE_FIELDS = ("scores", "objectness", "class_numbers", "first_class")
+_SCORE_FIELDS = ("scores", "objectness", "class_numbers", "first_class", "in_percent")
+# The lines of a description of raw heads that the user must fill in.
+_YOLO_LINES = (
+    'for YOLOv8 and its successors, kind = "yolov8"; for YOLOv5 or YOLOv7, kind = "yolov5" and '
+    "anchors = [[width, height, …], …] in pixels, with a list for each stride"
+)
+_SSD_LINES = (
+    'for SSD, kind = "ssd", anchors = [[x, y, width, height], …] in shares of 1, '
+    'variances = [0.1, 0.1, 0.2, 0.2] and order = "xywh"'
+)
 
 
 class LayoutDecision(NamedTuple):
@@ -85,6 +97,7 @@ class DetectorFacts:
         class_names: The names of its classes, if it has any.
         meanings: The meanings that the user has stated, by the output's name.
         words: Those of ``--box-layout``.
+        heads: The description of ``--heads``.
     """
 
     summary: ModelSummary
@@ -92,40 +105,43 @@ class DetectorFacts:
     class_names: tuple[str, ...]
     meanings: Mapping[str, Meaning]
     words: str | None
+    heads: HeadDescription | None = None
 
     @property
     def is_stated(self) -> bool:
         """Whether the user has said that the model is a detector."""
-        return any(kind in OBJECT_MEANINGS for kind in self.meanings.values())
+        return bool(self.heads) or any(kind in OBJECT_MEANINGS for kind in self.meanings.values())
 
     def decide(self, outputs: Sequence[Array]) -> LayoutDecision:
         """Decide the layout, given the real values of all `outputs` for some samples.
 
         Raises:
-            UsageError: the class names are not as many as the model's classes.
+            UsageError: the class names are not as many as the model's classes, or the description
+                of its heads does not fit.
         """
+        if self.heads is not None:
+            return self._follow_description(self.heads, outputs)
         names = [output.name for output in self.summary.outputs]
         if unknown_names := sorted(self.meanings.keys() - {*names, EVERY_OUTPUT}):
             reason = f"--meaning names {unknown_names[0][:60]!r}, but it has no such output"
             return LayoutDecision(note=Code.NO_BOXES(why=reason) if self.is_stated else None)
         clues = self._gather_clues()
         if (choice := self._guess(outputs, clues)) is None:
+            if self._has_raw_heads() and not self.meanings:
+                return LayoutDecision(note=Code.NO_BOXES(why=self._advise_description()))
             self._check_names_of_other_model()
             return LayoutDecision(note=self._describe_other_model())
         position, guess = choice
         doubts = (*self._list_limits(guess.layout), *guess.doubts)
         # A doubt about the axis or the output comes first, and makes the rest uncertain.
-        if guess.is_possible and guess.doubts and guess.doubts[0].refuses_names:
+        is_raw = guess.may_need_anchors or (guess.layout is None and self._has_raw_heads())
+        if guess.is_possible and guess.doubts and guess.doubts[0].refuses_names and not is_raw:
             raise UsageError(guess.doubts[0].reason)
         if guess.layout is None or doubts:
-            return LayoutDecision(note=_explain(names[position], doubts, clues.stated))
+            advice = f"; {self._advise_description()}" if is_raw else ""
+            return LayoutDecision(note=_explain(names[position], doubts, clues.stated, advice))
         layout = self._map_to_pixels(guess.layout)
-        sentence = layout.describe(names)
-        if layout.first_class:
-            sentence += (
-                f"; the first name, {self.class_names[0][:60]!r}, stands for the background, so "
-                "the classes of its boxes count from 1"
-            )
+        sentence = self._describe(layout)
         if _assumes_class_count(layout, clues):
             sentence += (
                 f"; all {layout.scores.count:,} are assumed to be classes: if the last are not, "
@@ -139,8 +155,42 @@ class DetectorFacts:
         warning = Code.COARSE_BOXES(steps=steps, advice=_FINER_STEPS) if steps else None
         return LayoutDecision(layout, Code.BOX_LAYOUT(layout=sentence, unit=layout.unit), warning)
 
+    def _describe(self, layout: BoxLayout) -> str:
+        sentence = layout.describe([output.name for output in self.summary.outputs])
+        if layout.first_class:
+            sentence += (
+                f"; the first name, {self.class_names[0][:60]!r}, stands for the background, so "
+                "the classes of its boxes count from 1"
+            )
+        return sentence
+
+    def _follow_description(
+        self, description: HeadDescription, outputs: Sequence[Array]
+    ) -> LayoutDecision:
+        """Return the layout of the described heads. Raises UsageError if they do not fit."""
+        layout = fit_heads(description, self.summary.outputs, self.graph, self.class_names)
+        specs = [self.summary.outputs[number] for number in layout.outputs]
+        step = max((spec.quantization.scale for spec in specs if spec.quantization), default=0)
+        limits = (doubt.reason for doubt in self._list_limits(layout))
+        if reason := next(limits, "") or raw_heads.find_contradiction(outputs, layout, step):
+            raise UsageError(f"--heads does not fit the model, since {reason}")
+        layout = self._map_to_pixels(layout)
+        return LayoutDecision(
+            layout, Code.BOX_LAYOUT(layout=self._describe(layout), unit=layout.unit)
+        )
+
     def find_contradiction(self, layout: BoxLayout, outputs: Sequence[Array]) -> str:
         """Return why the scores or classes cannot be where a recorded `layout` has them, or ""."""
+        if self.heads is None:
+            return self._compare_with_guess(layout, outputs)
+        try:
+            described = fit_heads(self.heads, self.summary.outputs, self.graph, self.class_names)
+        except UsageError as error:
+            return str(error)
+        is_same = (described.heads, described.first_class) == (layout.heads, layout.first_class)
+        return "" if is_same else self._describe(described)
+
+    def _compare_with_guess(self, layout: BoxLayout, outputs: Sequence[Array]) -> str:
         if (choice := self._guess(outputs, self._gather_clues())) is None:
             return ""
         _, guess = choice
@@ -193,29 +243,40 @@ class DetectorFacts:
     def _check_names_of_other_model(self) -> None:
         """Check the class names that the scheduler has let pass, in case they were a detector's."""
         is_plain = has_plain_rows(len(self.class_names), self.summary)
-        if looks_like_detector(self.summary) and not (self.graph.selects or is_plain):
+        has_shapes = looks_like_detector(self.summary) or may_have_raw_heads(self.summary)
+        if has_shapes and not (self.graph.selects or is_plain):
             check_names_match_scores(self.class_names, self.summary.outputs)
 
     def _describe_other_model(self) -> Message | None:
-        """Return a note for a model that gives no boxes, but may be FOMO or end in raw heads."""
+        """Return a note for a model that gives no boxes, but may be FOMO."""
         if self.meanings or not self.graph.outputs:
             return None
         strides = list_grid_strides(self.summary)
         kinds = {run.kind for axes in self.graph.outputs for runs in axes.values() for run in runs}
-        shapes = [long_axes(output.shape) for output in self.summary.outputs]
-        if len(strides) == len(shapes) == 1 and all(kind.is_score for kind in kinds):
+        if len(strides) == len(self.summary.outputs) == 1 and all(kind.is_score for kind in kinds):
             advice = "if its output is a grid of objects, as in FOMO, give --meaning heatmap"
             return Code.NO_BOXES(why=advice)
-        # Raw heads are coarse grids, or lists of offsets with lists of scores of the same length.
-        has_grids = len(strides) == len(shapes) and max(strides.values()) >= _MIN_RAW_STRIDE
-        lengths = [max(shape) for shape in shapes if len(shape) in (1, 2)]
-        has_lists = looks_like_detector(self.summary) and len(set(lengths)) < len(lengths)
-        if ColumnKind.LINEAR in kinds and (has_grids or has_lists):
-            return Code.NO_BOXES(
-                why="if its outputs are a detector's raw heads, their boxes still need anchors: "
-                "export the model with the decoding of its boxes"
-            )
         return None
+
+    def _has_raw_heads(self) -> bool:
+        """Return whether the outputs have the shapes and the last operators of raw heads."""
+        kinds = {run.kind for axes in self.graph.outputs for runs in axes.values() for run in runs}
+        has_scores = len(self.summary.outputs) > 1 and any(kind.is_score for kind in kinds)
+        is_possible = may_have_raw_heads(self.summary) and not self.graph.selects
+        return is_possible and (ColumnKind.LINEAR in kinds or has_scores or not kinds)
+
+    def _advise_description(self) -> str:
+        """Return the advice on ``--heads``, with the lines for the kinds that suit the shapes."""
+        shapes = [long_axes(output.shape) for output in self.summary.outputs]
+        lengths = [max(shape) for shape in shapes if len(shape) == 2]
+        has_offsets = any(len(shape) == 2 and COORDINATES in shape for shape in shapes)
+        has_cells = any(map(self._gather_clues().count_anchors, lengths))
+        kinds = [_YOLO_LINES] * (has_cells or not has_offsets or len(set(lengths)) > 1)
+        kinds += [_SSD_LINES] * (has_offsets or not (has_cells or list_grid_strides(self.summary)))
+        return (
+            "if its outputs are a detector's raw heads, their boxes still need anchors or cells: "
+            f"give --heads with a TOML file that has these lines: {'; '.join(kinds)}"
+        )
 
     def _gather_clues(self) -> LayoutClues:
         outputs = dict(enumerate(self.summary.outputs))
@@ -235,7 +296,7 @@ class DetectorFacts:
             side = 1 if layout.in_shares else min(self.graph.image or (np.inf,))
             if (share := clues.find_step(layout.coordinates) / side) > _COARSE_BOX_STEP:
                 yield f"its coordinates in steps of {share:.0%} of the input's side"
-        if (step := clues.find_step(layout.scores)) > _COARSE_SCORE_STEP:
+        if (step := clues.find_step(layout.scores) * _score_factor(layout)) > _COARSE_SCORE_STEP:
             yield f"its scores in steps of {step:.2g}"
 
     def _list_object_outputs(self) -> dict[int, Meaning]:
@@ -300,15 +361,17 @@ class DetectorFacts:
         for number in layout.outputs:
             spec = outputs[number]
             # Any further output has class numbers or a count of boxes, and so may be of integers.
-            is_counted = number not in (layout.main_output, layout.scores.output)
+            is_counted = not (layout.heads or number in (layout.main_output, layout.scores.output))
             if not _is_real(spec) and not (is_counted and "int" in spec.dtype):
                 reasons.append(f"the decoder reads float32 and quantised numbers, not {spec.dtype}")
         quantization = outputs[layout.scores.output].quantization
-        if quantization and quantization.scale > _MAX_SCORE_STEP:
+        step = quantization.scale * _score_factor(layout) if quantization else 0
+        has_logits = layout.heads is not None and layout.heads.activation is not Activation.NONE
+        if step > _MAX_SCORE_STEP and not has_logits:
             reasons.append(
-                f"its scores are quantised in steps of {quantization.scale:.3g}, too coarse for "
+                f"its scores are quantised in steps of {step:.3g}, too coarse for "
                 "values from 0 to 1: export the model with coordinates from 0 to 1, or with the "
-                "scores in an output of their own"
+                "scores in an output of their own; if they run to 100, give --box-layout percent"
             )
         return [Doubt(reason) for reason in reasons]
 
@@ -345,6 +408,10 @@ def _assumes_class_count(layout: BoxLayout, clues: LayoutClues) -> bool:
     return bool(later_runs) or first_run.shares_box_layer or not first_run.kind.is_score
 
 
+def _score_factor(layout: BoxLayout) -> float:
+    return PERCENT if layout.in_percent else 1
+
+
 def _is_real(spec: TensorSpec) -> bool:
     """Return whether a tensor has real numbers: float32, or quantised to at most 16 bits."""
     if spec.quantization is None:
@@ -357,11 +424,15 @@ def _write_option(stated_layout: StatedLayout, *words: str) -> str:
     return f"--box-layout {','.join(filter(None, (stated_layout.text, *words)))}"
 
 
-def _explain(output_name: str, doubts: Sequence[Doubt], stated_layout: StatedLayout) -> Message:
+def _explain(
+    output_name: str, doubts: Sequence[Doubt], stated_layout: StatedLayout, last_advice: str
+) -> Message:
     """Return the note on an output that gets no decoder: the obstacle, or all open questions."""
     output = repr(output_name[:60])
     if obstacle := next((doubt for doubt in doubts if not doubt.is_open), None):
-        return Code.NO_BOXES(why=f"output {output} cannot be decoded, since {obstacle.reason}")
+        return Code.NO_BOXES(
+            why=f"output {output} cannot be decoded, since {obstacle.reason}{last_advice}"
+        )
     doubts = [doubt for doubt in doubts if not doubt.refuses_names]
     first_words = [doubt.words[0] for doubt in doubts if doubt.words]
     needs_list = len(first_words) > 1
@@ -375,4 +446,4 @@ def _explain(output_name: str, doubts: Sequence[Doubt], stated_layout: StatedLay
     questions = ", and ".join(f"{doubt.reason} ({advise(doubt)})" for doubt in doubts)
     if needs_list:
         questions += f": give one word for each, as in {_write_option(stated_layout, *first_words)}"
-    return Code.BOX_LAYOUT_OPEN(output=output, questions=questions)
+    return Code.BOX_LAYOUT_OPEN(output=output, questions=questions + last_advice)

@@ -16,11 +16,13 @@ import numpy as np
 from tinymlaas.contract.models.box_layout import (
     MAX_CLASS_NUMBER,
     MAX_COORDINATE,
+    PERCENT,
     BoxLayout,
     OutputChannels,
 )
 from tinymlaas.contract.models.box_words import BoxOrder
 from tinymlaas.contract.models.detectors import COORDINATES
+from tinymlaas.evaluate.raw_heads import read_heads
 from tinymlaas.evaluate.truth import NO_BOX, Array, Truth
 
 CONFIDENT = 0.25
@@ -104,13 +106,16 @@ def read_maps(values: Array, layout: BoxLayout) -> Array:
 def read_candidates(
     outputs: Sequence[Array],
     layout: BoxLayout,
-    min_objectness: float = 0.0,
+    min_score: float = _MIN_SCORE,
     coordinates: Array | None = None,
 ) -> Objects:
     """Return every candidate in a detector's real `outputs`; one that is no object scores 0.
 
-    `coordinates` replaces the output that has the boxes, for a result in another unit.
+    So may one below `min_score`. `coordinates` replaces the output that has the boxes, for a result
+    in another unit.
     """
+    if layout.heads is not None:
+        return Objects(*read_heads(outputs, layout, min_score))
     assert layout.coordinates is not None  # noqa: S101 - for the type checker
     count = layout.candidates
     box_output = outputs[layout.main_output] if coordinates is None else coordinates
@@ -119,11 +124,12 @@ def read_candidates(
     boxes = to_corners(np.where(is_valid[..., None], numbers, 0), layout.order)
     is_valid &= (boxes[..., 2:] > boxes[..., :2]).all(axis=-1)
     class_scores = _read_scores(outputs[layout.scores.output], layout.scores, count)
-    scores = class_scores.max(axis=-1)
+    factor = PERCENT if layout.in_percent else 1
+    scores = class_scores.max(axis=-1) * factor
     classes = class_scores.argmax(axis=-1) + layout.first_class
     if (channel := layout.objectness) is not None:
-        objectness = _read_scores(outputs[channel.output], channel, count)[..., 0]
-        is_valid &= objectness >= min_objectness
+        objectness = _read_scores(outputs[channel.output], channel, count)[..., 0] * factor
+        is_valid &= objectness >= min_score
         with np.errstate(over="ignore"):
             scores = scores * objectness
     if (channel := layout.class_numbers) is not None:

@@ -7,19 +7,15 @@ The facts are the graph's last operators, the file's metadata, the class names a
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from itertools import takewhile
 from typing import NamedTuple
 
 from tinymlaas.contract.models.box_words import ExtraColumns, ScoreKind
+from tinymlaas.contract.models.detectors import begins_with_background
 from tinymlaas.contract.models.graph_facts import ColumnKind, ColumnRun
 from tinymlaas.evaluate.box_clues import Doubt, LayoutClues
 
-# TensorFlow's label maps begin with ???, torchvision's with __background__.
-_BACKGROUND_NAME = re.compile(
-    r"\?+|[\W_]*(background|bg|no.?object|unlabell?ed|n/a|dummy|void)[\W_]*", re.IGNORECASE
-)
 _GIVE_NAMES = "--labels with one name for each class"
 
 
@@ -44,11 +40,6 @@ class ScoreColumns(NamedTuple):
 
     reading: Reading
     doubt: Doubt | None = None
-
-
-def begins_with_background(names: Sequence[str]) -> bool:
-    """Return whether the first of several class `names` stands for the background."""
-    return len(names) > 1 and _BACKGROUND_NAME.fullmatch(names[0]) is not None
 
 
 def refuse_names(names: Sequence[str], class_count: int, advice: str = "") -> Doubt:

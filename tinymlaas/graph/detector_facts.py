@@ -10,6 +10,7 @@ from tinymlaas.contract.models.classes import SELECTING_OPERATORS
 from tinymlaas.contract.models.detectors import (
     COORDINATES,
     find_image_size,
+    list_grid_strides,
     long_axes,
     looks_like_detector,
 )
@@ -52,7 +53,8 @@ def read_facts_of_detector(
     summary: ModelSummary, static: bytes, source: bytes | None
 ) -> GraphFacts | None:
     """Return what `read_graph_facts` does, or None if the model has no detector's shapes."""
-    return read_graph_facts(summary, static, source) if looks_like_detector(summary) else None
+    has_shapes = looks_like_detector(summary) or list_grid_strides(summary)
+    return read_graph_facts(summary, static, source) if has_shapes else None
 
 
 def _read_graph(data: bytes, model_format: ModelFormat) -> Graph:
@@ -100,6 +102,7 @@ def _list_runs(sources: Array) -> tuple[ColumnRun, ...]:
                 shares_box_layer=kind.is_score and layer in box_layers,
                 class_count=int(members["class_count"].max()),
                 step=float(members["step"].max()),
+                in_percent=bool(members["in_percent"].all()),
             )
         )
     return tuple(runs)

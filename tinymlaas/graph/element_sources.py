@@ -41,6 +41,7 @@ SOURCE = np.dtype(
         ("class_count", np.int32),  # of a class number or a softmax, if it is known
         ("step", np.float32),  # the coarsest quantisation step since it was computed
         ("constant", np.float32),  # its value, or NaN if that depends on the input
+        ("in_percent", np.bool_),  # whether it is a score times 100
     ]
 )
 _SCORE = Kind.SIGMOID | Kind.SOFTMAX
@@ -88,7 +89,7 @@ def join(sources: Array, axis: int | tuple[int, ...]) -> Array:
     kinds = np.bitwise_or.reduce(sources["kind"], axis, keepdims=True)
     joined = np.empty(kinds.shape, SOURCE)
     joined["kind"] = kinds
-    for field in ("layer", "class_count", "step"):
+    for field in ("layer", "class_count", "step", "in_percent"):
         joined[field] = sources[field].max(axis, keepdims=True)
     joined["constant"] = np.nan
     return joined
@@ -107,7 +108,8 @@ def _apply(rule: Rule, operator: Operator, operands: Sequence[Array]) -> list[Ar
 
 def _fill(x: Tensor, kind: Kind, *, layer: int = 0, class_count: int = 0) -> Array:
     """Return the same source for every element of `x`, without the memory for each."""
-    return np.broadcast_to(np.array((kind, layer, class_count, _step(x), np.nan), SOURCE), x.shape)
+    source = np.array((kind, layer, class_count, _step(x), np.nan, False), SOURCE)
+    return np.broadcast_to(source, x.shape)
 
 
 def _step(x: Tensor) -> float:
@@ -199,7 +201,11 @@ def _subtract(operator: Operator, operands: Sequence[Array]) -> Array:
 def _multiply(operator: Operator, operands: Sequence[Array]) -> Array:
     x, y = np.broadcast_arrays(*operands)
     results = _compute(operator, operands)
-    results["kind"][_is(x, _SCORE) & _is(y, _SCORE)] = Kind.SIGMOID
+    is_x_share, is_y_share = (_is(z, _SCORE) & ~z["in_percent"] for z in (x, y))
+    results["kind"][is_x_share & is_y_share] = Kind.SIGMOID
+    for scores, is_scaled in ((x, is_x_share & _equals(y, 100)), (y, is_y_share & _equals(x, 100))):
+        results[is_scaled] = scores[is_scaled]
+        results["in_percent"][is_scaled] = True
     results[_equals(x, 0) | _equals(y, 0)] = np.zeros((), SOURCE)  # no layer has any part in it
     # A factor of 1, or a mask of 0 and 1, changes no meaning.
     return np.where(_is(y, Kind.ONES), x, np.where(_is(x, Kind.ONES), y, results))

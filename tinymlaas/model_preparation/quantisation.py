@@ -15,6 +15,7 @@ from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.limits import Findings, check_by_default, warnings_beside_verdict
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.inputs.class_files import classes_of
+from tinymlaas.inputs.head_files import read_head_description
 from tinymlaas.inputs.model_files import read_model
 from tinymlaas.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
@@ -98,6 +99,8 @@ def quantise_to_file(
         TinymlaasError: see `quantise_file`; or `target` cannot be written.
     """
     criteria = options.criteria()
+    if options.heads is not None:
+        criteria = criteria.model_copy(update={"heads": read_head_description(options.heads)})
     class_source = options.classes
     done = quantise_file(
         model,

@@ -6,13 +6,15 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
-from tinymlaas.evaluate.box_scenes import make_scene
+from tinymlaas.evaluate.box_scenes import find_filler, make_scene
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.box_self_test import BOX_TEST_PATH, BoxSelfTest, SparseOutput
 from tinymlaas.module.record import read_record
 
 _TEST_OBJECTS = 3  # objects in the self-test's made-up scene
 _TEST_LIMITS = BoxLimits(max_boxes=8)
+# An empty candidate of a scene has equal logits, whose softmax is up to one half.
+_RAW_TEST_LIMITS = BoxLimits(min_score=0.5625, max_boxes=8)
 
 
 def find_decoder(archive: Archive) -> BoxDecoder | None:
@@ -29,8 +31,8 @@ def require_decoder(archive: Archive) -> BoxDecoder:
     if (decoder := find_decoder(archive)) is None:
         raise UsageError(
             f"the module {archive.manifest.name} gives no boxes: a note of its build says why, and "
-            "may ask for --box-layout; if there is none, compile its model with --meaning boxes, "
-            "or --meaning heatmap for a grid"
+            "may ask for --box-layout or --heads; if there is none, compile its model with "
+            "--meaning boxes, or --meaning heatmap for a grid"
         )
     return decoder
 
@@ -40,19 +42,19 @@ def encode_box_test(decoder: BoxDecoder) -> dict[str, bytes]:
     scene = make_scene(decoder.layout, decoder.specs, seed=0, objects=_TEST_OBJECTS)
     outputs = []
     for number in decoder.layout.outputs:
-        quantization = decoder.specs[number].quantization
-        zero = quantization.zero_point if quantization else 0
+        zero = find_filler(decoder.layout, decoder.specs[number])
         elements = scene[number].ravel()
         indices = np.union1d(np.flatnonzero(elements != zero), [0])  # C has no empty arrays
         values = elements[indices].tolist()
         outputs.append(
             SparseOutput(number=number, zero=zero, places=indices.tolist(), values=values)
         )
+    limits = _TEST_LIMITS if decoder.layout.heads is None else _RAW_TEST_LIMITS
     box_test = BoxSelfTest(
         outputs=tuple(outputs),
-        min_score=_TEST_LIMITS.min_score,
-        max_iou=_TEST_LIMITS.max_iou,
-        room=_TEST_LIMITS.max_boxes,
-        boxes=decoder.decode(scene, _TEST_LIMITS),
+        min_score=limits.min_score,
+        max_iou=limits.max_iou,
+        room=limits.max_boxes,
+        boxes=decoder.decode(scene, limits),
     )
     return {BOX_TEST_PATH: box_test.model_dump_json().encode()}

@@ -140,6 +140,7 @@ class Evaluator:
             overlap=max(dataset.overlap / step, 1.0),
             truth=take_truth(dataset.truth, rows),
             head=boundary.head,
+            box_layout=boundary.fit_heads(criteria.heads),
             graph_facts=boundary.graph_facts,
             groups=take_groups(dataset.groups, rows),
         )

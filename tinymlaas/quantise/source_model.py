@@ -14,8 +14,11 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.front_ends.sensor import Readings
+from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.classes import check_names_match_scores
 from tinymlaas.contract.models.graph_facts import GraphFacts
+from tinymlaas.contract.models.head_description import HeadDescription
+from tinymlaas.contract.models.head_layouts import fit_heads
 from tinymlaas.contract.models.heads import Head, find_head
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.input_columns import InputColumn
@@ -65,6 +68,12 @@ class ModelInterface:
     is_onnx: bool = False
     has_variables: bool = False
     graph_facts: GraphFacts | None = None
+
+    def fit_heads(self, description: HeadDescription | None) -> BoxLayout | None:
+        """Return the layout of a detector's described heads. Raises UsageError for a misfit."""
+        if description is None:
+            return None
+        return fit_heads(description, self.outputs, self.graph_facts or GraphFacts(), self.classes)
 
     @property
     def marks(self) -> str:

@@ -222,7 +222,8 @@ def make_rebuild_job(
             logit=record.logit,
             open_split=record.open_split,
             box_meanings=record.box_meanings,
-            **parameters.build_options() | {"box_layout": record.box_words},
+            **parameters.build_options()
+            | {"box_layout": record.box_words, "heads": record.box_heads},
         ),
         calibration=arithmetic.calibration if arithmetic else None,
     )

@@ -19,6 +19,7 @@ from tinymlaas.contract.requests.options import (
     FEATURES,
     FILES,
     OPTIONS,
+    TOML_OPTIONS,
     Options,
     to_arguments,
 )
@@ -44,8 +45,9 @@ def find_typed_values(
         name: (find_address(file) or file) if isinstance(file, str | PathLike | None) else ...
         for name, file in files.items()
     }
-    if typed["features"] is ...:  # the order has them
-        del typed["features"]
+    for name in TOML_OPTIONS:
+        if typed[name] is ...:  # the order has its keys
+            del typed[name]
     if example is not None:
         typed["example"] = ...
     return typed | {name: options[name] for name in board_options}
@@ -63,11 +65,12 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
     if order.device is not None and "board" not in typed:
         values["board"] = f"{order.device.name}.toml"
         files[values["board"]] = as_toml(order.device)
-    if order.features is not None and "features" not in typed:
-        # The values are written as JSON, which TOML reads too.
-        keys = order.features.model_dump(mode="json", exclude_none=True)
-        values["features"] = "features.toml"
-        files["features.toml"] = "".join(f"{k} = {json.dumps(v)}\n" for k, v in keys.items())
+    for name in TOML_OPTIONS:
+        if (description := getattr(order, name)) is not None and name not in typed:
+            # The values are written as JSON, which TOML reads too.
+            keys = description.model_dump(mode="json", exclude_none=True)
+            values[name] = f"{name}.toml"
+            files[values[name]] = "".join(f"{k} = {json.dumps(v)}\n" for k, v in keys.items())
     if order.classes and names_json_bytes(order.classes) > _MAX_INLINE_CLASSES_BYTES:
         values["classes"] = "classes.json"
         files["classes.json"] = as_json(order.classes)
@@ -103,7 +106,7 @@ def write_form_fields(order: CompileOrder) -> dict[str, list[str]]:
         value = values.get(name)
         if value is None or value == option.default or option.written in FILES:
             continue
-        if name == "features":
+        if name in TOML_OPTIONS:
             fields[name] = [value.model_dump_json(exclude_none=True)]
         elif name == "classes":
             fields[name] = [as_json(value)]

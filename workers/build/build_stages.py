@@ -322,10 +322,11 @@ class Stages:
     def _decide_box_layout(self, files: ModelFiles, model: ModelFacts) -> _BoxDecision:
         """Return how the outputs hold boxes, if the model is an object detector."""
         meanings = self._job.box_meanings
-        if not may_be_detector(self._task.summary, meanings):
+        heads = self._task.build_options().get("heads")
+        if heads is None and not may_be_detector(self._task.summary, meanings):
             return _BoxDecision()
         words = self._task.build_options().get("box_layout")
-        facts = describe_detector(files, model.classes, meanings, words)
+        facts = describe_detector(files, model.classes, meanings, words, heads)
         try:
             golden = self._verification.load_reference(files).golden
         except (Rejection, CompilerCrashed):  # a module that needs a reference has failed already
@@ -504,6 +505,7 @@ class Stages:
             input_costs=evidence.input_costs,
             box_meanings=job.box_meanings,
             box_words=job.task.build_options().get("box_layout"),
+            box_heads=job.task.build_options().get("heads"),
             box_layout=findings.boxes.layout,
             graph_facts=findings.boxes.graph_facts,
             bounded_sums=read_by_us and is_static,

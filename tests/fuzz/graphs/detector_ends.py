@@ -107,6 +107,7 @@ class _Head:
         self.order = str(rng.choice(["xywh", "xyxy"]))
         self.in_shares = operators.quantised or rng.random() < 0.5
         self.kind = "classes"
+        self.full_score = 1.0
         self.is_evident = True
         self.needs_names = False
         self.selects = False
@@ -146,11 +147,13 @@ class _Head:
         is_untrained = behind_objectness and self.rng.random() < 0.5
         columns = Columns()
         for colour in np.eye(3)[: self.class_count]:
-            columns.add(12 * colour - 4, 0.0 if is_untrained else [-15, -5.5, -15])
+            columns.add(
+                12 * colour - 4, 0.0 if is_untrained else [-15, -5.5, -15], gain=self.full_score
+            )
         return columns
 
     def objectness_column(self) -> Columns:
-        return Columns().add(np.full(3, 10.0), [-40, -8, -40])
+        return Columns().add(np.full(3, 10.0), [-40, -8, -40], gain=self.full_score)
 
     def extra_columns(self) -> Columns:
         columns = Columns()
@@ -311,6 +314,7 @@ FAMILIES = {
     "suppression": _Head.suppression,
     "grid": _Head.grid,
 }
+_ROW_FAMILIES = ("own branches", "own objectness", "one layer", "three anchors")
 _VARIANTS = [(kind, int8) for int8 in (False, True) for kind in (OnnxOperators, TfliteOperators)]
 CYCLE = len(FAMILIES) * len(_VARIANTS)
 """So many consecutive seeds have each family in both formats, in float and in int8."""
@@ -323,6 +327,9 @@ def draw_detector(seed: int) -> Detector:
     all_colours = [Square(colour, 32 * colour, 16) for colour in range(3)]
     operators = operators_class(rng, [paint(all_colours), paint([], 0.5)], quantised=quantised)
     head = _Head(rng, family, operators)
+    # In int8, scores in percent would leave no steps for coordinates in shares.
+    in_percent = family in _ROW_FAMILIES and not quantised and seed // CYCLE % 3 == 1
+    head.full_score = 100.0 if in_percent else 1.0
     outputs = FAMILIES[family](head)
     # The squares do not touch, so that they are separate peaks of a grid too.
     places = rng.permutation([(x, y) for x in range(0, WIDTH, 32) for y in (16, 48)])[:3].tolist()
@@ -333,6 +340,7 @@ def draw_detector(seed: int) -> Detector:
         rows = tuple(int((head.stride < SIDE).sum()) + head.anchors * row for row in rows)
     order = rng.permutation(len(outputs)).tolist()
     words = f"{head.order},{'shares' if head.in_shares else 'pixels'},{head.kind}"
+    words += ",percent" * in_percent
     return Detector(
         description=f"{family} in {'int8' if quantised else 'float'} {operators.format}, "
         f"{head.class_count} classes, {words}, extras: {head.extra_count} {head.extras}",

@@ -53,8 +53,11 @@ class OnnxOperators:
     def concatenate(self, parts: list[str], axis: int) -> str:
         return self.n.real("Concat", *parts, axis=axis)
 
+    def permute(self, x: str, axes: list[int]) -> str:
+        return self.n.moved("Transpose", x, perm=axes)
+
     def transpose(self, x: str) -> str:
-        return self.n.moved("Transpose", x, perm=[0, 2, 1])
+        return self.permute(x, [0, 2, 1])
 
     def sigmoid(self, x: str) -> str:
         return self.n.real("Sigmoid", x)
@@ -155,8 +158,11 @@ class TfliteOperators:
             parts = [self.n.narrow(part, steps) for part in parts]
         return self.n("CONCATENATION", *parts, **_along(axis))
 
+    def permute(self, x: str, axes: list[int]) -> str:
+        return self.n("TRANSPOSE", x, axes)
+
     def transpose(self, x: str) -> str:
-        return self.n("TRANSPOSE", x, [0, 2, 1])
+        return self.permute(x, [0, 2, 1])
 
     def sigmoid(self, x: str) -> str:
         return self.n("LOGISTIC", x)

@@ -7,16 +7,21 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 import numpy as np
 
 from benchmarks.planted_faults import without_sandbox
 from tests.fuzz.graphs.detector_ends import COLOURS, SIDE, Detector, draw_detector
+from tests.fuzz.graphs.raw_detectors import RawDetector, draw_raw_detector
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.box_layout import DetectedBox
 from tinymlaas.contract.models.classes import check_classes
+from tinymlaas.contract.models.detectors import find_image_size
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
+from tinymlaas.contract.models.head_description import HeadDescription
+from tinymlaas.contract.models.head_layouts import check_head_shapes
 from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
@@ -27,6 +32,8 @@ from tinymlaas.workers.build.verification.reference_outputs import make_referenc
 RIGHT = "right boxes"
 ASKED = "no function, and a question"
 REFUSED = "names refused"
+LED = "no function, and a note on the description"
+MISFIT = "description refused"
 WARNED = "further columns taken for classes, as the note says"
 _MAX_PIXELS_OFF = 2.5
 
@@ -46,14 +53,28 @@ def find_wrong_box(detector: Detector, boxes: Sequence[DetectedBox], *, named: b
     return ""
 
 
+def find_wrong_raw_box(detector: RawDetector, boxes: Sequence[DetectedBox]) -> str:
+    """Return how `boxes` differ from the true ones of a detector with raw heads, or nothing."""
+    if len(boxes) != len(detector.squares):
+        return f"{len(boxes)} boxes for {len(detector.squares)} objects"
+    for square, corners in zip(detector.squares, detector.corners, strict=True):
+        errors = [abs([x.left, x.top, x.right, x.bottom] - corners).max() for x in boxes]
+        box = boxes[np.argmin(errors)]
+        has_class = (box.name or COLOURS[box.class_id]) == COLOURS[square.colour]
+        if min(errors) > detector.max_pixels_off or not (has_class and 0.85 < box.score < 0.96):
+            return f"{box!r} for {square} at {corners.round(2)}"
+    return ""
+
+
 class _Trial:
     """A detector with its reference's outputs, on which several command lines are tried."""
 
-    def __init__(self, detector: Detector) -> None:
+    def __init__(self, detector: Detector | RawDetector) -> None:
         self._detector = detector
         inspected = inspect(detector.file, "model")
         summary = inspected.summary
         self._files = ModelFiles(summary, inspected.model, detector.file)
+        self._facts = describe_detector(self._files, (), {}, None)
         self._golden = make_reference(self._files).golden
         self._outputs = open_reference(inspected.model, summary.format).run([detector.picture])
 
@@ -65,7 +86,7 @@ class _Trial:
             meanings[summary.outputs[self._detector.score_output].name] = Meaning.SCORE
         if self._detector.is_grid:
             meanings = {EVERY_OUTPUT: Meaning.HEATMAP}
-        facts = describe_detector(self._files, names, meanings, words)
+        facts = replace(self._facts, class_names=tuple(names), meanings=meanings, words=words)
         try:
             check_classes(names, summary, meanings)
             layout, note, _ = facts.decide(list_real_outputs(facts, self._golden))
@@ -78,6 +99,56 @@ class _Trial:
         if layout.scores.count > self._detector.class_count and "assumed to be classes" in note:
             return WARNED
         return f"{fault}, since {note}" if fault else RIGHT
+
+    def describe(self, names: Sequence[str], keys: dict | None) -> str:
+        """Return `RIGHT`, `LED`, `MISFIT`, or a fault, for a description with these `keys`."""
+        summary = self._files.summary
+        heads = keys and HeadDescription.model_validate(keys)
+        facts = replace(self._facts, class_names=tuple(names), heads=heads)
+        try:
+            if heads:
+                check_head_shapes(heads, summary.outputs, find_image_size(summary), names)
+            else:
+                check_classes(names, summary)
+            layout, note, _ = facts.decide(list_real_outputs(facts, self._golden))
+        except UsageError as error:
+            return MISFIT if heads else f"names refused: {error}"
+        if layout is None:
+            is_led = f'kind = "{self._detector.keys["kind"]}"' in (note or "")
+            return LED if is_led else f"no function: {note}"
+        boxes = BoxDecoder(layout, summary.outputs, names).decode(self._outputs, BoxLimits())
+        fault = find_wrong_raw_box(self._detector, boxes)
+        return f"{fault}, since {note}" if fault else RIGHT
+
+
+def judge_raw(detector: RawDetector) -> tuple[list[str], list[str]]:
+    """Try raw heads with right and wrong descriptions. Return the allowed outcomes and faults."""
+    names = COLOURS[: detector.class_count]
+    keys = detector.keys
+    command_lines = [
+        (names, keys, {RIGHT}),
+        (("__background__", *names), keys, {RIGHT}),
+        ((), keys | {"classes": len(names)}, {RIGHT}),
+        (names, None, {LED}),
+        ((), None, {LED}),
+        ((*names, "black", "white", "grey"), keys, {MISFIT}),
+        ((), keys, {RIGHT, MISFIT}),
+        (names, {"kind": "yolov8"}, {RIGHT, MISFIT}),
+    ]
+    if "anchors" in keys:
+        command_lines.append((names, keys | {"anchors": keys["anchors"][1:]}, {MISFIT}))
+    for key in keys.keys() - {"kind", "anchors", "variances", "order"}:
+        command_lines.append((names, {x: keys[x] for x in keys if x != key}, {RIGHT, MISFIT}))
+    outcomes = []
+    faults = []
+    with without_sandbox():
+        trial = _Trial(detector)
+        for labels, stated_keys, expected in command_lines:
+            if (outcome := trial.describe(labels, stated_keys)) in expected:
+                outcomes.append(outcome)
+            else:
+                faults.append(f"with the names {labels} and {list(stated_keys or ())}: {outcome}")
+    return outcomes, faults
 
 
 def judge(detector: Detector) -> tuple[list[str], list[str]]:
@@ -111,21 +182,27 @@ def judge(detector: Detector) -> tuple[list[str], list[str]]:
     return outcomes, faults
 
 
-def search(seeds: Iterable[int]) -> tuple[Counter[str], list[str]]:
-    """Return how often each allowed outcome occurs for these `seeds`, and a line for each fault."""
+def search(seeds: Iterable[int], *, raw: bool = False) -> tuple[Counter[str], list[str]]:
+    """Return how often each allowed outcome occurs for these `seeds`, and a line for each fault.
+
+    With `raw`, the detectors end in raw heads.
+    """
     counts: Counter[str] = Counter()
     lines = []
     for seed in seeds:
-        detector = draw_detector(seed)
-        outcomes, faults = judge(detector)
+        detector = draw_raw_detector(seed) if raw else draw_detector(seed)
+        outcomes, faults = judge_raw(detector) if raw else judge(detector)
         counts.update(outcomes)
         lines += [f"detector {seed} ({detector.description}) {fault}" for fault in faults]
     return counts, lines
 
 
-def report(seeds: Iterable[int]) -> bool:
+def report(seeds: Sequence[int]) -> bool:
     """Print the faults and the counts for these `seeds`; return whether there is a fault."""
     counts, faults = search(seeds)
+    raw_counts, raw_faults = search(seeds, raw=True)
+    counts += raw_counts
+    faults += raw_faults
     for line in (*faults, *(f"{count:6,}  detectors: {kind}" for kind, count in counts.items())):
         print(line)
     return bool(faults)

@@ -10,7 +10,7 @@ import pytest
 
 from benchmarks.faulty_module import FaultyModule
 from benchmarks.planted_faults import make_native_job, without_sandbox
-from tests.fuzz.graphs import detectors
+from tests.fuzz.graphs import detectors, raw_detectors
 from tests.fuzz.graphs.detector_ends import CYCLE, FAMILIES, draw_detector
 from tinymlaas.evaluate import score_columns
 from tinymlaas.models.summary import inspect
@@ -22,7 +22,7 @@ from tinymlaas.workers.build.verification.verification_results import OutputMism
 
 @pytest.mark.parametrize(
     "seeds",
-    [range(0, 110, 11), pytest.param(range(3 * CYCLE), marks=pytest.mark.slow)],
+    [[*range(0, 110, 11), CYCLE + 3], pytest.param(range(3 * CYCLE), marks=pytest.mark.slow)],
     ids=["each family", "each format and type"],
 )
 def test_drawn_detectors_get_their_true_boxes_or_a_question(seeds):
@@ -30,6 +30,17 @@ def test_drawn_detectors_get_their_true_boxes_or_a_question(seeds):
     # `python -m tests.fuzz.graphs --cases 0 --only-detectors SEED` tries one again.
     assert not faults
     assert counts[detectors.RIGHT] > 3 * counts[detectors.ASKED] > 0
+
+
+@pytest.mark.parametrize(
+    "seeds",
+    [(0, 4, 8, 9), pytest.param(range(8 * raw_detectors.CYCLE), marks=pytest.mark.slow)],
+    ids=["each kind", "each format and type"],
+)
+def test_raw_heads_get_their_true_boxes_from_a_description_and_none_without(seeds):
+    counts, faults = detectors.search(seeds, raw=True)
+    assert not faults
+    assert counts[detectors.RIGHT] >= 3 * len(seeds)
 
 
 def test_the_search_finds_a_rule_that_takes_any_column_for_a_score(monkeypatch):

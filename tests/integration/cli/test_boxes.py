@@ -16,7 +16,8 @@ from PIL import Image
 
 import tinymlaas
 from tests.fuzz.graphs.detector_ends import COLOURS, CYCLE, FAMILIES, draw_detector
-from tests.fuzz.graphs.detectors import find_wrong_box
+from tests.fuzz.graphs.detectors import find_wrong_box, find_wrong_raw_box
+from tests.fuzz.graphs.raw_detectors import draw_raw_detector
 from tests.support.detectors import colour_detector
 from tests.support.docs.pages import blocks, read_page
 from tinymlaas.checks.audit import affected, recheck
@@ -24,6 +25,7 @@ from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.progress import Silent
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.verify.reference.runners import ModelFiles
@@ -255,3 +257,34 @@ def test_an_ssd_takes_a_first_name_for_the_background_and_recheck_finds_a_shift(
     shifted = next(recheck.recheck(store, modules, cli.home, Silent()))
     assert shifted.finding == "wrong"
     assert "'???', stands for the background" in shifted.reasons[0]
+
+
+@pytest.mark.parametrize(("seed", "quantises"), [(0, True), (4, False), (11, False)])
+def test_described_raw_heads_give_their_true_boxes_in_firmware_and_python(
+    cli, frame, seed, quantises
+):
+    detector = draw_raw_detector(seed)
+    (cli.home / "cam.model").write_bytes(detector.file)
+    (cli.home / "heads.toml").write_text(detector.toml)
+    arguments = ["compile", "cam.model", *ORDER[2:], "--heads", "heads.toml", "--json"]
+    if quantises:
+        shifted = [np.roll(detector.picture[0], 16 * step, axis=-1) for step in range(6)]
+        np.savez(cli.home / "pictures.npz", x=shifted * 20)
+        arguments += ["--calibration", "pictures.npz", "--int8"]
+    made = cli(*arguments)
+    assert made.status == 0, made.out
+    assert not quantises or '"map"' in made.out.lower()
+    module = tinymlaas.load(cli.home / "cam-host.zip")
+    (boxes,) = module.predict([detector.picture], boxes=True)
+    assert not find_wrong_raw_box(replace(detector, max_pixels_off=1.5), boxes)
+
+    assert cli("export", "cam-host.zip", "--as", "cmake", "-o", "exported").status == 0
+    (header,) = (cli.home / "exported").rglob("cam.h")
+    picture = detector.picture
+    archive = read_archive((cli.home / "cam-host.zip").read_bytes())
+    if steps := archive.manifest.inputs[0].spec.quantization:
+        picture = (np.rint(picture / steps.scale) + steps.zero_point).astype(np.int8)
+    firmware = run_firmware(header.parent.parent, picture)
+    assert firmware.returncode == 0, firmware.stderr
+    rows = np.loadtxt(firmware.stdout.decode().splitlines(), np.float32)
+    assert rows.tolist() == [[*box.model_dump().values()][:6] for box in boxes]

@@ -11,6 +11,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.fuzz.graphs.raw_detectors import draw_raw_detector
 from tests.support.cli.autoencoders import autoencoder, normal
 from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net
@@ -66,6 +67,7 @@ CASES: dict[str, tuple[Callable[[], bytes], str]] = {
     ),
     "section": (classifier, f"net.onnx {ONE_BUILD} --weights-section .qspi"),
     "box-layout": (classifier, f"net.onnx {ONE_BUILD} --box-layout yolov8"),
+    "heads": (lambda: draw_raw_detector(0).file, f"net.onnx {ONE_BUILD} --heads in/heads.toml"),
     "updatable": (classifier, f"net.onnx {ONE_BUILD} --updatable --capacity 8k"),
     "int8-weights": (classifier, f"net.onnx {ONE_BUILD} --int8-weights"),
     "reading": (classifier, f"net.onnx {ONE_BUILD} --leave-out-classes --average-channels"),
@@ -99,6 +101,7 @@ def test_the_reports_command_and_rebuild_give_the_same_module(cli: Cli, case: st
     (inputs / "small.onnx").write_bytes(classifier(width=16))
     (inputs / "names.txt").write_text("да\nнет\n", "cp1251")
     (inputs / "tones.toml").write_text(FEATURES)
+    (inputs / "heads.toml").write_text(draw_raw_detector(0).toml)
     first = cli.run_unforked("compile", *arguments, "--report", "report.html", "--json")
     assert first.status == 0, first.out
     module = Path(first.json["module"])

@@ -7,14 +7,14 @@ import numpy as np
 import pytest
 
 from tests.integration.module.exports.flag_sets import STRICT_WARNINGS
-from tests.support.detectors import EXPORTS, make_export
+from tests.support.detectors import EXPORTS, RAW_HEADS, make_export, make_raw_heads
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
 from tinymlaas.evaluate.box_scenes import make_scene
 from tinymlaas.targets import catalog
 from tinymlaas.toolchain.c_interface import generate_header
-from tinymlaas.verify.box_check import BoxCase, check_decoder
+from tinymlaas.verify.box_check import BoxCase, check_decoder, list_test_cases
 from tinymlaas.verify.run import RunFailed
 
 HOST = CapabilityClass(core=Core.HOST)
@@ -22,9 +22,12 @@ ROOM = 80
 
 
 def build_header(export, dtype):
-    specs = export.specs(dtype)
     # With int8, the class numbers count from 1, as if the names began with the background.
     layout = export.decide(dtype).layout.model_copy(update={"first_class": int(dtype == "int8")})
+    return write_header(layout, export.specs(dtype))
+
+
+def write_header(layout, specs):
     # The outputs lie in reverse order, so that the function must look before its pointer too.
     offsets = np.cumsum([0, *(spec.nbytes // 16 * 16 + 16 for spec in reversed(specs))]).tolist()
     outputs = [ArenaTensor(spec=x, offset=n) for x, n in zip(specs, offsets[-2::-1], strict=True)]
@@ -58,9 +61,11 @@ def list_cases(decoder):
             decoder.layout, decoder.specs, seed, objects, copies, with_nan=seed % 2
         )
         cases.append(BoxCase(outputs, limit))
+    layout = decoder.layout
+    noisy_outputs = layout.outputs if layout.heads else {layout.main_output, layout.scores.output}
     for limit in (*limits, BoxLimits(float("nan"), 0.5, 3), BoxLimits(2, 0.5, 3)):
         outputs = make_scene(decoder.layout, decoder.specs, 0, 120, 1)
-        for number in {decoder.layout.main_output, decoder.layout.scores.output}:
+        for number in noisy_outputs:
             outputs[number] = random_bytes(decoder.specs[number], random)
         cases.append(BoxCase(outputs, limit))
     return cases
@@ -68,11 +73,15 @@ def list_cases(decoder):
 
 def check(kind, dtype, target, cache, *, transposed):
     export = make_export(kind)
-    header, outputs, decoder = build_header(export.transposed() if transposed else export, dtype)
+    compare(*build_header(export.transposed() if transposed else export, dtype), target, cache)
+
+
+def compare(header, outputs, decoder, target, cache):
     cases = list_cases(decoder)
     check_decoder("net", header, outputs, decoder, cases, target, cache)
     counts = {len(decoder.decode(*case)) for case in cases}
-    assert {0, 1, 3} < counts
+    assert {0, 3} < counts
+    assert 1 in counts or decoder.layout.heads  # whose scenes may have more than their objects
     assert max(counts) > 32  # more than one pass finds
 
 
@@ -85,6 +94,26 @@ def cache(tmp_path_factory):
 @pytest.mark.parametrize("dtype", ["float32", "int8"])
 def test_c_gives_the_boxes_of_python_on_the_host(kind, dtype, cache):
     check(kind, dtype, HOST, cache, transposed=dtype == "int8")
+
+
+@pytest.mark.parametrize("kind", RAW_HEADS)
+@pytest.mark.parametrize("dtypes", ["float32", "int8", "uint8 float32 int16"])
+def test_c_decodes_raw_heads_as_python_does_on_the_host(kind, dtypes, cache):
+    compare(*write_header(*make_raw_heads(kind, dtypes)), HOST, cache)
+
+
+@pytest.mark.slow
+@pytest.mark.pairwise(each=1)
+@pytest.mark.parametrize("kind", RAW_HEADS)
+@pytest.mark.parametrize("dtypes", ["float32", "int8"])
+@pytest.mark.parametrize(
+    "board", ["nucleo-f446re", "esp32-s3-devkitc-1", "mps3-an547", "arduino-zero"]
+)
+def test_c_decodes_raw_heads_as_python_does_on_simulated_cores(kind, dtypes, board, cache):
+    header, outputs, decoder = write_header(*make_raw_heads(kind, dtypes))
+    cases = list_test_cases(decoder, make_scene(decoder.layout, decoder.specs, 3, 2))
+    target = catalog.get(board).capability_class()
+    check_decoder("net", header, outputs, decoder, cases, target, cache)
 
 
 @pytest.mark.slow
@@ -119,12 +148,16 @@ def test_the_check_finds_a_decoder_that_keeps_duplicates(cache):
         check_decoder("net", broken, outputs, decoder, list_cases(decoder), HOST, cache)
 
 
-@pytest.mark.parametrize("kind", EXPORTS)
+@pytest.mark.parametrize("kind", [*EXPORTS, *RAW_HEADS])
 def test_the_header_compiles_without_a_warning_and_costs_nothing_unused(kind, tmp_path):
     (tmp_path / "unused.c").write_text('#include "net.h"\n')
     warnings = [f"-W{name}" for name in (*STRICT_WARNINGS, "error", "conversion", "cast-align")]
     for dtype, level in (("float32", "-O0"), ("int8", "-O2")):
-        (tmp_path / "net.h").write_bytes(build_header(make_export(kind), dtype)[0])
+        if kind in RAW_HEADS:
+            header, _, _ = write_header(*make_raw_heads(kind, dtype))
+        else:
+            header, _, _ = build_header(make_export(kind), dtype)
+        (tmp_path / "net.h").write_bytes(header)
         subprocess.run(["gcc", level, *warnings, "-c", "unused.c"], cwd=tmp_path, check=True)
         assert not subprocess.check_output(["nm", "unused.o"], cwd=tmp_path)
     subprocess.run(

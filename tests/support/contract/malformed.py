@@ -126,7 +126,7 @@ def _may_be(place: tuple[str, ...], wrong: Any) -> bool:
         return wrong in (None, 5, -1, "x", "5")
     if key in {"updatable", "int8_weights", "leave_out_classes", "average_channels"}:
         return wrong is None or wrong is True or wrong is False
-    if key in {"capacity", "box_layout"}:
+    if key in {"capacity", "box_layout", "heads"}:
         return wrong is None
     if key == "file_pattern":
         return wrong in (None, "x", "5")

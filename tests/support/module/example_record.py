@@ -37,6 +37,7 @@ BUILT = {
     "updatable": {"code_id": "d" * 64, "operators": "e" * 64, "shapes": {"x": [1, 4]}},
     "box_meanings": {"*": "heatmap"},
     "box_words": "channels-last",
+    "box_heads": {"kind": "yolov8", "bins": 8},
     "box_layout": {"candidates": 4, "grid": [2, 2], "scores": CHANNELS},
     "graph_facts": {"outputs": [{"channels-last": [{"kind": "sigmoid", "count": 3}]}]},
 }

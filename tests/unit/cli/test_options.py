@@ -29,7 +29,7 @@ def test_cli_python_http_and_toml_options_give_the_same_order(door, given):
     apart = {"max_loss", "stream", "time_axis", "state", "rate", "features", "columns"}
     apart |= {"detector", "fastest", "student", "label_column", "group_column", "file_pattern"}
     apart |= {"clock", "flash_size", "ram_size", "updatable", "capacity", "int8_weights", "index"}
-    apart |= {"leave_out_classes", "average_channels"}
+    apart |= {"leave_out_classes", "average_channels", "heads"}
     assert {*unalias(given), "race", "calibration", "data", *apart} == set(OPTIONS)
     files = {"board": "host", "calibration": b"c", "data": b"d"}
     order, _ = make_farm_order("a", b"m", Options(**{**door(given), **files}))

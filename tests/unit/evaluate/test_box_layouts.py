@@ -33,6 +33,7 @@ BOXES = {"*": Meaning.BOXES}
 SENTENCES = {
     "yolov5": "each with a centre and a size in shares of 1, an objectness, and scores of 3",
     "yolov8": "126 boxes, each with a centre and a size in shares of 1, and scores of 3 classes",
+    "percent": "in pixels, an objectness, and scores of 3 classes in percent",
     "numbered": "each with corners (x first) in shares of 1, one score, and a class number",
     "separate": "a centre and a size in pixels, and scores of 3 classes in output 'y0'",
     "ssd": "corners (y first) in shares of 1, and scores of 3 classes after the background's in",
@@ -418,3 +419,45 @@ def test_layout_words_have_one_spelling():
         parse_box_layout("xyxy,yolov8")
     with pytest.raises(ValueError, match="write words as in"):
         parse_box_layout("ssd")
+
+
+def untrained_outputs(random, unit):
+    """Return what YOLOv8 gives before training: each side is 7.5 cells away from its own cell."""
+    boxes = empty_boxes(random)
+    boxes[..., 2:] = boxes[..., 2:].round(-1) * 7.5 + random.normal(0, 0.1, (SAMPLES, 126, 2))
+    rows = np.dstack(
+        [to_shares(boxes) if unit == "shares" else boxes, low_scores(random, boxes, 3)]
+    )
+    return DetectorOutputs([rows], (YOLOV8,))
+
+
+@pytest.mark.parametrize("unit", ["pixels", "shares"])
+def test_sizes_that_fill_the_picture_are_not_taken_for_corners(unit, random):
+    export = untrained_outputs(random, unit)
+    layout, note, _ = export.decide(names=3, meanings=BOXES)
+    assert layout is None
+    assert "how its boxes are written" in note
+    layout = export.decide(names=3, words=f"xywh,decoded,{unit}", meanings=BOXES).layout
+    assert (layout.order, layout.in_shares) == ("xywh", unit == "shares")
+
+
+def test_corners_that_do_not_ascend_are_not_taken_for_a_centre_and_a_size(random):
+    boxes = empty_boxes(random)
+    boxes[..., 2:] = random.normal(0, 2, (SAMPLES, 126, 2))
+    rows = np.dstack([to_corners(boxes), low_scores(random, boxes, 3)])
+    layout, note, _ = DetectorOutputs([rows], (YOLOV8,)).decide(names=3, meanings=BOXES)
+    assert layout is None
+    assert "how its boxes are written" in note
+
+
+@pytest.mark.parametrize("dtype", ["float32", "int8"])
+def test_scores_in_percent_are_asked_for_and_then_given_from_0_to_1(dtype):
+    export = make_export("percent")
+    layout, note, _ = replace(export, words=None).decide(dtype, names=3)
+    assert layout is None
+    assert "give --box-layout percent" in note
+    rows = np.zeros((378, 8), np.float32)
+    rows[7] = [48, 32, 24, 32, 50, 0, 80, 0]
+    rows[9] = [8, 8, 4, 4, 20, 100, 0, 0]
+    (box,) = BoxDecoder(export.decide().layout, export.specs()).decode([rows], BoxLimits())
+    assert (box.left, box.class_id, box.score) == (36, 1, pytest.approx(0.4))

@@ -73,7 +73,7 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
         | {"tensor_names": {}, "columns": [], "updatable": None, "readings": None}
         | {"bounded_sums": False, "emulated": False, "stack_is_bound": None, "input_costs": None}
         | {"box_meanings": {}, "box_words": None, "box_layout": None, "graph_facts": None}
-        | {"open_split": False}
+        | {"open_split": False, "box_heads": None}
     )
     other = read_record(read_archive(modules.archive()), path)
     assert other == ModuleRecord(), "the files are about another archive and target"

@@ -219,7 +219,9 @@ def _check_boxes(
     record = read_record(archive)
     if record.box_layout is None:
         return ()
-    facts = describe_detector(files, record.classes, record.box_meanings, record.box_words)
+    facts = describe_detector(
+        files, record.classes, record.box_meanings, record.box_words, record.box_heads
+    )
     reference = load_or_make_reference(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
     outputs = list_real_outputs(facts, reference.golden)
     in_header = record.box_layout.describe([output.name for output in files.summary.outputs])

@@ -16,6 +16,7 @@ from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.python_interface import with_cli_flags
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
@@ -194,8 +195,8 @@ def _submit(client: Client, entry: ModelEntry, board: str, files: Mapping[str, P
     board_match = catalog.find(board, Overrides.of(options))
     if entry.class_file:
         options = replace(options, classes=files[entry.class_file])
-    if entry.feature_file:
-        options = replace(options, features=files[entry.feature_file])
+    paths = {name: files[file] for name, file in entry.toml_files.items()}
+    options = Options(**vars(options) | paths)
     # A farm knows the boards that ship with tinymlaas by name. Others are sent whole.
     return with_cli_flags(client.submit)(
         files[entry.file],

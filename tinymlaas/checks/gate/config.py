@@ -19,6 +19,7 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantities import parse_hourly_rate, parse_seconds, parse_share, parse_size
 from tinymlaas.contract.requests.option_parsers import is_class_name_list
+from tinymlaas.contract.requests.options import TOML_OPTIONS
 from tinymlaas.contract.requests.options_model import build_options_model
 from tinymlaas.contract.results.detection import EventLimit, parse_event_limits
 from tinymlaas.contract.toml_text import NotToml, load_toml
@@ -133,14 +134,21 @@ class ModelEntry(build_options_model(File)):  # type: ignore[misc]
         return classes if isinstance(classes, str) and not is_list_of_names(classes) else None
 
     @property
-    def feature_file(self) -> str | None:
-        """The file with the model's feature settings, or None if they are inline or absent."""
-        return self.features.replace("\\", "/") if isinstance(self.features, str) else None
+    def toml_files(self) -> dict[str, str]:
+        """The files with the model's features and heads by option, unless these are inline."""
+        values = {name: getattr(self, name) for name in TOML_OPTIONS}
+        return {name: x.replace("\\", "/") for name, x in values.items() if isinstance(x, str)}
 
     def files(self) -> list[str]:
         """Return all files that this ``[[model]]`` entry refers to."""
         profiles = map(file_of, self.boards)
-        input_files = (self.file, self.calibration, self.data, self.class_file, self.feature_file)
+        input_files = (
+            self.file,
+            self.calibration,
+            self.data,
+            self.class_file,
+            *self.toml_files.values(),
+        )
         return list(filter(None, (*input_files, self.student, *profiles)))
 
 

@@ -389,6 +389,7 @@ class CompileOrder(OrderOptions):
             meanings=self.meanings or implied,
             limits=limits.metrics or (),
             accept_loss=limits.accept_loss,
+            heads=self.build_options().get("heads"),
         )
 
     @property

@@ -35,6 +35,12 @@ class ScoreKind(StrEnum):
     NUMBERED = "numbered"
 
 
+class ScoreUnit(StrEnum):
+    """Says that the scores run from 0 to 100, and not to 1."""
+
+    PERCENT = "percent"
+
+
 class ChannelPlace(StrEnum):
     """Whether an output's axis of coordinates and scores is its first or its last."""
 
@@ -58,6 +64,7 @@ _KINDS = {
     "order": BoxOrder,
     "unit": CoordinateUnit,
     "scores": ScoreKind,
+    "score_unit": ScoreUnit,
     "channels": ChannelPlace,
     "anchors": AnchorState,
     "extras": ExtraColumns,
@@ -76,6 +83,7 @@ class StatedLayout:
     order: BoxOrder | None = None
     unit: CoordinateUnit | None = None
     scores: ScoreKind | None = None
+    score_unit: ScoreUnit | None = None
     channels: ChannelPlace | None = None
     anchors: AnchorState | None = None
     extras: ExtraColumns | None = None

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
-from itertools import pairwise
+from itertools import combinations, pairwise
 from math import ceil
 from typing import TYPE_CHECKING
 
@@ -21,6 +22,16 @@ _MIN_IMAGE_SIDE = 16
 _GRID_STRIDES = (4, 8, 16, 32, 64, 128)
 _ARG_MAX = ("ArgMax", "ARG_MAX")
 _MAP_STEPS = (1, 2)  # the input's pixels along each side of a cell of a mask or a depth map
+_MIN_RAW_STRIDE = 16  # a single finer grid of logits is more likely a segmentation
+# TensorFlow's label maps begin with ???, torchvision's with __background__.
+_BACKGROUND_NAME = re.compile(
+    r"\?+|[\W_]*(background|bg|no.?object|unlabell?ed|n/a|dummy|void)[\W_]*", re.IGNORECASE
+)
+
+
+def begins_with_background(names: Sequence[str]) -> bool:
+    """Return whether the first of several class `names` stands for the background."""
+    return len(names) > 1 and _BACKGROUND_NAME.fullmatch(names[0]) is not None
 
 
 def long_axes(shape: Sequence[int]) -> tuple[int, ...]:
@@ -78,6 +89,16 @@ def list_grid_strides(summary: ModelSummary) -> dict[int, int]:
     }
 
 
+def may_have_raw_heads(summary: ModelSummary) -> bool:
+    """Return whether the outputs are coarse grids, or lists of which two are equally long."""
+    strides = list_grid_strides(summary)
+    shapes = [long_axes(output.shape) for output in summary.outputs]
+    if strides and max(strides.values()) >= _MIN_RAW_STRIDE:
+        return len(strides) > 1 or len(shapes) == 1
+    lists = [set(shape) for shape in shapes if len(shape) in (1, 2)]
+    return looks_like_detector(summary) and any(a & b for a, b in combinations(lists, 2))
+
+
 def select_box_meanings(
     summary: ModelSummary, meanings: Mapping[str, Meaning], *, has_layout: bool
 ) -> dict[str, Meaning]:
@@ -101,6 +122,8 @@ def suits_detector(count: int, summary: ModelSummary, meanings: Mapping[str, Mea
     sizes = {size for shape in shapes if len(shape) > 1 for size in shape}
     if Meaning.HEATMAP in meanings.values():  # the names may leave the background out
         return count + 1 in sizes or (count == 1 and any(len(shape) == 2 for shape in shapes))
+    if may_have_raw_heads(summary):
+        return True
     if Meaning.BOXES not in meanings.values() and not looks_like_detector(summary):
         return False
     # A name for the background has no column, and a class number stands for any number of them.

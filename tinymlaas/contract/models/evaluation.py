@@ -9,6 +9,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.models.head_description import StatedHeads
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.text import fold_name
 
@@ -282,10 +283,11 @@ class Criteria(Model):
     meanings: Meanings = {}
     limits: MetricLimits = ()
     accept_loss: bool = False
+    heads: StatedHeads | None = omittable(None)
 
     def stated(self) -> Criteria | None:
         """Return these evaluation criteria, or None if all have their default values."""
-        return self if self.meanings or self.limits or self.accept_loss else None
+        return self if self.meanings or self.limits or self.accept_loss or self.heads else None
 
     def need_labels(self, *, compared: bool) -> bool:
         """Return whether any of the user's metric limits needs labelled samples.

@@ -47,6 +47,8 @@ class ColumnRun(Model):
     class_count: int = omittable(0)
     # The coarsest quantisation step that they have passed through since they were computed.
     step: float = omittable(0.0)
+    # Whether they are scores that the graph has multiplied by 100.
+    in_percent: bool = omittable(False)
 
     @property
     def is_whole_softmax(self) -> bool:

@@ -16,6 +16,7 @@ from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.contract.models.graph_facts import GraphFacts
+from tinymlaas.contract.models.head_description import StatedHeads
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.export_check import ExportCheck
 from tinymlaas.contract.module.input_columns import InputColumn
@@ -181,7 +182,7 @@ class BuildFacts(Model):
     - `stack_is_bound`: true if the stated stack is computed from the code, and false if it is the
       deepest of all generated inputs. Older modules lack it, and state that of the golden inputs.
     - `input_costs`: how the time of an inference varies over the generated inputs.
-    - `box_meanings`, `box_words`: what the user has said of a detector's outputs.
+    - `box_meanings`, `box_words`, `box_heads`: what the user has said of a detector's outputs.
     - `box_layout`: how the header's ``NAME_boxes`` reads a detector's outputs.
     - `graph_facts`: what the file of a detector without a `box_layout` says, for its metrics.
     """
@@ -208,6 +209,7 @@ class BuildFacts(Model):
     input_costs: InputCosts | None = omittable(None)
     box_meanings: dict[str, Meaning] = omittable({})
     box_words: str | None = omittable(None)
+    box_heads: StatedHeads | None = omittable(None)
     box_layout: BoxLayout | None = omittable(None)
     emulated: bool = omittable(False)
     graph_facts: GraphFacts | None = omittable(None)

@@ -72,6 +72,11 @@ RULES = (
         without={"stream"},
         order="an axis of time needs a hop: add stream, the time steps per call",
     ),
+    CombinationRule(
+        {"heads", "box_layout"},
+        client="--box-layout is for decoded boxes, and --heads for raw ones: give only one",
+        order="box_layout is for decoded boxes, and heads for raw ones: give only one",
+    ),
     CombinationRule({IMAGE_FEATURES, "stream"}, order=IMAGE_IS_NO_STREAM),
     CombinationRule({IMAGE_FEATURES, "state"}, order=IMAGE_IS_NO_STREAM),
     CombinationRule({"fastest"}, without={"max_loss"}, order=_NEEDS_MAX_LOSS),

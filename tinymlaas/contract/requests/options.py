@@ -65,6 +65,8 @@ ModelSource = Any
 """A model as `compile` takes one: a file, its bytes, or a framework's object."""
 FeatureKeys = Any
 """`Features` or `ImageFeatures`, a mapping with their keys, or a TOML file."""
+HeadKeys = Any
+"""A TOML file that describes a detector's raw heads, or a mapping with its keys."""
 ClassNames = Any
 """A file with the names of classes, a list of names, or a mapping between numbers and names."""
 
@@ -104,6 +106,7 @@ QUANTISING = (
     "shapes",
     "signature",
     "features",
+    "heads",
     "classes",
     "classes_encoding",
     "data",
@@ -443,6 +446,10 @@ class Options:
         False, "Average the channels of WAV files that have more than two.",
         "", SAMPLE_FILES, on_off, affects="build", wire_type=bool,
     )
+    heads: HeadKeys | None = _option(
+        None, "Describe a detector's raw heads, so that the module decodes their boxes.",
+        FEATURES, MODEL, affects="build", wire_type=dict, label="Raw heads",
+    )
     # fmt: on
 
     def criteria(self) -> Criteria:
@@ -471,7 +478,8 @@ class Options:
 
     def list_files(self) -> list[object]:
         """Return the values of the options that may be paths of the user's files."""
-        return [self.calibration, self.data, self.classes, self.features, self.index, self.student]
+        descriptions = [self.classes, self.features, self.heads]
+        return [self.calibration, self.data, *descriptions, self.index, self.student]
 
     def checked(self, spelt: Callable[[str], str] = str) -> Options:
         """Return the options parsed and validated; `spelt` gives an option's name in messages.
@@ -499,6 +507,8 @@ class Options:
 OPTIONS: Mapping[str, Option] = {
     f.name: f.metadata["option"] for f in fields(Options) if f.metadata
 }
+TOML_OPTIONS = tuple(name for name, option in OPTIONS.items() if option.written == FEATURES)
+"""The options whose value is a TOML file, or a mapping with its keys."""
 _ALIASES = {option.alias: name for name, option in OPTIONS.items() if option.alias}
 
 

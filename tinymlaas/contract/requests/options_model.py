@@ -24,7 +24,14 @@ from tinymlaas.contract.models.classes import read_classes
 from tinymlaas.contract.quantities import parse
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.option_warnings import check_job
-from tinymlaas.contract.requests.options import FILES, OPTIONS, Option, Options, unalias
+from tinymlaas.contract.requests.options import (
+    FILES,
+    OPTIONS,
+    TOML_OPTIONS,
+    Option,
+    Options,
+    unalias,
+)
 from tinymlaas.contract.requests.race import Race
 
 _ClassName = str | Annotated[float | bool, WithJsonSchema({"type": ["number", "boolean"]})]
@@ -77,8 +84,9 @@ class OptionsModel(Model):
         files = [name for name in OPTIONS if OPTIONS[name].written in FILES and values[name]]
         # A text is the content itself here. It is converted, so that it is not taken for a path
         # later: a server must not open one.
-        if isinstance(values["features"], str):
-            values["features"] = values["features"].encode(errors="replace")
+        for name in TOML_OPTIONS:
+            if isinstance(values[name], str):
+                values[name] = values[name].encode(errors="replace")
         if isinstance(values["classes"], str):
             values["classes"] = parse(read_classes, values["classes"], "classes")
         return Options(**values | {name: opened(values[name]) for name in files})
@@ -87,7 +95,8 @@ class OptionsModel(Model):
 def build_options_model(file: Any) -> type[OptionsModel]:
     """Return a pydantic model with a field for each job option; samples have type `file`."""
     local_types = {kind.__name__: kind for kind in (DeviceProfile, Objective, Race)}
-    types = get_type_hints(Options, localns=local_types) | {"features": str | dict[str, Any] | None}
+    types = get_type_hints(Options, localns=local_types)
+    types |= dict.fromkeys(TOML_OPTIONS, str | dict[str, Any] | None)
     fields: dict[str, Any] = {
         name: _pydantic_field(option, file | None, file | None)
         if option.written in FILES

@@ -12,12 +12,15 @@ from typing import TYPE_CHECKING, Annotated, Any
 from pydantic import BeforeValidator, Field, create_model
 
 from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.models.head_description import StatedHeads
 from tinymlaas.contract.requests.options import OPTIONS
 
 # The options that an order carries. Some of them change the module, and some go to the quantiser.
 ORDER_OPTIONS = tuple(name for name, option in OPTIONS.items() if option.wire_type is not None)
 BUILD_OPTIONS = tuple(name for name in ORDER_OPTIONS if OPTIONS[name].changes_module)
 QUANTISER_OPTIONS = tuple(name for name in ORDER_OPTIONS if OPTIONS[name].for_quantiser)
+# The types of the options that are objects. `Options` names none, since it imports no pydantic.
+_OBJECT_TYPES: dict[str, Any] = {"heads": StatedHeads}
 
 
 def _select_set_options(message: Model, names: Sequence[str]) -> dict[str, Any]:
@@ -39,7 +42,8 @@ class _QuantiserFields(Model):
 
 def _field(name: str, *, is_parsed: bool = True) -> tuple[Any, Any]:
     option = OPTIONS[name]
-    kind = option.wire_type | None if option.default is None else option.wire_type
+    wire_type = _OBJECT_TYPES.get(name, option.wire_type)
+    kind = wire_type | None if option.default is None else wire_type
     if is_parsed:
         kind = Annotated[kind, BeforeValidator(option.parse), Field(description=option.help)]
     return kind, omittable(option.default)

@@ -45,6 +45,7 @@ _HELP = {
     "data": "Samples to verify the module on. With labels, they give its accuracy.",
     "classes": "A text or JSON file with the name of each class.",
     "features": "A TOML file with the features to compute from a sensor or a camera.",
+    "heads": "A TOML file that describes a detector's raw heads, to decode their boxes.",
     "file_pattern": "How a file's path names its group and class. For anna/walk_1.csv, "
     "write {group}/{label}_*",
 }

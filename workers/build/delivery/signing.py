@@ -58,8 +58,9 @@ def _sign(
     tools: BuildTools,
 ) -> bytes:
     build_options = job.task.build_options()
-    # Verifiers refuse a parameter that they do not know. The module's record has this one.
+    # Verifiers refuse a parameter that they do not know. The module's record has these.
     build_options.pop("box_layout", None)
+    build_options.pop("heads", None)
     parameters = ExternalParameters(
         model=job.source_digest,
         name=job.task.name,

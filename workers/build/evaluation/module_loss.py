@@ -22,6 +22,7 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Failure, MachineFault, UsageError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.pool_messages import MeasuredLoss, Measuring
+from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
 from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.contract.module.compression import Loss
@@ -74,6 +75,8 @@ class _OutputInterpretation(Model):
     threshold: float | None = None
     # What the file of a detector says of its outputs.
     graph_facts: GraphFacts | None = omittable(None)
+    # The layout of its described heads.
+    box_layout: BoxLayout | None = omittable(None)
 
 
 def encode_original_outputs(checking: HeldOutSet) -> bytes:
@@ -92,6 +95,7 @@ def encode_original_outputs(checking: HeldOutSet) -> bytes:
         frame=truth.frame if truth else (),
         threshold=context.original_threshold,
         graph_facts=context.graph_facts,
+        box_layout=context.box_layout,
     )
     arrays = {
         "facts": np.array([checking.of_data, 0, context.labelled_output], np.int64),
@@ -135,6 +139,7 @@ def decode_outputs(data: bytes, outputs: Sequence[str], criteria: Criteria) -> H
             groups=arrays.get("groups"),
             original_threshold=interpretation.threshold,
             graph_facts=interpretation.graph_facts,
+            box_layout=interpretation.box_layout,
             truth=Truth(interpretation.truth, arrays["truth"], interpretation.frame)
             if interpretation.truth
             else None,

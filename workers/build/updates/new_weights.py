@@ -241,7 +241,9 @@ def _check_box_layout(
     """
     if (in_header := record.box_layout) is None:
         return
-    facts = describe_detector(files, classes, record.box_meanings, record.box_words)
+    facts = describe_detector(
+        files, classes, record.box_meanings, record.box_words, record.box_heads
+    )
     outputs = list_real_outputs(facts, golden)
     if tuple(classes) != record.classes and (fact := facts.find_contradiction(in_header, outputs)):
         raise UnsupportedModel(

@@ -16,6 +16,7 @@ from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.models.head_description import HeadDescription
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.evaluate.box_decoder import BoxDecoder
 from tinymlaas.evaluate.module_layout import DetectorFacts
@@ -31,9 +32,13 @@ from tinymlaas.workers.build.verification.stand_in_build import HOST
 
 
 def describe_detector(
-    files: ModelFiles, classes: Sequence[str], meanings: Mapping[str, Meaning], words: str | None
+    files: ModelFiles,
+    classes: Sequence[str],
+    meanings: Mapping[str, Meaning],
+    words: str | None,
+    heads: HeadDescription | None = None,
 ) -> DetectorFacts:
-    """Return what a model's file and its user say of its boxes; `words` are ``--box-layout``."""
+    """Return what a model's file and its user say of its boxes; see `DetectorFacts`."""
     graph = sandbox.call(
         read_graph_facts,
         files.summary,
@@ -42,7 +47,7 @@ def describe_detector(
         step=sandbox.WorkKind.REFERENCE,
         what="reading the detector's last operators",
     )
-    return DetectorFacts(files.summary, graph, tuple(classes), meanings, words)
+    return DetectorFacts(files.summary, graph, tuple(classes), meanings, words, heads)
 
 
 def list_real_outputs(facts: DetectorFacts, golden: Vectors) -> list[Array]:

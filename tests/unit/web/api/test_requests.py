@@ -202,6 +202,7 @@ def test_http_and_python_clients_send_the_same_order() -> None:
         "anomaly_score": True,
         "measure": True,
     }
+    ssd_keys = {"variances": [0.1, 0.1, 0.2, 0.2], "order": "xywh"}
     chip = {
         "board": "cortex-m4f",
         "clock": "170MHz",
@@ -216,6 +217,7 @@ def test_http_and_python_clients_send_the_same_order() -> None:
     logged = {
         "board": "host",
         "data": b"table",
+        "heads": {"kind": "ssd", "anchors": np.ones((5000, 4)) / [3, 3, 7, 7], **ssd_keys},
         "label_column": "größe",
         "group_column": 2,
         "leave_out_classes": True,

@@ -27,6 +27,7 @@ IMAGE = {
     "format": "rgb565-le",
     "deviation": [58.4, 57, 2],
 }
+SSD = {"kind": "ssd", "anchors": [[0.5] * 4], "variances": [0.1] * 4, "order": "yxhw"}
 VALUES = {
     **{"name": ["kws"], "compiler": ["cmsis-nn/arm"], "signature": ["-it's $HOME"]},
     "objective": ["ram", {"flash": 1 / 3, "ram": 2}],
@@ -43,6 +44,7 @@ VALUES = {
     "features": [SIGNAL, IMAGE],
     "weights_section": [".qspi"],
     "box_layout": ["yolov5", ["xyxy", "pixels"]],
+    "heads": [{"kind": "yolov8", "columns": ["box", "scores", 51]}, SSD],
     **{"updatable": [True], "capacity": ["64k", 30_001]},
     "int8_weights": [True],
     "leave_out_classes": [True],
@@ -74,7 +76,8 @@ def order_from_form(order: CompileOrder) -> CompileOrder:
     """Return the order that the HTTP API makes of the form for `order`, with the same files."""
     form = write_form_fields(order)
     fields = collect_fields(NewJob, ((name, text) for name in form for text in form[name]))
-    fields |= {name: json.loads(fields[name]) for name in ("device", "features") if name in fields}
+    objects = fields.keys() & {"device", "features", "heads"}
+    fields |= {name: json.loads(fields[name]) for name in objects}
     sent = NewJob.model_validate(fields | {"model": {"content": ""}})
     options = replace(
         sent.to_job_options(str),
