@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import codecs
 import re
 
+from tinymlaas.contract.text import cut_between_characters, decode_text
 from tinymlaas.models import classical_libraries
 
 _HDF5 = b"\x89HDF\r\n\x1a\n"
@@ -88,6 +88,7 @@ EON_EXPORT = (
 _OF_EON_SOURCE = (b'"edge-impulse-sdk/tensorflow/lite/c/common.h"', b"_invoke()")
 # The number of bytes at the start of a file from which it is judged to be text.
 _TEXT_PROBE = 256
+_CONTROL_BYTE = re.compile(rb"[\x01-\x08]")
 _MIN_TEXT_BYTES = 8
 
 
@@ -127,12 +128,12 @@ def _describe_text(data: bytes) -> str:
 
 
 def _is_text(start: bytes) -> bool:
-    """Return whether the start of a file is printable text, in UTF-8 or marked as UTF-16."""
-    is_wide = start.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    """Return whether the start of a file is printable text."""
+    if _CONTROL_BYTE.search(start):  # as in every ONNX model, which then needs no decoder
+        return False
     try:
-        # The incremental decoder accepts a last character that was cut in two.
-        text = codecs.getincrementaldecoder("utf-16" if is_wide else "utf-8-sig")().decode(start)
-    except UnicodeDecodeError:
+        text = decode_text(cut_between_characters(start) if len(start) == _TEXT_PROBE else start)
+    except UnicodeError:
         return False
     # A few printable bytes may also be a damaged protobuf, unless they look like a word or a line.
     plausible = len(start) >= _MIN_TEXT_BYTES or text[:1].isalpha() or text.endswith("\n")

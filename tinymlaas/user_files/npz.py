@@ -18,6 +18,7 @@ from math import prod
 from typing import IO, Any
 
 import numpy as np
+from numpy.lib import format as npy
 
 from tinymlaas.contract.errors import UsageError, one_line
 from tinymlaas.models.arrays import Array
@@ -81,7 +82,7 @@ def read_npy_header(file: Source, size: int) -> ArrayHeader:
 
 def _parse_header(header: bytes, *, wide: bool) -> ArrayHeader:
     """Parse an ``.npy`` header with its length. Version 3.0 differs only in the names of fields."""
-    parse = np.lib.format.read_array_header_2_0 if wide else np.lib.format.read_array_header_1_0
+    parse: Any = npy.read_array_header_2_0 if wide else npy.read_array_header_1_0
     try:
         with warnings.catch_warnings(action="ignore"):  # about files of Python 2
             shape, is_fortran, dtype = parse(io.BytesIO(header))
