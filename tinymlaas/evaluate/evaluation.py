@@ -339,11 +339,14 @@ def _measure_boxes(case: _Case) -> Iterator[Metric]:
     if layout is not None and truth is not None and layout is not case.context.box_layout:
         layout = detections.with_order_of_truth(layout, reference, truth)
     if layout is not None:
-        yield from case.metrics(
-            detections.box_figures(
-                truth, original, case.module_outputs, layout, class_count, case.folds
-            )
+        figures = detections.box_figures(
+            truth, original, case.module_outputs, layout, class_count, case.folds
         )
+        precisions = list(case.metrics(figures))
+        yield from precisions
+        # A model's own list of objects is ranked, and two close scores swap whole rows of it.
+        if precisions and layout.class_numbers is not None:
+            return
     yield from case.errors()
 
 

@@ -146,6 +146,34 @@ def _top_k(graph: Graph, operator: Operator) -> Tensor:
     return lookups.compute_in_float(graph, x, values.affine, smallest)
 
 
+def _divide_positions(graph: Graph, operator: Operator) -> Tensor | None:
+    """Divide int64 positions in int32, since TFLite has no DIV of int64.
+
+    A detector finds its best boxes so, from positions in the flat list of all classes' scores.
+    """
+    if operator.outputs[0].dtype != np.int64 or not _holds_positions(graph, operator.inputs):
+        return None
+    operands = [
+        graph.add("CAST", x, dtype=np.int32) if x.data is None else indices(x.data)
+        for x in operator.inputs
+    ]
+    return graph.add("CAST", graph.add("DIV", *operands), dtype=np.int64)
+
+
+def _holds_positions(graph: Graph, tensors: list[Tensor]) -> bool:
+    """Return whether `tensors` follow only from positions of elements and small constants."""
+    sources = list(tensors)
+    for x in sources:  # grows in the loop
+        if x.data is not None:
+            if np.abs(x.data).max(initial=0) > np.iinfo(np.int32).max:
+                return False
+        elif x.dtype.kind == "f" or x not in graph.writers:
+            return False
+        elif not graph.find_producer(x, "ARG_MAX", "ARG_MIN", "TOPK_V2"):
+            sources += [source for source in graph.writers[x].inputs if source not in sources]
+    return True
+
+
 def _hoist_quantize(graph: Graph, operator: Operator) -> Tensor | None:
     """Move a QUANTIZE before the reshapes and transposes of its input.
 
@@ -229,6 +257,7 @@ _LAYERS: dict[str, Rule] = {
 }
 _FUNCTIONS: dict[str, Rule] = {
     "CLIP": _rule_from_formula(_clip),
+    "DIV": _divide_positions,
     "ERF": _rule_from_formula(erf),
     "HARD_SIGMOID": _rule_from_formula(_hard_sigmoid),
     "LOOKUP": lambda graph, op: lookups.expand(graph, op, expand_to_tflite),

@@ -45,7 +45,10 @@ def find_float_end(graph: Graph, activations: Activations) -> dict[Operator, str
     if not causes:
         return {}
     end = _with_followers(graph, causes)
-    end = _with_followers(graph, {*end, *_find_joins_before(rest, end)})
+    # A detector joins its boxes and scores before it selects. What decodes them costs little.
+    joined = [x for join in _find_joins_before(rest, end) for x in join.outputs]
+    decoding = [operator for operator in graph.subgraph(joined).operators if operator not in body]
+    end = _with_followers(graph, {*end, *decoding})
     cause = causes[0].origin.label or causes[0].name
     return dict.fromkeys(end, f"it is part of the model's end, whose {cause} {NO_INTEGER_FORM}")
 

@@ -68,9 +68,10 @@ def mixed_rows(report: QuantisationReport) -> Iterator[tuple[str, str]]:
     ellipsis = ", …" if len(wider) > _MAX_LISTED_LAYERS else ""
     count = f"{len(wider):,} of {len(report.layers or ()):,} layers"
     # Layers without an integer form stay wide without a trial, so no damage was measured for them.
-    has_untried = any(layer.reason.endswith(NO_INTEGER_FORM) for layer in wider)
-    verdict = "does not suit" if has_untried else "would damage"
-    yield "mixed", f"{report.activations} {verdict} {count}: {names}{ellipsis}"
+    untried = next((layer for layer in wider if layer.reason.endswith(NO_INTEGER_FORM)), None)
+    verdict = "does not suit" if untried else "would damage"
+    cause = f"; {untried.operator} stays in float since {untried.reason}" if untried else ""
+    yield "mixed", f"{report.activations} {verdict} {count}: {names}{ellipsis}{cause}"
 
 
 def layer_types(report: QuantisationReport) -> Iterator[str]:

@@ -39,7 +39,7 @@ def quantise_and_run(model, folder, activations=Activations.INT8):
 
 
 def selecting_detector() -> bytes:
-    """Like YOLO26, it joins pixels and scores, and gives the best row with its number."""
+    """Like YOLO26, it joins pixels and scores, and gives the best row and half its number."""
     nodes = [
         node("MatMul", ["a", "to_pixels"], ["pixels"]),
         node("MatMul", ["a", "to_logits"], ["logits"]),
@@ -49,11 +49,12 @@ def selecting_detector() -> bytes:
         node("TopK", ["score_row", "one"], ["best", "place"]),
         node("Tile", ["place", "twice"], ["places"]),
         node("GatherElements", ["joined", "places"], ["row"], axis=1),
-        node("Cast", ["place"], ["number"], to=1),
+        node("Div", ["place", "two"], ["pair"]),
+        node("Cast", ["pair"], ["number"], to=1),
         node("Concat", ["row", "number"], ["y"], axis=0),
     ]
     identity = np.eye(8, dtype="f4")
-    constants = {"one": np.array([1]), "twice": np.array([2, 1])}
+    constants = {"one": np.array([1]), "two": np.array([2]), "twice": np.array([2, 1])}
     weights = {"to_pixels": 300 * identity[::-1], "to_logits": 2 * identity}
     return onnx_model(nodes, [("a", (1, 8))], [("y", (3, 1))], **weights, **constants)
 
@@ -68,12 +69,14 @@ def test_a_detector_chooses_its_boxes_in_float(activations, layer_type, tmp_path
     pixels, score, number = run([sample])[0].ravel()
     assert pixels == pytest.approx(60, abs=3)
     assert score == pytest.approx(1 / (1 + np.exp(-1.6)), abs=0.01)
-    assert number == 5
+    assert number == 5 // 2
     assert {layer.reason for layer in report.layers} == {
         "",
         "it is part of the model's end, whose Cast has no integer form",
     }
-    assert f"{activations} does not suit" in dict(mixed_rows(report))["mixed"]
+    line = dict(mixed_rows(report))["mixed"]
+    assert line.startswith(f"{activations} does not suit")
+    assert line.endswith("whose Cast has no integer form")
 
 
 def test_an_operator_without_integer_form_before_a_layer_is_still_refused(tmp_path):

@@ -117,6 +117,18 @@ def test_each_output_value_is_evaluated_in_its_own_unit(rng):
     assert limits.largest_error(evaluation) > 0.5
 
 
+def test_a_ranked_list_of_objects_is_not_compared_row_by_row(rng):
+    corners = 40.0 * np.arange(16)[:, None] + rng.uniform(0, 5, (50, 1, 16, 1)) + [0, 0, 30, 30]
+    scores = np.broadcast_to(np.linspace(0.9, 0.89, 16)[:, None], (50, 1, 16, 1))
+    original = np.concatenate([corners, scores, rng.integers(3, size=scores.shape)], axis=3)
+    context = Context(["y"], {"y": Meaning.BOXES}, box_words="xyxy,numbered")
+    swapped = evaluate([original], [original[:, :, ::-1]], context)
+    assert {(figure.name, figure.module.value) for figure in swapped.all_metrics} == {("map", 1)}
+    assert not limits.check_default_limits(swapped).broken
+    moved = evaluate([original], [original + np.array([15, 0, 15, 0, 0, 0])], context)
+    assert limits.check_default_limits(moved).broken
+
+
 def test_lost_detections_show_although_most_scores_are_zero(rng):
     original = detections(rng)
     module = original.copy()
