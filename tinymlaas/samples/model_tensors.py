@@ -47,6 +47,7 @@ class ModelTensors:
         background: The labels that the training of a stream took as no events.
         min_take_share: The share of a window that a take (one continuous recording, such as a
             gesture) must fill. Its last reading is repeated for the rest.
+        predicts_values: Whether it is known to be a regression, so that no label is a class.
         is_raw_window: Whether `train` made the model for windows of [readings, axes].
         trained_rate: The rate of those readings in hertz, if it is known.
         has_nominal_rate: Whether the front end's rate only scales its features. The sensor's is
@@ -79,6 +80,7 @@ class ModelTensors:
     is_raw_window: bool = False
     trained_rate: float | None = None
     has_nominal_rate: bool = False
+    predicts_values: bool = False
     needs_clock: bool = False
 
     @classmethod

@@ -185,3 +185,12 @@ def test_named_objects_are_numbered_by_the_models_classes(write, classes, tmp_pa
 def test_object_of_edge_impulse_that_the_model_lacks_is_named(tmp_path):
     with pytest.raises(UsageError, match="no class of the model, 'ball'"):
         open_samples(edge_impulse(tmp_path), "data", classes=("box", "cup"))
+
+
+@pytest.mark.parametrize("cells", [[0, 1, 2, 1], [10, 20, 20, 10], ["5", "7.5", "5", "9"]])
+def test_a_regressions_few_whole_values_or_folders_are_no_classes(cells: list) -> None:
+    specs = [TensorSpec(name=name, dtype="float32", shape=(1, 1)) for name in "xy"]
+    tensors = ModelTensors(specs[:1], specs[1], predicts_values=True)
+    data = encode_npz({"x": np.zeros((4, 1), "f4"), "labels": np.array(cells)})
+    truth = load(ExcerptReader(Excerpt.whole(data)), "test.npz", tensors).truth
+    assert truth.values.tolist() == [*map(float, cells)]

@@ -34,7 +34,7 @@ from tinymlaas.samples.labels.foreign_labels import (
     list_known_classes,
     refuse_foreign_labels,
 )
-from tinymlaas.samples.labels.truth_arrays import read_truth
+from tinymlaas.samples.labels.truth_arrays import read_truth, read_values
 from tinymlaas.samples.model_tensors import ModelTensors
 from tinymlaas.samples.numbers import is_whole
 
@@ -62,6 +62,8 @@ def read_answers(
     feeds = (tensors.camera.feeds,) if tensors.camera else tensors.inputs
     # With `any_labels`, the labels are not matched to the model's outputs.
     outputs = () if tensors.any_labels else tensors.outputs
+    if tensors.predicts_values and (truth := read_values(arrays, roles.labels, outputs, rows)):
+        return Labels(np.zeros(0, np.int64), 0, truth=truth), ""
     if truth_and_output := read_truth(arrays, roles.labels, feeds, outputs, name, rows):
         return Labels(np.zeros(0, np.int64), truth_and_output[1], truth=truth_and_output[0]), ""
     return read_class_labels(

@@ -86,6 +86,24 @@ def read_truth(
     return next(((truth, index) for truth, index in truths if truth is not None), None)
 
 
+def read_values(
+    arrays: Arrays, array: str | None, outputs: Sequence[TensorSpec], rows: int | None
+) -> Truth | None:
+    """Return the first `rows` of `array` as the true values of a regression with one output.
+
+    They may be few, whole, or the names of folders. Returns None if they are not all numbers.
+    """
+    has_one_value = [output.size for output in outputs] == [1]
+    cells = arrays.get(array, rows) if array is not None and has_one_value else None
+    if cells is None or cells.ndim != 1 or cells.dtype.kind not in "iufU":
+        return None
+    try:
+        values = cells.astype(np.float64)
+    except ValueError:
+        return None
+    return Truth(TruthKind.VALUES, values) if np.isfinite(values).all() else None
+
+
 def _squeeze(shape: Sequence[int]) -> tuple[int, ...]:
     return tuple(size for size in shape if size != 1)
 

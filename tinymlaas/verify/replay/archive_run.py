@@ -17,6 +17,7 @@ from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler_names import FAST_REGION, INSTEAD_OF_TFLM, WITHOUT_ARMS_KERNELS
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.module.compiler import CompiledLayer
 from tinymlaas.contract.module.manifest import (
@@ -82,6 +83,8 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
     # One score is evaluated as the header splits it.
     head = Head.SIGNED if record.open_split else Head.LOGIT if record.logit else Head.OTHER
     tensors = replace(tensors, head=head, known_headings=record.known_headings)
+    predicts_values = record.meanings == {EVERY_OUTPUT: Meaning.VALUES} and not tensors.classes
+    tensors = replace(tensors, predicts_values=predicts_values)
     tensors = tensors.with_windows(record.training.windows if record.training else None)
     if record.training and record.training.stream:
         tensors = replace(tensors, background=record.training.stream.background)
