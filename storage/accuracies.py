@@ -23,6 +23,7 @@ class Accuracy(Model):
     `module` and `data` are digests, and `samples` is the number of samples. `evaluation` is None if
     `data` has no labels. `accuracy` is the share classified correctly, and None unless the model is
     a classifier. `confusion` has label, predicted class and count for each pair that occurred.
+    `unlabelled` says why possible labels were not read.
     """
 
     module: str
@@ -31,6 +32,7 @@ class Accuracy(Model):
     accuracy: float | None
     confusion: tuple[tuple[int, int, int], ...] = omittable(())
     evaluation: Evaluation | None = omittable(None)
+    unlabelled: str = omittable("")
 
 
 def read_stored_accuracy(

@@ -338,6 +338,8 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
         "status": CandidateStatus.FAILED,
         "reasons": end.reasons or ("the worker returned no accuracy",),
     }
+    if end.unlabelled and (note := f"no accuracy: {end.unlabelled}") not in plan.notes:
+        plan.notes += (note,)
     for sampled_row in plan.rows_by_judge.pop(end.action, []):
         if (report := sampled_row.built) is not None:
             sampled_row.evaluation = end.evaluation

@@ -310,6 +310,8 @@ def _evaluate_module(work: JudgeTask, task: PoolTask, tools: BuildTools) -> Task
 
     def combine(*results: Any) -> SampleResults:
         part_results = dict(zip(parts, results, strict=True))
+        if "scores" in part_results:
+            part_results["unlabelled"] = part_results["scores"].unlabelled or None
         if wants_accuracy and (
             scores := part_results.pop("scores", None) or part_results["check"].loss
         ):

@@ -407,6 +407,8 @@ class TaskEnd(CodedModel):
     signer: Sha256 | None = omittable(None)
     # A module's metrics on the user's samples, without the original.
     evaluation: Evaluation | None = omittable(None)
+    # Why possible labels of those samples were not read.
+    unlabelled: str | None = omittable(None)
     # The result of timing modules on a real board.
     board_times: BoardTimes | None = omittable(None)
     # The samples on which a model was compared with its conversion.

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeVar
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
@@ -139,6 +139,7 @@ class SampleResults(Model):
 
     accuracy: float | None = None
     evaluation: Evaluation | None = None
+    unlabelled: str | None = omittable(None)
     check: SampleCheck | None = None
     loss: MeasuredLoss | None = None
 

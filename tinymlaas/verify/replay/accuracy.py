@@ -75,7 +75,13 @@ def measure_archive_accuracy(
     tensors = tensors.with_sensor(sensor)
     read = partial(load_module_samples, manifest, data)
     loaded = read(tensors)
-    accuracy = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
+    accuracy = Accuracy(
+        module=archive.digest,
+        data=data.digest,
+        samples=0,
+        accuracy=None,
+        unlabelled=loaded.unlabelled,
+    )
     record = read_record(archive)
     threshold = record.anomaly_threshold
     if loaded.answers is not None or threshold is not None:
