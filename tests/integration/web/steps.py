@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import Any
 
 from selenium.webdriver.common.by import By
+from selenium.webdriver.common.keys import Keys
 
-from tests.integration.web.keyboard import COMPILE_SECONDS, shown, until
+from tests.integration.web.conftest import TOKEN
+from tests.integration.web.keyboard import COMPILE_SECONDS, press, shown, text, until
 
 
 def click(page: Any, selector: str) -> None:
@@ -18,11 +20,11 @@ def click(page: Any, selector: str) -> None:
 
 def fill_in(page: Any, **texts: str) -> None:
     """Type each of the `texts` into the field with that id, after opening its section."""
-    for id, text in texts.items():
+    for id, keys in texts.items():
         field = page.find_element(By.ID, id)
         page.execute_script("arguments[0].closest('details')?.setAttribute('open', '')", field)
         field.clear()
-        field.send_keys(text)
+        field.send_keys(keys)
 
 
 def read_value(page: Any, id: str) -> str:
@@ -69,6 +71,13 @@ def send_job(page: Any, button: str = "#send") -> str:
 
     until(has_ended, seconds=COMPILE_SECONDS)
     return shown(page, "job-id")
+
+
+def open_status_page(page: Any, url: str) -> None:
+    page.delete_all_cookies()
+    page.get(f"{url}/login")
+    press(page, TOKEN, Keys.ENTER)
+    until(lambda: "Last results" in text(page))
 
 
 @contextlib.contextmanager

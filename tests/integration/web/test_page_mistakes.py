@@ -13,7 +13,7 @@ import pytest
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
-from tests.integration.web.conftest import API_TOKENS, TOKEN, Place
+from tests.integration.web.conftest import API_TOKENS, Place
 from tests.integration.web.keyboard import drop, press, rows, shown, sign_in, text, until
 from tests.integration.web.steps import (
     click,
@@ -21,6 +21,7 @@ from tests.integration.web.steps import (
     fill_in,
     offline,
     open_job,
+    open_status_page,
     pick,
     read_value,
     send_job,
@@ -30,6 +31,8 @@ from tests.support.relay import Relay
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
 from tinymlaas.samples import encode_npz
+from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
+from tinymlaas.workers.compilers.tvm import plugin as tvm
 
 LONG = {"milliseconds": "600000"}
 # The farm gets the first job, and the page does not get the answer.
@@ -41,6 +44,11 @@ window.fetch = async (url, options) => {
   window.fetch = original;
   throw new TypeError("Failed to fetch");
 };
+"""
+ANSWER_WITH_COMPILERS = """
+const [original, compilers] = [fetch, arguments[0]];
+window.fetch = async (url, options) =>
+  url.endsWith("/compilers") ? Response.json({compilers}) : original(url, options);
 """
 
 
@@ -164,6 +172,20 @@ def test_advice_names_only_the_compilers_of_the_farm(page):
     assert advice == "it needs another compiler, which this farm's operator must install first"
 
 
+def test_the_list_has_the_kernels_that_the_farm_can_build_with(page):
+    """The answer is that of a farm with these two pools and without Arm's source tree."""
+    missing = {"unavailable": {"arm": "no source tree"}}
+    descriptions = (cmsis_nn.describe().model_copy(update=missing), tvm.describe())
+    pools = [{"pool": x.name, "description": x.model_dump(mode="json")} for x in descriptions]
+    click(page, "#sign-out")
+    until(lambda: "Your token" in text(page))
+    page.execute_script(ANSWER_WITH_COMPILERS, pools)
+    press(page, API_TOKENS["acme"], Keys.ENTER)
+    options = until(lambda: page.find_elements(By.CSS_SELECTOR, "#compiler [value=all] ~ option"))
+    names = [option.get_attribute("value") for option in options]
+    assert names == ["cmsis-nn/source", "tvm", "tvm/alone"]
+
+
 def test_an_unknown_job_names_no_flag(page):
     page.execute_script("location.hash = 'gone'")
     assert "check the id and the tenant" in until(lambda: shown(page, "problem"))
@@ -230,13 +252,6 @@ def test_a_second_tenant_sees_nothing_of_the_first(page, client: Client):
     page.execute_script("location.hash = arguments[0]", job.id)
     until(lambda: "tenant lab has no job" in shown(page, "problem"))
     assert "secret" not in page.page_source
-
-
-def open_status_page(page: Any, url: str) -> None:
-    page.delete_all_cookies()
-    page.get(f"{url}/login")
-    press(page, TOKEN, Keys.ENTER)
-    until(lambda: "Last results" in text(page))
 
 
 def test_the_status_page_counts_finds_and_shows_a_lost_connection(page, place, client: Client):

@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 import pytest
 from selenium.webdriver.common.by import By
-from selenium.webdriver.common.keys import Keys
 from selenium.webdriver.support.select import Select
 
+from tests.integration.accuracy.tasks import chain_model
 from tests.integration.web.bad_requests import find_server_errors, list_routes
-from tests.integration.web.conftest import API_TOKENS, TOKEN
+from tests.integration.web.conftest import API_TOKENS
 from tests.integration.web.keyboard import (
     COMPILE_SECONDS,
     drop,
@@ -28,7 +28,15 @@ from tests.integration.web.keyboard import (
     text,
     until,
 )
-from tests.integration.web.steps import click, drop_on, fill_in, open_job, pick, send_job
+from tests.integration.web.steps import (
+    click,
+    drop_on,
+    fill_in,
+    open_job,
+    open_status_page,
+    pick,
+    send_job,
+)
 from tests.support.browser import emulate
 from tests.support.http_api import Http
 from tests.support.models.builders import tiny_onnx
@@ -139,9 +147,8 @@ def test_a_test_reads_the_columns_as_the_training_did(page, classifier, real_far
     click(page, "#test-notes button")
     assert page.switch_to.active_element.get_attribute("id") == "test-pattern"
 
-    page.get(f"{real_farm}/login")
-    press(page, TOKEN, Keys.ENTER)
-    until(lambda: "test of monday" in text(page))
+    open_status_page(page, real_farm)
+    assert "test of monday" in text(page)
 
 
 def test_the_files_of_the_training_are_no_test(page, classifier, logs, tmp_path):
@@ -227,7 +234,7 @@ def test_an_anomaly_detector_says_so_and_is_tested_by_its_false_alarms(page, tmp
     shutil.rmtree(monday / "broken")
     pick(page, "model", monday)
     send_job(page)
-    assert shown(page, "standing").startswith("done This is an anomaly detector")
+    assert shown(page, "standing").startswith("done\nThis is an anomaly detector")
 
     result = run_test(page, write_logs(tmp_path / "tuesday", ("normal", "anomaly"), 6, takes=8))
     assert "false alarms, as stated by the training" in result
@@ -243,7 +250,38 @@ def test_a_regression_is_tested_by_its_r2(page, logs, tmp_path):
     fill_in_training(page, logs, group_column="activity", **{"training-regression": "level"})
     send_job(page)
     result = run_test(page, write_logs(tmp_path / "tuesday", CLASSES, 8))
-    assert float(re.findall(r"([\d.]+)%\nR² on 12 samples", result)[0]) > 90
+    r2 = re.search(r"([\d.]+)%\nR² on 12 samples", result)
+    assert r2, result
+    assert float(r2[1]) > 90
+
+
+def test_a_model_that_has_learnt_nothing_is_not_shown_as_a_success(page, real_farm, cli, tmp_path):
+    monday = write_logs(tmp_path / "noise", ("any",), 9, takes=24)
+    (monday / "other").mkdir()
+    for take in range(12):
+        (monday / f"any/{take}.csv").rename(monday / f"other/{take}.csv")
+    fill_in_training(page, monday, group_column="activity")
+    send_job(page)
+    assert shown(page, "standing").startswith("rejected")
+    # The command line wants such a module all the same, so its job is done.
+    options = ("--board", "nucleo-f446re", "--effort", "0.05", "--window", str(READINGS), "--first")
+    reading = ("--columns", "ax,ay", "--group-column", "activity")
+    keyring = tmp_path / "keyring.json"
+    keyring.write_bytes(Http(real_farm, API_TOKENS["acme"])("GET", "/v1/keyring", 200).content)
+    variables = {"TINYMLAAS_API_TOKEN": API_TOKENS["acme"], "TINYMLAAS_KEYRING": str(keyring)}
+    ran = cli("train", monday, *options, *reading, "--farm", real_farm, **variables)
+    open_status_page(page, real_farm)
+    assert "done, but not accurate enough" in text(page), ran.err
+
+
+def test_a_model_that_is_too_large_is_shown_the_boards_that_fit(page):
+    weights = np.random.default_rng(0).normal(size=(200, 100))
+    drop(page, chain_model([("Gemm", weights, np.zeros(100))], 200, 100), "large.onnx")
+    fill_in(page, **{"board-search": "arduino-uno"})
+    send_job(page)
+    assert "The model does not fit the board." in shown(page, "standing")
+    assert "It fits if you set Board to “" in shown(page, "ways"), text(page)
+    assert not page.find_elements(By.ID, "layers")
 
 
 def test_a_checkpoints_long_name_gives_a_module(page):

@@ -77,7 +77,8 @@ def test_jobs_and_the_status_page_say_why_a_worker_is_paused() -> None:
         "Pool cc has 1 paused worker, because its disk is full"
     ]
     wait(world, 20)
-    assert overview_values(farm_overview(world.core))["faults"] == [], "the worker is gone"
+    faults = overview_values(farm_overview(world.core))["faults"]
+    assert faults == ["Pool cc has no workers, and jobs wait for it"], "the worker is gone"
 
 
 def test_long_tries_on_one_worker_are_not_repeated_for_free() -> None:

@@ -88,6 +88,17 @@ function figures(report, board, training, doubts) {
   return tiles;
 }
 
+// Says how the model would fit, and what to change in the form for that.
+function describeWay({ board, options = {}, int8, flash_bytes: flash, ram_bytes: ram, milliseconds }) {
+  const changes = [
+    board && `set --board to “${board}”`,
+    ...Object.entries(options).map(([name, value]) => `write ${name}=${value} into --option`),
+    int8 && "give --calibration for int8",
+  ];
+  const costs = [`${bytes(flash)} of flash`, `${bytes(ram)} of RAM`, milliseconds != null && time(milliseconds)];
+  return `It fits if you ${changes.filter(Boolean).join(" and ")}: ${costs.filter(Boolean).join(", ")} (estimated).`;
+}
+
 function progress(job, race) {
   if (job.chosen != null) return `${isAnomalyDetector(job.training) ? DETECTOR : ""}${race.headline ?? "The model was compiled."}`;
   if (job.codes?.some((each) => each.code === "misses-board")) return "The model does not fit the board.";
@@ -120,6 +131,7 @@ export function draw(job, race) {
   const doubts = race.doubts ?? [race.doubt ?? job.training?.doubt].filter(Boolean);
   fill($("figures"), ...(chosen ? figures(chosen, board, job.training, doubts) : []));
   fill($("reasons"), ...reasonsOf(job).map((line) => element("p", "", hint(line))));
+  fill($("ways"), ...(job.ways ?? []).map((way) => element("li", "", hint(describeWay(way)))));
   const skipped = job.codes?.find((each) => each.code === "did-not-race")?.text;
   const notes = job.notes.filter((line) => (line !== skipped || !chosen) && !job.data_set?.notes.includes(line));
   drawDataSet(job);
