@@ -45,9 +45,10 @@ def _advise_saving(array: str) -> str:
 NPZ = FileType("NumPy's arrays", (".npz",), rb"PK\x03\x04|PK\x05\x06")
 NPY = FileType("a NumPy array", (".npy",), rb"\x93NUMPY")
 WAV = FileType("a WAV file", (".wav",), rb"(RIFF|RF64)....WAVE")
+COMPRESSED_SUFFIXES = (".flac", ".ogg", ".oga", ".opus")
 SOUND = FileType(
     "a WAV, FLAC or Ogg file",
-    (*WAV.suffixes, ".flac", ".ogg", ".oga", ".opus"),
+    WAV.suffixes + COMPRESSED_SUFFIXES,
     WAV.signature + rb"|fLaC|OggS",
 )
 PICTURE = FileType(

@@ -46,7 +46,7 @@ class Resampler:
         # Samples of both signals coincide once in a period, so blocks are made of whole periods.
         step = _find_step(float(rate), float(target_rate))
         self._period_in, self._period_out = step.as_integer_ratio()
-        self._reach = ceil(FILTER_REACH * max(step, 1))
+        self._reach = ceil(FILTER_REACH * max(rate / target_rate, 1))
         self._lead = ceil(self._reach / self._period_in) * self._period_in
         periods = ceil(_BLOCK_SAMPLES / max(self._period_in, self._period_out))
         self._block = max(periods * self._period_in, self._lead)

@@ -103,9 +103,10 @@ def walk(folder: Path, suffixes: Sequence[str] = ("",)) -> Iterator[Path]:
 
 def _list_converted_sounds(names: Sequence[str]) -> set[str]:
     """Return the compressed recordings among a folder's files that are there as WAV too."""
-    sounds = [*filter(file_types.SOUND.has_suffix, names)]
-    compressed = [name for name in sounds if not file_types.WAV.has_suffix(name)]
-    stems = {name.rpartition(".")[0] for name in {*sounds} - {*compressed} if compressed}
+    compressed = [name for name in names if name.lower().endswith(file_types.COMPRESSED_SUFFIXES)]
+    if not compressed:
+        return set()
+    stems = {name.rpartition(".")[0] for name in names if file_types.WAV.has_suffix(name)}
     # A converter replaces the suffix, or adds one.
     return {name for name in compressed if name in stems or name.rpartition(".")[0] in stems}
 

@@ -11,6 +11,7 @@ import numpy as np
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import one_line
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples.formats.wav import read_mean
 from tinymlaas.sandbox import inside
 from tinymlaas.system import sandbox_choice
 from tinymlaas.system.host import NeedsLinux, is_linux, system_name
@@ -20,7 +21,6 @@ MAX_SAMPLES = 1 << 28
 """The limit of one file in all its channels, since a few bytes can stand for hours of silence."""
 _MAX_BATCH_FRAMES = 1 << 24
 _MAX_PAGE_FRAMES = 1 << 20  # 255 packets of 4,096 frames
-_AT_ONCE = 1 << 20  # samples of all channels
 
 
 @dataclass(frozen=True)
@@ -93,16 +93,12 @@ def _decode_file(content: bytes, start: int, count: int) -> Decoded:
         position = min(start, max(sound.frames - _MAX_PAGE_FRAMES, 0))
         if position:
             sound.seek(position)
-        step = _AT_ONCE // sound.channels
-        for first in range(position, start, step):
-            sound.read(min(step, start - first), "float32")
-        mono = np.empty(min(count, sound.frames - start), np.float32)
-        for first in range(0, len(mono), step):
-            part = mono[first : first + step]
-            frames = sound.read(len(part), always_2d=True)
-            if len(frames) < len(part):
-                return _refuse("is damaged or cut short")
-            part[:] = frames.mean(axis=1)
+        if position < start:
+            read_mean(sound, start - position)
+        count = min(count, sound.frames - start)
+        mono = read_mean(sound, count)
+        if len(mono) < count or not np.isfinite(mono).all():
+            return _refuse("is damaged or cut short")
         return Decoded(mono, sound.samplerate, sound.channels, sound.frames)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager, contextmanager, suppress
 from dataclasses import dataclass
@@ -61,21 +62,14 @@ class Sound:
         rate: Its sample rate in hertz.
         channels: The number of its channels.
         frames: The number of its frames, each with one sample for each channel.
-        decode: Does the work of `read_mono` for the file's format.
+        read_mono: Given a first frame and a count, returns the mean of the channels, from −1 to 1.
     """
 
     name: str
     rate: int
     channels: int
     frames: int
-    decode: Callable[[int, int], Array]
-
-    def read_mono(self, start: int, count: int) -> Array:
-        """Return the mean of the channels of `count` frames from `start` on, from −1 to 1."""
-        mono = self.decode(start, count)
-        if not np.isfinite(mono).all():
-            raise UsageError(f"{self.name}: the recording holds NaN or infinity")
-        return mono
+    read_mono: Callable[[int, int], Array]
 
     def read_resampled(self, rate: float | None = None, max_samples: int | None = None) -> Array:
         """Return up to `max_samples` of mono audio, resampled to `rate` if it is given.
@@ -83,6 +77,8 @@ class Sound:
         Raises:
             UsageError: the samples are damaged, or see `Resampler`.
         """
+        if rate in (None, self.rate) and self.frames * self.channels <= _AT_ONCE:
+            return self.read_mono(0, min(self.frames, max_samples or self.frames))
         resampler = Resampler(self.rate, self.rate if rate is None else rate, self.name)
         total = resampler.out_length(self.frames)
         total = min(total, max_samples or total)
@@ -127,12 +123,12 @@ def read_sound(
         decode_start(content) if decode_start else compressed_sound.decode([content], 0, 0, name)[0]
     )
 
-    def decode(first: int, count: int) -> Array:
+    def read_mono(first: int, count: int) -> Array:
         if first + count <= len(head.samples):
             return head.samples[first : first + count]
         return check(compressed_sound.decode([content], first, count, name)[0]).samples
 
-    return Sound(name, head.rate, head.channels, head.frames, decode)
+    return Sound(name, head.rate, head.channels, head.frames, read_mono)
 
 
 class SoundFiles:
@@ -154,7 +150,7 @@ class SoundFiles:
         label = name or str(path)
         try:
             with path.open("rb") as file:
-                size = path.stat().st_size
+                size = os.fstat(file.fileno()).st_size
                 yield read_sound(file, size, label, lambda data: self._decode(path, data, label))
         except OSError as error:
             reason = error.strerror or error

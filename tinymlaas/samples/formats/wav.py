@@ -1,7 +1,7 @@
 """Finds the samples of an uncompressed WAV file, and mends what loggers get wrong in its header.
 
-libsndfile converts them. It is given a header of only the format and the length, and none of the
-file's other chunks. So it parses nothing unchecked, and any part of a long file can be read alone.
+libsndfile converts them. It is given only the samples, so it parses no header outside the sandbox,
+and any part of a long file can be read alone.
 The layout is that of Microsoft's RIFF specification, of WAVEFORMATEXTENSIBLE, and of RF64.
 """
 
@@ -11,17 +11,26 @@ import io
 import re
 import struct
 from dataclasses import dataclass
-from functools import lru_cache
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 
+if TYPE_CHECKING:
+    from soundfile import SoundFile
+
 _PCM = 1
+_FLOAT = 3
 _EXTENSIBLE = 0xFFFE
-_UNCOMPRESSED = (_PCM, 3, 6, 7)  # the others are floats, A-law and µ-law
+# libsndfile's names for the uncompressed codecs, by the header's number and the bytes of a sample.
+_SUBTYPES = {
+    _PCM: {1: "PCM_U8", 2: "PCM_16", 3: "PCM_24", 4: "PCM_32"},
+    _FLOAT: {4: "FLOAT", 8: "DOUBLE"},
+    6: {1: "ALAW"},
+    7: {1: "ULAW"},
+}
 # The codec, the channels, the rate, the bytes of a second and of a frame, and the bits of a sample.
 _FORMAT = struct.Struct("<HHIIHH")
 _CHUNK = struct.Struct("<4sI")  # its name, and its length without the padding to an even one
@@ -29,7 +38,8 @@ _CHUNK = struct.Struct("<4sI")  # its name, and its length without the padding t
 _SEE_DS64 = 0xFFFFFFFF
 _MAX_CHUNKS = 1000  # before the samples
 _CHUNK_NAME = re.compile(rb"[A-Za-z_][A-Za-z0-9 ]{3}")
-_AT_ONCE = 1 << 20  # bytes
+_AT_ONCE = 1 << 18  # samples of all channels
+_MAX_CHANNELS = 1024  # as in libsndfile
 
 
 class SeekableFile(Protocol):
@@ -48,7 +58,7 @@ class Wav:
 
     Attributes:
         name: Its name, for messages.
-        codec: The header's number for the kind of samples.
+        subtype: libsndfile's name for the kind of samples.
         width: The bytes that one sample takes.
         used_width: How many of these the header says are not padding.
         start: The offset in bytes of the first frame.
@@ -59,7 +69,7 @@ class Wav:
     name: str
     rate: int
     channels: int
-    codec: int
+    subtype: str
     width: int
     used_width: int
     start: int
@@ -67,32 +77,44 @@ class Wav:
 
     def read_mono(self, start: int, count: int) -> Array:
         """Return the mean of the channels of `count` frames from `start` on, from −1 to 1."""
+        import soundfile
+
         frame_bytes = self.channels * self.width
         self.file.seek(self.start + start * frame_bytes)
         content = self.file.read(count * frame_bytes)  # each read of an excerpt begins anew
         if len(content) < count * frame_bytes:
             raise UsageError(f"{self.name} was changed while it was read: try again")
-        mono = np.empty(count, np.float32)
-        step = _AT_ONCE // frame_bytes
-        for first in range(0, count, step):
-            mono[first : first + step] = self._decode(
-                content[first * frame_bytes : (first + step) * frame_bytes]
-            )
-        return mono
-
-    def _decode(self, data: bytes) -> Array:
-        import soundfile
-
         padding_bytes = self.width - self.used_width
-        if np.frombuffer(data, np.uint8).reshape(-1, self.width)[:, :padding_bytes].any():
+        if padding_bytes and any(any(content[x :: self.width]) for x in range(padding_bytes)):
             problem = f"it says {8 * self.used_width} bits, but the samples have more"
             raise _header_error(self.name, problem)
-        header = _write_header(self.codec, self.channels, self.rate, self.width, len(data))
-        with soundfile.SoundFile(io.BytesIO(header + data)) as sound:
-            if self.channels == 1:
-                return np.asarray(sound.read(dtype="float32"))
-            with np.errstate(all="ignore"):
-                return np.asarray(sound.read().mean(axis=1), np.float32)
+        with soundfile.SoundFile(
+            io.BytesIO(content),
+            samplerate=1,  # it changes no sample, and the library would refuse an absurd one
+            channels=self.channels,
+            subtype=self.subtype,
+            endian="LITTLE",
+            format="RAW",
+        ) as sound:
+            mono = read_mean(sound, count)
+        if self.subtype in _SUBTYPES[_FLOAT].values() and not np.isfinite(mono).all():
+            raise UsageError(f"{self.name}: the WAV file holds NaN or infinity")
+        return mono
+
+
+def read_mean(sound: SoundFile, count: int) -> Array:
+    """Return the mean of the channels of the next `count` frames, or of as many as there are."""
+    mono = np.empty(count, np.float32)
+    if sound.channels == 1:
+        return mono[: sound.buffer_read_into(mono, "float32")]
+    step = _AT_ONCE // sound.channels
+    for first in range(0, count, step):
+        frames = sound.read(min(step, count - first))
+        with np.errstate(all="ignore"):
+            mono[first : first + len(frames)] = frames.mean(axis=1)
+        if len(frames) < step:
+            return mono[: first + len(frames)]
+    return mono
 
 
 def open_uncompressed(file: SeekableFile, size: int, name: str) -> Wav | None:
@@ -105,7 +127,7 @@ def open_uncompressed(file: SeekableFile, size: int, name: str) -> Wav | None:
     codec, channels, rate, byte_rate, block, bits = _FORMAT.unpack_from(format_chunk)
     if codec == _EXTENSIBLE:  # the real one begins its SubFormat GUID
         codec = int.from_bytes(format_chunk[24:26], "little")
-    if codec not in _UNCOMPRESSED:
+    if codec not in _SUBTYPES:
         return None
     # The bits, the block size and the byte rate each give the size of a frame. Two must agree.
     used_width = -(-bits // 8)
@@ -119,12 +141,13 @@ def open_uncompressed(file: SeekableFile, size: int, name: str) -> Wav | None:
                 f"{byte_rate:,} bytes a second",
             )
     width = block // max(channels, 1)
-    if not block or block != channels * width or not _is_supported(codec, channels, rate, width):
+    subtype = _SUBTYPES[codec].get(width)
+    if not (rate and subtype) or block != channels * width or channels > _MAX_CHANNELS:
         raise UsageError(f"{name}: the WAV file is damaged: its format makes no sense")
     if length < block:
         raise UsageError(f"{name}: the WAV file holds no samples")
     frames = length // block
-    return Wav(file, name, rate, channels, codec, width, used_width or width, start, frames)
+    return Wav(file, name, rate, channels, subtype, width, used_width or width, start, frames)
 
 
 def _find_samples(file: SeekableFile, size: int, name: str) -> tuple[bytes, int, int]:
@@ -158,27 +181,6 @@ def _find_samples(file: SeekableFile, size: int, name: str) -> tuple[bytes, int,
 def _is_chunk(start: bytes, room: int) -> bool:
     """Return whether these eight bytes begin a RIFF chunk that fits into `room` bytes."""
     return bool(_CHUNK_NAME.match(start)) and 8 + int.from_bytes(start[4:], "little") <= room
-
-
-def _write_header(codec: int, channels: int, rate: int, width: int, length: int) -> bytes:
-    """Return the shortest header for `length` bytes of samples."""
-    block = channels * width
-    fields = _FORMAT.pack(codec, channels, rate, rate * block, block, 8 * width)
-    chunks = _CHUNK.pack(b"fmt ", len(fields)) + fields + _CHUNK.pack(b"data", length)
-    return _CHUNK.pack(b"RIFF", 4 + len(chunks) + length) + b"WAVE" + chunks
-
-
-@lru_cache(maxsize=64)
-def _is_supported(codec: int, channels: int, rate: int, width: int) -> bool:
-    """Return whether the library reads the bytes of one such frame as one frame."""
-    import soundfile
-
-    try:
-        header = _write_header(codec, channels, rate, width, channels * width)
-        with soundfile.SoundFile(io.BytesIO(header + bytes(channels * width))) as sound:
-            return bool(sound.frames == 1)
-    except (soundfile.SoundFileError, struct.error):
-        return False
 
 
 def _header_error(name: str, problem: str) -> UsageError:
