@@ -32,10 +32,10 @@ from tinymlaas.graph.substitutes import IN_FLOATS
 from tinymlaas.models.arrays import Array
 
 _MAX_WEIGHT = 127
-_MAX_BIAS = {Activations.INT8: MAX_BIAS, Activations.INT16X8: 2**31}
+_MAX_BIAS = {Activations.INT8: MAX_BIAS, Activations.INT16X8: 2**30}
 """The largest quantised bias. A channel gets a coarser scale if its bias would be larger.
 
-That leaves room for the products in the sum, and keeps the kernel's multiplier above zero.
+That leaves room for the products in a sum of 32 bits, and keeps the kernel's multiplier above zero.
 """
 _MIN_SCALE = 1e-12
 _always_shares = ContextVar("always_shares", default=False)

@@ -85,3 +85,11 @@ def test_large_bias_beside_tiny_weights_keeps_its_value(activations: Activations
     real_bias = np.float32([5, -5])
     _, _, bias = quantise_layer(np.full((2, 3), 1e-8), real_bias, activations)
     assert_rounded(bias, real_bias)
+
+
+def test_quiet_int16_channel_leaves_room_for_its_products_in_32_bits() -> None:
+    real_weights = np.float32([[1e-8] * 64, [2e-4] * 64, [0.5] * 64])
+    _, weights, bias = quantise_layer(real_weights, np.float32([5, -5, 5]), Activations.INT16X8)
+    max_products = np.abs(weights.data.astype(np.int64)).sum(axis=1) * 2**15
+    assert np.all(max_products + np.abs(bias.data) < 2**31)
+    assert weights.data[2, 0] == 127
