@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Iterator, Mapping
+from contextlib import redirect_stdout
 from dataclasses import dataclass
 from itertools import count
 from pathlib import Path
@@ -87,7 +89,7 @@ def optimise(
     )
     try:
         # It may print a line for each tensor. Its last words before a crash go to stderr.
-        with suppress_output(descriptors=(1,)):
+        with suppress_output(descriptors=(1,)), redirect_stdout(io.StringIO()):
             compilation = regor.compile(
                 f"Ethos{product.upper()}", data, "TFLITE", system, options=options
             )
