@@ -18,7 +18,7 @@ from tinymlaas.compiler.passes.fusion import drop_unread
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 
-_Function = tuple[int, Array]
+Function = tuple[int, Array]
 """The tensor that a value is a function of, and the value for each int8 of that tensor."""
 
 
@@ -27,14 +27,14 @@ def tabulate_chains(program: Program, *, by_value: bool = True) -> Program:
 
     With `by_value`, a constant of equal elements counts as a single number.
     """
-    function_of: dict[int, _Function] = {}
+    function_of: dict[int, Function] = {}
     steps = list(program.steps)
     once = program.read_once()
     for index, step in enumerate(steps):
         arrays = (program.values[number].data for number in step.inputs)
         if not by_value and any(data is not None and data.size > 1 for data in arrays):
             continue
-        if (function := _find_function(program, step, function_of)) is None:
+        if (function := find_function(program, step, function_of)) is None:
             continue
         function_of[step.outputs[0]] = function
         size = program.values[step.outputs[0]].nbytes
@@ -47,9 +47,9 @@ def tabulate_chains(program: Program, *, by_value: bool = True) -> Program:
     return drop_unread(replace(program, steps=tuple(steps)))
 
 
-def _find_function(
-    program: Program, step: Step, function_of: dict[int, _Function]
-) -> _Function | None:
+def find_function(
+    program: Program, step: Step, function_of: dict[int, Function]
+) -> Function | None:
     """Return the result of `step` as a function of one tensor; None if it is none."""
     layer = step.layer
     values = [program.values[n] for n in (*step.inputs, *step.outputs)]

@@ -34,6 +34,7 @@ _MAP = "{0}_BASE0 {0}_BASE1 {0}_BASE2 {0}_BASE3 {0}_STRIDE_X {0}_STRIDE_Y {0}_ST
 _TILES = "{0}_WIDTH0_M1 {0}_HEIGHT0_M1 {0}_HEIGHT1_M1"
 _LONG = 0x4000  # in the code of a command that has a second word
 _OPERATIONS = _names_by_code({2: "CONV DEPTHWISE - POOL ELEMENTWISE", 0x10: "DMA"})
+_U85_OPERATIONS = _OPERATIONS | {7: "RESIZE"}
 _STOP = 0
 # An interrupt, two waits and the counters' mask. Here each operation ends before the next begins.
 _TIMING = (0x01, 0x11, 0x12, 0x13)
@@ -59,7 +60,11 @@ _REGISTERS = _names_by_code(
     }
 )
 _U85_REGISTERS = _REGISTERS | _names_by_code(
-    {_LONG | 0x92: "WEIGHT2_BASE WEIGHT2_LENGTH WEIGHT3_BASE WEIGHT3_LENGTH"}
+    {
+        0x12A: "RESIZE_X_SCALE_M1 RESIZE_Y_SCALE_M1 RESIZE_X_OFFSET RESIZE_Y_OFFSET",
+        _LONG | 0x92: "WEIGHT2_BASE WEIGHT2_LENGTH WEIGHT3_BASE WEIGHT3_LENGTH",
+        _LONG | 0x96: "RESIZE_X_STEP RESIZE_Y_STEP",
+    }
 )
 # The actions in a payload for Arm's driver, by the lowest byte of their first word.
 _CONFIGURATION = 1
@@ -196,6 +201,7 @@ def _decode_operations(words: tuple[int, ...], npu: Npu) -> Iterator[Operation]:
     A word has its command's code in the low 16 bits, and a parameter in the high 16.
     """
     names = _U85_REGISTERS if npu.is_u85 else _REGISTERS
+    kinds = _U85_OPERATIONS if npu.is_u85 else _OPERATIONS
     registers: dict[str, int] = {}
     numbered = enumerate(words)
     for position, word in numbered:
@@ -203,8 +209,8 @@ def _decode_operations(words: tuple[int, ...], npu: Npu) -> Iterator[Operation]:
         value = word >> 16
         if code == _STOP:
             return
-        if code in _OPERATIONS:
-            yield Operation(npu, _OPERATIONS[code], value, 4 * position, dict(registers))
+        if code in kinds:
+            yield Operation(npu, kinds[code], value, 4 * position, dict(registers))
         elif code in names:
             # A long command takes its second word from the iterator, so the loop skips that word.
             long = code & _LONG

@@ -21,6 +21,7 @@ from tinymlaas.verify.ethos_u.output import (
     rounding_of,
     scale_and_shift,
 )
+from tinymlaas.verify.ethos_u.resizing import resize
 from tinymlaas.verify.ethos_u.weights import decode_biases_and_scales, decode_weights
 
 # The kinds of pooling and of elementwise operation, indexed by the operation's `mode`.
@@ -52,7 +53,10 @@ def execute(operations: Sequence[Operation], regions: Sequence[bytes | bytearray
             if op.kind == "DMA":
                 memory.run_dma(op)
                 continue
-            result = (_elementwise if op.kind == "ELEMENTWISE" else _convolve_or_pool)(op, memory)
+            compute = {"ELEMENTWISE": _elementwise, "RESIZE": resize}.get(
+                op.kind, _convolve_or_pool
+            )
+            result = compute(op, memory)
             if result is not None:
                 memory.write(op, apply_activation(op, np.broadcast_to(result, op.shape), memory))
         except (BadStream, UnsupportedCommand) as error:
@@ -128,10 +132,8 @@ def _inputs_per_kernel_tap(op: Operation, image: Array, padding: int = 0) -> Ite
 
 def _convolution(op: Operation, memory: Memory) -> Array:
     """Return a convolution's sums of products as (height, width, channels), without the bias."""
-    if op.mode:
-        raise UnsupportedCommand(
-            "weights that are a feature map, and no constants, in an NPU convolution"
-        )
+    if op.mode:  # the weights are IFM2, and no constants
+        return _multiply_matrices(op, memory)
     weights = decode_weights(op, memory)
     depthwise = op.kind == "DEPTHWISE"
     # Doubles hold sums of 48 bits exactly, and NumPy multiplies their matrices much faster.
@@ -142,6 +144,16 @@ def _convolution(op: Operation, memory: Memory) -> Array:
     for window, tap in zip(_inputs_per_kernel_tap(op, image), taps, strict=True):
         sums += window * tap[0] if depthwise else window @ tap.astype(np.float64)
     return sums.astype(np.int64)
+
+
+def _multiply_matrices(op: Operation, memory: Memory) -> Array:
+    """Return the product of IFM and IFM2, which has one column of weights for each channel."""
+    height, _, channels = op.shape
+    if not op.npu.is_u85 or op.kind != "CONV" or (height, *op.kernel) != (1, 1, 1):
+        raise UnsupportedCommand("weights that are a feature map, in more than a matrix product")
+    depth = op.size("IFM_DEPTH")
+    (weights,) = memory.read(op, "IFM2", (1, channels, depth))
+    return np.asarray(_read_input(op, memory, depth) @ weights.T)
 
 
 def _pool(op: Operation, memory: Memory) -> Array:

@@ -31,9 +31,8 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.graph import Graph
 from tinymlaas.workers.compilers.ethos_u import vela
 from tinymlaas.workers.compilers.ethos_u.dependencies import link_npu_operators
-from tinymlaas.workers.compilers.ethos_u.masking import mask_operators, unmask_operators
 from tinymlaas.workers.compilers.ethos_u.memories import REFERENCE_MEMORIES, Memories
-from tinymlaas.workers.compilers.ethos_u.placement import cpu_operators
+from tinymlaas.workers.compilers.ethos_u.preparation import prepare_and_optimise
 from tinymlaas.workers.compilers.ethos_u.weights_in_ram import (
     add_copied_weights,
     optimise_for_weights_in_ram,
@@ -121,21 +120,27 @@ def build(
         Failure: we cannot build what Vela has made of it.
     """
     graph = to_graph(data, ModelFormat.TFLITE, placed.SWITCHES)
-    # Run Vela, with the operators that must stay on the CPU disguised ("masked") as custom ones.
     cpu_program, switches = _lower_for_cpu(graph)
-    folds = switches.is_on("constant-folding")
-    masked = mask_operators(data, graph, cpu_operators(graph, target.accelerator, folds=folds))
     available_ram = _available_ram(cpu_program, summary, target)
-    optimise = partial(vela.optimise, masked, target.accelerator, least_ram=least_ram)
-    optimised = optimise(available_ram, memories=replace(memories, weights_in_ram=False))
+    from_flash = partial(
+        vela.optimise,
+        accelerator=target.accelerator,
+        room=available_ram,
+        least_ram=least_ram,
+        memories=replace(memories, weights_in_ram=False),
+    )
+    model, optimised = prepare_and_optimise(
+        data, graph, switches, target.accelerator, from_flash, 0 if least_ram else available_ram
+    )
     if not optimised.npu_operators:
         raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
+    optimise = partial(vela.optimise, model.file, target.accelerator, least_ram=least_ram)
     from_ram = optimise_for_weights_in_ram(optimise, optimised, memories, available_ram)
     copies_weights = memories.weights_in_ram and from_ram is not None
     if from_ram is not None and copies_weights:
         optimised = from_ram
         available_ram -= len(optimised.weights)
-    optimised = unmask_operators(optimised, graph)
+    optimised = model.restore(optimised)
     # Lower Vela's graph, keep its offsets, and add the steps around the network.
     linked = link_npu_operators(optimised)
     network = _lower_vela_graph(linked.graph, name, switches)

@@ -2,7 +2,7 @@
 
 The NPU gets only what the interpreter can execute, and what then equals TensorFlow Lite Micro to
 the bit. The interpreter is our simulator of the NPU, on which modules are verified. Vela is Arm's
-compiler for the NPU; the faults named here are those of Vela 5.2.0. "The core" is the CPU.
+compiler for the NPU; the faults named here are those of Vela 5.2 or 5.3. "The core" is the CPU.
 """
 
 from __future__ import annotations
@@ -22,28 +22,27 @@ from tinymlaas.models.arrays import Array
 
 # The operators that Vela gets to see. One that is new to our compiler stays on the core until it
 # has been tested on the NPU and added here. These were tested, and are left out on purpose:
-# - ELU, LOGISTIC, RESIZE_BILINEAR and TANH are a step off, or use undocumented circuits.
-# - Vela crashes on some SPLIT_Vs, and of a SUM's axes it sums only the first.
-# - TILE needs a DMA with strides.
+# - Functions of one value, such as TANH and RELU, can be a step off. For int8, see `tables`.
+# - Vela crashes on some SPLIT_Vs (see `rewrites`), and of a SUM's axes it sums only the first.
+# - TILE needs a DMA with strides, and the CPU copies faster.
 # - SVDF and UNIDIRECTIONAL_SEQUENCE_LSTM have state, which our kernels keep.
 _TESTED = {
     *("BATCH_MATMUL", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "TRANSPOSE_CONV"),
-    *("AVERAGE_POOL_2D", "MAX_POOL_2D", "MEAN", "RESIZE_NEAREST_NEIGHBOR", "SOFTMAX"),
-    *("ADD", "MAXIMUM", "MINIMUM", "MUL", "PRELU", "SQUARED_DIFFERENCE", "SUB"),
-    *("ABS", "EXP", "GELU", "HARD_SWISH", "LEAKY_RELU", "LOG", "RELU", "RELU6", "RSQRT"),
+    *("AVERAGE_POOL_2D", "MAX_POOL_2D", "MEAN", "SOFTMAX"),
+    *("RESIZE_BILINEAR", "RESIZE_NEAREST_NEIGHBOR"),
+    *("ADD", "MAXIMUM", "MINIMUM", "MUL", "PRELU", "RELU6", "SQUARED_DIFFERENCE", "SUB"),
     *("CONCATENATION", "EXPAND_DIMS", "PACK", "PAD", "PADV2", "RESHAPE", "REVERSE_V2", "SLICE"),
     *("SPLIT", "SQUEEZE", "STRIDED_SLICE", "TRANSPOSE", "UNPACK", "DEQUANTIZE", "QUANTIZE"),
     *("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE"),
 }
 # As int16, some forms of these give other results on the NPU, or are refused.
-_CPU_ONLY_AS_INT16 = {"LEAKY_RELU", "PRELU", "RELU", "TRANSPOSE_CONV"}
-# The interpreter lacks the U85's products of two tensors, its resizing unit and reversed outputs.
-_CPU_ONLY_ON_U85 = {"BATCH_MATMUL", "RESIZE_NEAREST_NEIGHBOR", "REVERSE_V2"}
+_CPU_ONLY_AS_INT16 = {"PRELU", "TRANSPOSE_CONV"}
+# The interpreter lacks the U85's reversed outputs.
+_CPU_ONLY_ON_U85 = {"REVERSE_V2"}
 # Of TensorFlow 1's uint8 operators, those whose results on the NPU equal LiteRT's.
 _TESTED_AS_UINT8 = {"ADD", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "MAX_POOL_2D"}
+_RESIZE_FACTORS = (1, 2, 4, 8, 16, 32, 64)
 _MAX_DEPTH = 1 << 16  # input channels of a layer; for more, Vela refuses the whole model
-# Vela's results for LEAKY_RELU were right down to a slope of 1.3 * 2**-32, and wrong at half of it.
-_MIN_SLOPE = 2.0**-31
 # The operators whose encoded weights Vela caches, and reuses for a layer with identical weights.
 _CACHED = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED"}
 # Scales with a smaller relative difference may round to the same fixed-point multiplier, which for
@@ -76,20 +75,24 @@ class _CacheEntry:
         )
 
 
-def cpu_operators(graph: Graph, accelerator: str, *, folds: bool = False) -> list[int]:
+def cpu_operators(
+    graph: Graph, accelerator: str, *, folds: bool = False, saves_ram: bool = False
+) -> list[int]:
     """Return the indices of the operators that must run on the CPU, not on the Ethos-U NPU.
 
-    `folds` says that our compiler folds constants.
+    `folds` says that our compiler folds constants. With `saves_ram`, what `may_cost_ram` stays too.
     """
-    folded = _computed_from_constants(graph) if folds else set()
+    constant_tensors = computed_from_constants(graph)
+    folded = constant_tensors if folds else set()
     cpu_indices = {
         operator.origin.index
         for operator in graph.operators
         if not folded.isdisjoint((*operator.inputs, *operator.outputs))
         or not _is_tested(operator)
-        or _has_tiny_slope(operator)
+        or (saves_ram and may_cost_ram(operator))
+        or _may_become_table(operator, constant_tensors)
         or _is_inexact_mul_on_npu(operator)
-        or _is_inexact_relu_on_npu(operator)
+        or _is_inexact_resize(operator, u85="u85" in accelerator)
         or _must_stay_on_cpu(operator, u85="u85" in accelerator)
     }
     npu_operators = (
@@ -98,6 +101,21 @@ def cpu_operators(graph: Graph, accelerator: str, *, folds: bool = False) -> lis
     return sorted(
         cpu_indices.union(operator.origin.index for operator in _cache_collisions(npu_operators))
     )
+
+
+def may_cost_ram(operator: Operator) -> bool:
+    """Return whether the NPU may need more RAM for `operator` than our kernel does.
+
+    It can keep copies of its input or its result, or of parts of them.
+    """
+    return operator.name == "RESIZE_BILINEAR" or _is_grouped(operator)
+
+
+def _is_grouped(operator: Operator) -> bool:
+    if operator.name != "CONV_2D":
+        return False
+    source, weights, *_ = operator.inputs
+    return source.shape[-1] != weights.shape[-1]
 
 
 def _cache_collisions(operators: Iterable[Operator]) -> Iterator[Operator]:
@@ -126,7 +144,7 @@ def _cache_collisions(operators: Iterable[Operator]) -> Iterator[Operator]:
             earlier.append(entry)
 
 
-def _computed_from_constants(graph: Graph) -> set[Tensor]:
+def computed_from_constants(graph: Graph) -> set[Tensor]:
     """Return the tensors that our compiler may turn into constants, which the NPU cannot reach."""
     foldable_tensors = set[Tensor]()
     for operator in graph.operators:
@@ -146,11 +164,9 @@ def _must_stay_on_cpu(operator: Operator, *, u85: bool) -> bool:
     if name in WEIGHTED and inputs[1].data is None:
         return True  # a U85 takes computed weights, but the interpreter does not
     if name in ("CONV_2D", "FULLY_CONNECTED"):
-        # TFLite's sums wrap at 32 bits; for a U85 Vela also cuts the scales short.
-        narrow_sums = DType.INT16 in types and DType.INT64 not in types
         depth = inputs[1].shape[-1]
-        grouped = name == "CONV_2D" and inputs[0].shape[-1] != depth  # Vela pads only one side
-        return narrow_sums or grouped or depth > _MAX_DEPTH
+        # Vela pads a grouped convolution on one side only.
+        return has_narrow_sums(operator) or _is_grouped(operator) or depth > _MAX_DEPTH
     if name == "PRELU":  # wrong where the input is broadcast
         return inputs[0].shape != operator.outputs[0].shape
     if name == "BATCH_MATMUL":
@@ -163,18 +179,47 @@ def _must_stay_on_cpu(operator: Operator, *, u85: bool) -> bool:
     return name == "AVERAGE_POOL_2D" and not u85 and _is_padded(operator)
 
 
-def _has_tiny_slope(operator: Operator) -> bool:
-    """Return whether `operator` is a LEAKY_RELU that Vela miscompiles because of a tiny slope.
+def has_narrow_sums(layer: Operator) -> bool:
+    """Return whether `layer` computes int16 with sums of 32 bits, which keeps it on the CPU.
 
-    The slope is the factor for negative inputs after quantisation: |alpha| * input scale / output
-    scale. Vela's results can be wrong below `_MIN_SLOPE`, but are right for exactly zero.
+    TFLite's sums then wrap; for a U85 Vela also cuts the scales short.
     """
-    if operator.name != "LEAKY_RELU":
+    types = {x.element_type for x in layer.inputs}
+    return DType.INT16 in types and DType.INT64 not in types
+
+
+def _is_inexact_resize(operator: Operator, *, u85: bool) -> bool:
+    """Return whether `operator` is a resize whose results on the NPU can differ from TFLM's.
+
+    A U85 finds positions as fractions, and TFLM as floats or with ten fraction bits. They agree if
+    the picture grows by a power of two. The only exact bilinear resize of a U55 or U65 is a
+    doubling with half-pixel centres.
+    """
+    is_nearest = operator.name == "RESIZE_NEAREST_NEIGHBOR"
+    if not (operator.name == "RESIZE_BILINEAR" or (u85 and is_nearest)):
         return False
-    source = operator.inputs[0].affine
-    result = operator.outputs[0].affine
-    slope = abs(operator.option("alpha")) * source.scale / result.scale if source and result else 0
-    return bool(0 < slope < _MIN_SLOPE)
+    is_aligned = bool(operator.option("align_corners"))
+    is_centred = bool(operator.option("half_pixel_centers"))
+    sides = list(zip(operator.inputs[0].shape[1:3], operator.outputs[0].shape[1:3], strict=True))
+    if not u85:
+        return not (is_centred and all(new == 2 * old and old > 1 for old, new in sides))
+    factors = {(new - is_aligned) / max(old - is_aligned, 1) for old, new in sides}
+    return (is_aligned and is_centred) or not factors.issubset(_RESIZE_FACTORS)
+
+
+def _may_become_table(operator: Operator, constant_tensors: set[Tensor]) -> bool:
+    """Return whether Vela could make a lookup table of `operator`, or fold it into one of ours.
+
+    These are int8 products with one number. `tables` has replaced all but odd ones, such as those
+    whose number is computed from constants.
+    """
+    if operator.name not in ("MUL", "PRELU") or operator.outputs[0].element_type is not DType.INT8:
+        return False
+    if operator.name == "MUL":
+        numbers = (x for x in operator.inputs if x.nbytes == 1)
+        return any(x.data is not None or x in constant_tensors for x in numbers)
+    slopes = operator.inputs[1].data
+    return slopes is not None and len(np.unique(slopes)) == 1
 
 
 def _is_inexact_mul_on_npu(operator: Operator) -> bool:
@@ -201,34 +246,6 @@ def _is_inexact_mul_on_npu(operator: Operator) -> bool:
     products = np.outer(int8_values - first.zero_point, int8_values - second.zero_point)
     on_npu, on_core = (requantize(products, *factor) + result.zero_point for factor in (vela, tflm))
     return not np.array_equal(on_npu.clip(-128, 127), on_core.clip(-128, 127))
-
-
-def _is_inexact_relu_on_npu(operator: Operator) -> bool:
-    """Return whether `operator` is an int8 RELU or LEAKY_RELU that would be a step off on the NPU.
-
-    Vela computes their multipliers in float32 too. That matters for results halfway between two
-    steps, which calibration makes common: it maps the largest input to exactly 255 steps.
-    """
-    if operator.name not in ("RELU", "LEAKY_RELU"):
-        return False
-    source = operator.inputs[0].affine
-    result = operator.outputs[0].affine
-    if not (source and result) or operator.outputs[0].element_type is not DType.INT8:
-        return False
-    steps = np.arange(-128, 128, dtype=np.int64) - source.zero_point
-    alpha = np.float32(operator.option("alpha"))
-    for slope, inputs in ((np.float32(1), steps[steps >= 0]), (alpha, steps[steps < 0])):
-        factors = (
-            float(source.scale * abs(slope) / result.scale),
-            ratio(source, result, abs(slope)),
-        )
-        on_npu, on_core = (
-            np.sign(slope) * requantize(inputs, *quantize_multiplier(factor)) + result.zero_point
-            for factor in factors
-        )
-        if not np.array_equal(on_npu.clip(-128, 127), on_core.clip(-128, 127)):
-            return True
-    return False
 
 
 def _is_tested(operator: Operator) -> bool:

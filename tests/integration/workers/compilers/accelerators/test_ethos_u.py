@@ -12,7 +12,7 @@ import pytest
 from tests.support.cli.runner import Cli
 from tests.support.compiler.operators.mlperf_files import content
 from tests.support.optional import needs
-from tests.support.workers.compilers.ethos_u.running import dense_network, gated, network
+from tests.support.workers.compilers.ethos_u.running import dense_network, float_ends, network
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.module.archive import Archive, read_archive
@@ -55,7 +55,12 @@ def test_core_and_npu_are_verified_together(name: str, tmp_path: Path, caches: P
     assert (report["status"], report["bit_exact"]) == ("verified", True)
     assert report["machine"] == f"{board.simulator}+{board.accelerator}"
     layers = ran.json["profile"]["layers"]
-    assert [each["operator"].split()[0] for each in layers] == ["NPU", "DRIVER", "TANH", "DRIVER"]
+    assert [each["operator"].split()[0] for each in layers] == [
+        "NPU",
+        "DRIVER",
+        "L2_NORMALIZATION",
+        "DRIVER",
+    ]
     assert (report["cycle_level"], report["accelerator_jobs"]) == ("modelled", 2)
     assert report["cycles"] == pytest.approx(sum(each["cycles"] for each in layers), rel=0.02)
     assert "cannot call the driver" in cli("image", ran.json["module"]).err
@@ -68,15 +73,14 @@ def test_core_and_npu_are_verified_together(name: str, tmp_path: Path, caches: P
 
 
 def test_cpu_part_of_an_npu_module_uses_vector_kernels(tmp_path: Path, caches: Path) -> None:
-    """One element at a time, a table takes three instructions and QUANTIZE more than ten."""
-    (tmp_path / "net.tflite").write_bytes(gated().to_bytes())
+    """One element at a time, QUANTIZE takes more than ten instructions."""
+    (tmp_path / "net.tflite").write_bytes(float_ends().to_bytes())
     asked = ("--board", "corstone-300-u55-128", *ONE_VARIANT, "--profile", "--json")
     ran = Cli(tmp_path, caches)("compile", "net.tflite", *asked)
     assert ran.status == 0, ran.out
     (report,) = ran.json["candidates"]
     assert (report["status"], report["bit_exact"]) == ("verified", True)
     layers = {each["operator"].split()[0]: each for each in ran.json["profile"]["layers"]}
-    assert layers["LOGISTIC"]["instructions"] < 2048
     assert layers["QUANTIZE"]["instructions"] < 4 * 2048
 
 

@@ -24,7 +24,7 @@ from tests.support.workers.compilers.ethos_u.running import network
 from tinymlaas.models.summary import inspect
 
 needs("wgpu", "gpu")
-MODEL, ZIP = network(mixed=True).to_bytes(), "net-gpu.zip"
+MODEL, ZIP = network(mixed=True, middle="TANH").to_bytes(), "net-gpu.zip"
 IMAGE = np.random.default_rng(4).integers(-128, 128, (1, 12, 10, 3), np.int8)
 MAIN = """
 #include <stdio.h>

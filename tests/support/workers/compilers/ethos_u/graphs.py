@@ -10,6 +10,7 @@ from tests.support.compiler.operators.schema import Model, Op, T
 
 SHAPE = (1, 3, 5, 7)
 MAP, BENT = T(SHAPE, *KIND), T(SHAPE, "int8", 1 / 128, 0)
+ON_CPU = "L2_NORMALIZATION"  # an operator that keeps its shape, and that no NPU gets
 GRAPHS: dict[str, Model] = {}
 
 
@@ -60,7 +61,7 @@ def output_twice(m):
 @graph
 def inner_output(m):
     inner = layer(m)
-    return [layer(m, m.op("TANH", [layer(m, inner)], BENT)), inner, reshape(m, inner, 105)]
+    return [layer(m, m.op(ON_CPU, [layer(m, inner)], BENT)), inner, reshape(m, inner, 105)]
 
 
 @graph
@@ -99,8 +100,8 @@ def unsigned_ends(m):
 
 @graph
 def reshapes_around_the_core(m):
-    bent = m.op("TANH", [reshape(m, m.input(T((105,), *KIND)), *SHAPE)], BENT)
-    last = m.op("TANH", [reshape(m, add(m, bent, bent), 105)], T((105,), "int8", 1 / 128, 0))
+    bent = m.op(ON_CPU, [reshape(m, m.input(T((105,), *KIND)), *SHAPE)], BENT)
+    last = m.op(ON_CPU, [reshape(m, add(m, bent, bent), 105)], T((105,), "int8", 1 / 128, 0))
     return [reshape(m, last, 15, 7)]
 
 
@@ -126,7 +127,7 @@ def unused_part(m):
 
 
 @graph
-def unused_part_on_the_core(m):
+def unused_part_of_unequal_ones(m):
     parts = tuple(m.add(T((1, n, 5, 7), *KIND)) for n in (1, 2))
     m.operators.append(Op("SPLIT_V", (layer(m), int32(m, [1, 2]), int32(m, 1)), parts))
     return [add(m, parts[0], parts[0])]
@@ -135,14 +136,14 @@ def unused_part_on_the_core(m):
 @graph
 def dead_branch(m):
     x = layer(m)
-    m.op("TANH", [x], BENT)
+    m.op(ON_CPU, [x], BENT)
     return [layer(m, x)]
 
 
 @graph
 def late_inputs(m):
     late = m.input(MAP)
-    return [add(m, m.op("TANH", [layer(m, layer(m))], BENT), m.op("TANH", [late], BENT))]
+    return [add(m, m.op(ON_CPU, [layer(m, layer(m))], BENT), m.op(ON_CPU, [late], BENT))]
 
 
 @graph
@@ -199,15 +200,15 @@ def dequantise(m: Model, x: int) -> int:
 def hidden_tensor(m):
     """The NPU runs between two operators of the core, and only a later NPU operator needs that."""
     first = layer(m)
-    hidden = layer(m, m.op("TANH", [first], BENT))
-    return [add(m, m.op("LOGISTIC", [first], T(SHAPE, "int8", 1 / 256, -128)), hidden)]
+    hidden = layer(m, m.op(ON_CPU, [first], BENT))
+    return [add(m, m.op("LOG_SOFTMAX", [first], T(SHAPE, "int8", 1 / 16, 127)), hidden)]
 
 
 @graph
 def shared_concatenation(m):
     """One part is ready before an operator of the core, and the other after it."""
     x = m.input(MAP)
-    parts = [layer(m, x), layer(m, m.op("TANH", [layer(m, x)], BENT))]
+    parts = [layer(m, x), layer(m, m.op(ON_CPU, [layer(m, x)], BENT))]
     joined = T((*SHAPE[:3], 14), *KIND)
     return [m.op("CONCATENATION", parts, joined, options.ConcatenationOptions(3, 0))]
 
@@ -216,12 +217,8 @@ def shared_concatenation(m):
 def core_reads_before_a_reshape(m):
     """Vela removes the reshape, and gives the core's operators its result."""
     x = layer(m)
-    rows = reshape(m, x, 15, 7)
-    halves = [T((15, 3), *KIND), T((15, 4), *KIND)]
-    parts = [m.add(half) for half in halves]
-    operands = [rows, int32(m, [3, 4]), int32(m, 1)]
-    m.operators.append(Op("SPLIT_V", operands, parts))
-    return [dequantise(m, x), m.op("TANH", [x], BENT), *parts]
+    rows = m.op(ON_CPU, [reshape(m, x, 21, 5)], T((21, 5), "int8", 1 / 128, 0))
+    return [dequantise(m, x), m.op(ON_CPU, [x], BENT), rows]
 
 
 @graph

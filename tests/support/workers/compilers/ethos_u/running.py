@@ -12,6 +12,8 @@ import numpy as np
 
 from tests.support.compiler.operators.networks import KIND, conv, depthwise, int32, weights_of
 from tests.support.compiler.operators.options import AddOptions, SoftmaxOptions
+from tests.support.compiler.operators.random_cases import values
+from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.operators.schema import Model, T
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.verify.ethos_u.commands import decode
@@ -96,15 +98,31 @@ class Module:
         return np.ndarray(value.shape, value.dtype.value, self.arena, start)
 
 
-def network(*, mixed: bool = False) -> Model:
-    """A residual block and a softmax. If `mixed`, a tensor outlives an operator of the core."""
+def equals_tflm(model: Model, accelerator: str, folder: Path) -> Module:
+    folder.mkdir(exist_ok=True)
+    data, rng = model.to_bytes(), np.random.default_rng(1)
+    module, oracle = Module(data, accelerator, folder), Oracle(data)
+    for _ in range(3):
+        inputs = [values(rng, model.tensors[n]) for n in model.inputs]
+        assert_equal(module.run(inputs), oracle.run(inputs, len(model.outputs)), accelerator)
+    return module
+
+
+def origins(module: Module) -> list[str]:
+    """Return the operators of the steps that compute."""
+    steps = module.made.built.program.steps
+    return [step.origin.split()[0] for step in steps if step.origin != "copy"]
+
+
+def network(*, mixed: bool = False, middle: str = "L2_NORMALIZATION") -> Model:
+    """A residual block and a softmax. If `mixed`, a tensor outlives the core's `middle`."""
     model, shape = Model(), (1, 6, 5, 40)
     image = model.input(T((1, 12, 10, 3), *KIND))
     skip = conv(model, image, weights_of((40, 3, 3, 3)), shape, stride=2)
     x = depthwise(model, skip, weights_of((1, 3, 3, 40)), shape)
     x = conv(model, x, weights_of((40, 1, 1, 40)), shape)
     if mixed:
-        x = model.op("TANH", [x], T(shape, "int8", 1 / 128, 0))
+        x = model.op(middle, [x], T(shape, "int8", 1 / 128, 0))
     total = model.op("ADD", [x, skip], T(shape, "int8", 0.07, 3), AddOptions(0, False))
     rows = model.op("RESHAPE", [total, int32(model, [120, 10])], T((120, 10), "int8", 0.07, 3))
     shares = model.op("SOFTMAX", [rows], T((120, 10), "int8", 1 / 256, -128), SoftmaxOptions(1.0))
@@ -112,12 +130,12 @@ def network(*, mixed: bool = False) -> Model:
     return model
 
 
-def gated() -> Model:
+def float_ends() -> Model:
     """A convolution between two operators of the core, each of 2,048 elements."""
     model, shape = Model(), (1, 16, 16, 8)
     x = model.op("QUANTIZE", [model.input(T(shape, "float32"))], T(shape, *KIND))
     x = conv(model, x, weights_of((8, 1, 1, 8)), shape)
-    model.outputs.append(model.op("LOGISTIC", [x], T(shape, "int8", 1 / 256, -128)))
+    model.outputs.append(model.op("DEQUANTIZE", [x], T(shape, "float32")))
     return model
 
 

@@ -19,7 +19,6 @@ from tests.support.compiler.operators.options import (
     Conv2DOptions,
     DepthwiseConv2DOptions,
     FullyConnectedOptions,
-    LeakyReluOptions,
     MulOptions,
 )
 from tests.support.compiler.operators.random_cases import Case, draw, merged, values
@@ -27,7 +26,13 @@ from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import needs
 from tests.support.workers.compilers.ethos_u.graphs import GRAPHS, dequantise
-from tests.support.workers.compilers.ethos_u.running import Module, gated, network
+from tests.support.workers.compilers.ethos_u.running import (
+    Module,
+    equals_tflm,
+    float_ends,
+    network,
+    origins,
+)
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.contract.accelerators import ETHOS_U
@@ -39,22 +44,6 @@ from tinymlaas.workers.compilers.ethos_u import vela
 from tinymlaas.workers.compilers.ethos_u.compile_model import build
 
 needs("ethosu", "ethos-u")
-
-
-def equals_tflm(model: Model, accelerator: str, folder: Path) -> Module:
-    folder.mkdir(exist_ok=True)
-    data, rng = model.to_bytes(), np.random.default_rng(1)
-    module, oracle = Module(data, accelerator, folder), Oracle(data)
-    for _ in range(3):
-        inputs = [values(rng, model.tensors[n]) for n in model.inputs]
-        assert_equal(module.run(inputs), oracle.run(inputs, len(model.outputs)), accelerator)
-    return module
-
-
-def origins(module: Module) -> list[str]:
-    """Return the operators of the steps that compute."""
-    steps = module.made.built.program.steps
-    return [step.origin.split()[0] for step in steps if step.origin != "copy"]
 
 
 def alone(name: str, *kind: object) -> Model:
@@ -74,22 +63,21 @@ def test_residual_block_with_softmax_is_one_command_stream(
 
 def test_cpu_runs_between_two_command_streams_and_returns_failures(tmp_path: Path) -> None:
     module = equals_tflm(network(mixed=True), "ethos-u55-128", tmp_path)
-    assert origins(module) == ["DRIVER", "TANH", "DRIVER"]
+    assert origins(module) == ["DRIVER", "L2_NORMALIZATION", "DRIVER"]
     module.calls, module.status = 0, -1
     assert (module.call("m_run"), module.calls) == (-2, 1)
     module.status = 0
     assert module.call("m_run") == 0
 
 
-def test_layers_left_on_the_cpu_use_fast_kernels() -> None:
+def test_layers_left_on_the_cpu_use_fast_kernels(capsys: pytest.CaptureFixture[str]) -> None:
     target = catalog.get("corstone-300-u55-128").capability_class()
-    live = build(gated().to_bytes(), "m", target).built.module.live_steps()
-    assert [step.origin.split()[0] for _, step, _ in live] == ["QUANTIZE", "DRIVER", "LOGISTIC"]
-    for _, step, code in live[::2]:
-        fast = fast_kernel(
-            step.layer, code.function, KernelContext(target, budget=ScratchBudget(0, 0))
-        )
-        assert code.source() == fast.source()
+    live = build(float_ends().to_bytes(), "m", target).built.module.live_steps()
+    assert [step.origin.split()[0] for _, step, _ in live] == ["QUANTIZE", "DRIVER", "DEQUANTIZE"]
+    _, step, code = live[0]
+    fast = fast_kernel(step.layer, code.function, KernelContext(target, budget=ScratchBudget(0, 0)))
+    assert code.source() == fast.source()
+    assert not capsys.readouterr().out, "Vela warns of each layer that it leaves on the CPU"
 
 
 @pytest.mark.parametrize("overlap", [False, True])
@@ -111,7 +99,7 @@ def test_a_streaming_model_keeps_its_state(tmp_path: Path) -> None:
 
 def test_a_model_with_nothing_for_the_npu_is_refused(tmp_path: Path) -> None:
     with pytest.raises(UnsupportedModel, match="none of its operators runs on an ethos-u55-32"):
-        Module(alone("TANH", "int8", 1 / 128, 0).to_bytes(), "ethos-u55-32", tmp_path)
+        Module(alone("L2_NORMALIZATION", "int8", 1 / 128, 0).to_bytes(), "ethos-u55-32", tmp_path)
 
 
 @pytest.mark.slow
@@ -157,13 +145,15 @@ def test_core_may_not_overwrite_an_unfinished_concatenation(
 ) -> None:
     read_offsets = vela._offsets
 
-    def misplace_tanh(file: bytes) -> dict[int, int]:
+    def misplace_normalisation(file: bytes) -> dict[int, int]:
         graph, offsets = from_tflite.read(file), read_offsets(file)
-        (tanh,) = (op for op in graph.operators if op.name != vela.NPU_OPERATOR)
-        return offsets | {tanh.outputs[0].number: offsets[graph.outputs[0].number]}
+        (normalisation,) = (op for op in graph.operators if op.name != vela.NPU_OPERATOR)
+        return offsets | {normalisation.outputs[0].number: offsets[graph.outputs[0].number]}
 
-    monkeypatch.setattr(vela, "_offsets", misplace_tanh)
-    with pytest.raises(Failure, match=r"TANH \d+ overwrites .*, which DRIVER \d+ needs"):
+    monkeypatch.setattr(vela, "_offsets", misplace_normalisation)
+    with pytest.raises(
+        Failure, match=r"L2_NORMALIZATION \d+ overwrites .*, which DRIVER \d+ needs"
+    ):
         Module(GRAPHS["shared_concatenation"].to_bytes(), "ethos-u55-128", tmp_path)
 
 
@@ -183,29 +173,6 @@ def test_core_writes_an_output_to_its_final_place_unless_ram_is_scarce(
     assert [step.origin for step in program.steps].count("copy") == copies
     module.tensor(program.inputs[0])[...] = ~sample
     assert_equal([module.tensor(program.outputs[0])], expected)
-
-
-@pytest.mark.parametrize(("zero", "steps"), [(11, 2), (12, 1)])
-def test_relu_leaves_the_npu_only_if_velas_multiplier_changes_a_result(
-    zero: int, steps: int, tmp_path: Path
-) -> None:
-    """With the scales of a calibration, half of an even range gives 127.5 steps."""
-    model = Model()
-    x = model.input(T((1, 4000), "int8", 0.0172, zero))
-    scale = np.float32(0.0172) * (127 - zero) / 255
-    model.outputs.append(model.op("RELU", [x], T((1, 4000), "int8", scale, -128)))
-    module = equals_tflm(merged([model, alone("HARD_SWISH", *KIND)]), "ethos-u55-64", tmp_path)
-    assert len(origins(module)) == steps
-
-
-@pytest.mark.parametrize(("alpha", "steps"), [(0, 1), (1e-9, 1), (1e-12, 2), (-1.5e-10, 2)])
-def test_leaky_relu_with_a_near_zero_slope_matches_tflm(
-    alpha: float, steps: int, tmp_path: Path
-) -> None:
-    model, row = Model(), T((1, 2000), "int8", 0.02, 78)
-    model.outputs.append(model.op("LEAKY_RELU", [model.input(row)], row, LeakyReluOptions(alpha)))
-    module = equals_tflm(merged([model, alone("HARD_SWISH", *KIND)]), "ethos-u55-64", tmp_path)
-    assert len(origins(module)) == steps
 
 
 @pytest.mark.parametrize(
