@@ -30,6 +30,7 @@ _FUNCTIONS = {
     "HARD_SWISH": lambda x: x * np.clip(x + 3, 0, 6) / 6,
     "LOGISTIC": lambda x: 1 / (1 + np.exp(-x)),
     "RSQRT": lambda x: x**-0.5,
+    "TANH": np.tanh,
 }
 _BINARY = {
     "ADD": (np.add, "Add"),
@@ -143,6 +144,33 @@ class Graph:
             table = _table("Conv2DOptions", **options)
         return self._add(name, numbers, np.clip(sums + bias, *_BOUNDS[activation]), table)
 
+    def grouped_conv(self, x: Tensor, groups: int, stride: int = 1) -> Tensor:
+        """Add a 3×3 convolution in `groups`, with a ReLU, that keeps the number of channels."""
+        depth = x.shape[3]
+        weights, bias, numbers = self._weighted(x, (depth, 3, 3, depth // groups), 0)
+        windows = np.split(_windows(x.samples, (3, 3), stride, 1, True), groups, 4)
+        parts = zip(windows, np.split(weights, groups), strict=True)
+        sums = [np.tensordot(seen, filters, ((5, 6, 4), (1, 2, 3))) for seen, filters in parts]
+        table = _table(
+            "Conv2DOptions", strideH=stride, strideW=stride, fusedActivationFunction=RELU
+        )
+        return self._add("CONV_2D", numbers, np.maximum(np.concatenate(sums, -1) + bias, 0), table)
+
+    def double(self, x: Tensor, *, bilinear: bool) -> Tensor:
+        """Add a resize to twice the height and width, with half-pixel centres."""
+        # The samples serve only to choose later scales, for which repeated pixels are near enough.
+        made = x.samples.repeat(2, 2).repeat(2, 3)
+        name, kind = (
+            ("BILINEAR", "Bilinear") if bilinear else ("NEAREST_NEIGHBOR", "NearestNeighbor")
+        )
+        options = _table(f"Resize{kind}Options", halfPixelCenters=True)
+        inputs = [x.number, self._integers(made.shape[2:4])]
+        return self._add(f"RESIZE_{name}", inputs, made, options, x.steps)
+
+    def requantise(self, x: Tensor) -> Tensor:
+        """Add a copy, which `concatenate` can give another scale than other readers of `x` see."""
+        return self._add("QUANTIZE", [x.number], x.samples, None)
+
     def upsample(self, x: Tensor, channels: int, window: int) -> Tensor:
         """Add a transposed convolution that doubles height and width."""
         _, height, width, depth = x.shape
@@ -203,7 +231,11 @@ class Graph:
     def function(self, name: str, x: Tensor) -> Tensor:
         """Add a function of each element."""
         made = _FUNCTIONS[name](x.samples)
-        return self._add(name, [x.number], made, None, self._unit if name == "LOGISTIC" else None)
+        steps = {
+            "LOGISTIC": self._unit,
+            "TANH": (2.0**-15 if self._dtype == "int16" else 1 / 128, 0),
+        }.get(name)
+        return self._add(name, [x.number], made, None, steps)
 
     def binary(self, name: str, a: Tensor, b: Tensor | float, activation: int = LINEAR) -> Tensor:
         """Add an operation on two tensors of the same rank, or with a positive constant."""
