@@ -102,12 +102,12 @@ def _find_common_miss(plan: Plan, result: CompileResult, limits: Limits) -> Memo
 
 def _describe_shortage(miss: MemoryMiss) -> str:
     regions = sum(region.kind is MemoryKind.RAM for region in miss.board.memory)
-    where = " in one region" if regions > 1 and FAST_RAM not in miss.report.options else ""
+    ram_place = " in one region" if regions > 1 and FAST_RAM not in miss.report.options else ""
     shortages = (
         f"{needed - room:,} B of {memory} (it needs {needed:,} B, and has {room:,} B{place})"
         for memory, needed, room, place in (
             ("flash", miss.flash_bytes, miss.room.flash_bytes, ""),
-            ("RAM", miss.ram_bytes, miss.room.ram_bytes, where),
+            ("RAM", miss.ram_bytes, miss.room.ram_bytes, ram_place),
         )
         if needed > room
     )

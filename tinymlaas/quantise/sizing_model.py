@@ -11,7 +11,7 @@ from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.quantise.from_onnx import FloatOnnxModel
 from tinymlaas.quantise.from_tflite import FloatTfliteModel
 from tinymlaas.quantise.integer_model import prepare_and_calibrate, write_quantised_tflite
-from tinymlaas.quantise.mixed_precision import quantise_around_spectra
+from tinymlaas.quantise.mixed_precision import quantise_around_float_parts
 from tinymlaas.quantise.scales import quantise_graph
 
 _SAMPLES = 4
@@ -35,6 +35,6 @@ def quantise_for_sizes(data: bytes, format: ModelFormat) -> bytes:
     graph, ranges = prepare_and_calibrate(
         model, samples, Activations.INT8, floats=True, updatable=False
     )
-    mixed = quantise_around_spectra(graph, ranges, Activations.INT8)
+    mixed = quantise_around_float_parts(graph, ranges, Activations.INT8)
     quantised = mixed.graph if mixed else quantise_graph(graph, ranges, Activations.INT8)
     return write_quantised_tflite(model, quantised)

@@ -49,7 +49,7 @@ def plan_ways(task: PlanWaysTask, model: bytes) -> tuple[WayToFit, ...]:
     def try_way(trial: WayTrial) -> WayToFit | None:
         form = load_form(int8=trial.way.int8)
         try:
-            return form and _plan_way(task, form, trial)
+            return None if form is None else _plan_way(task, form, trial)
         except Rejection:
             return None
 
