@@ -12,6 +12,7 @@ from tinymlaas.scheduler.rules.memory_misses import find_room, list_memory_misse
 from tinymlaas.scheduler.rules.plan import Plan
 
 _MIN_SPEEDUP = 1.5  # a smaller one is the usual price of less RAM
+_CLEARLY_FASTER = 1.2
 
 
 def faster_module_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
@@ -20,6 +21,8 @@ def faster_module_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     winner = None if result.chosen is None else result.candidates[result.chosen]
     if winner is None or not winner.cycles or limits.ram_bytes is None:
         return
+    work = [row for row in plan.table if row.report is not None][result.chosen or 0].work
+    wait_cycles = max(0, winner.cycles - work.cycles) if work and work.cycles else 0
     faster_modules = []
     for miss in list_memory_misses(plan, limits):
         report = miss.report
@@ -27,7 +30,7 @@ def faster_module_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
         ram_bytes = miss.ram_bytes + (0 if report.checked else stack_reserve(miss.board.core))
         room = find_room(miss.board, Limits(flash_bytes=limits.flash_bytes))
         fits_board = miss.flash_bytes <= room.flash_bytes and miss.ram_bytes <= room.ram_bytes
-        cycles = _estimate_cycles(report, winner)
+        cycles = _estimate_cycles(report, winner, wait_cycles)
         is_faster = 0 < cycles * _MIN_SPEEDUP <= winner.cycles
         if fits_board and is_faster and _has_same_model(report, winner):
             faster_modules.append((ram_bytes, cycles))
@@ -41,17 +44,23 @@ def faster_module_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     yield Code.FASTER_MODULE(ram_bytes=ram_bytes, speedup=speedup, time=time, cycles=cycles)
 
 
-def _estimate_cycles(report: CandidateReport, winner: CandidateReport) -> int:
-    """Return the cycles of `report`, or the winner's scaled by the plans of both; 0 if unknown."""
+def _estimate_cycles(report: CandidateReport, winner: CandidateReport, wait_cycles: int) -> int:
+    """Return the cycles of `report`, or an estimate from its plan; 0 if they are not known.
+
+    It is taken to wait for memory as long as the winner, which does so for `wait_cycles`.
+    """
     if report.cycles:
         return report.cycles
     planned = report.comparable_cycles
     winner_planned = winner.comparable_cycles
     if not (planned and winner_planned and winner.cycles) or report.compiler != winner.compiler:
         return 0
-    if 2 * winner_planned < winner.cycles:  # most of the time is in layers that the plans leave out
+    busy_cycles = winner.cycles - wait_cycles
+    # Plans price fast kernels well, but understate slow ones. So a clearly faster plan is believed,
+    # unless most of the winner's time is in layers that plans leave out.
+    if planned * _CLEARLY_FASTER > winner_planned or 2 * winner_planned < busy_cycles:
         return winner.cycles - winner_planned + planned
-    return round(winner.cycles * planned / winner_planned)
+    return round(planned * min(1, busy_cycles / winner_planned)) + wait_cycles
 
 
 def _has_same_model(report: CandidateReport, winner: CandidateReport) -> bool:

@@ -211,9 +211,8 @@ def _ram_size_matters(order: CompileOrder, summary: ModelSummary, device: Device
     # `make_candidate_jobs` adds builds for a limit. They leave spare RAM for the stack, and so may
     # have slow kernels where the schedule for the least RAM meets the limit without them.
     if (limit := order.race.limits.ram_bytes) is not None:
-        return (
-            limit < summary.estimated_ram_bytes and summary.quantised and has_convolution(summary)
-        )
+        is_tight = limit < summary.estimated_ram_bytes and order.race.limits.loss is None
+        return is_tight and summary.quantised and has_convolution(summary)
     return needs_much_ram(summary, device.capability_class())
 
 
