@@ -118,6 +118,7 @@ def _activate_ram_limited(plan: Plan, finished: CandidateRow) -> list[CandidateR
     flash = plan.order.race.limits.flash_bytes
     if plan.has_loss_limit and flash is not None and (report.flash_bytes or 0) > flash:
         return []  # less RAM takes no less flash, and a smaller model follows
+    finished.raced_limited = row
     plan.table.insert(plan.table.index(finished) + 1, row)
     plan.rows_by_build[row.item.digest] = row
     return [row]

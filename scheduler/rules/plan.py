@@ -90,6 +90,7 @@ class CandidateRow:
     spare: CandidateRow | None = None  # takes its place if it refuses the model
     refusal: tuple[str, ...] = ()  # of the row whose place this spare has taken
     limited: CandidateRow | None = None  # is built too if this one needs too much RAM
+    raced_limited: CandidateRow | None = None  # what `limited` was, once it is in the table
     hops_per_second: float | None = None
     compression: Compression | None = None  # names a compressed form
     compressed_by: Model | None = None  # the task that made that form

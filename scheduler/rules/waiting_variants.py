@@ -84,6 +84,7 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
 
     A variant that cannot win is removed from the table, and `plan.left_out` records the reason.
     If the first may yet fail on the user's samples, that waits until the job `has_winner`.
+    If the first needs too much RAM, the variants are compared with its build for that limit.
     """
     released_rows = []
     for row in [*plan.table]:
@@ -93,6 +94,12 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
         task = candidate_of(row.item).task
         options = task.options
         estimate = _estimate_for(options, first.variants)
+        if (limited := first.raced_limited) is not None:
+            if limited.report is None:
+                continue
+            estimate = estimate and _compare_with_limited(estimate, first.report, limited.report)
+            first = limited
+            assert first.report is not None  # noqa: S101 - for the type checker
         avoidable_wait_cycles = None
         if estimate and first.work and first.board:
             avoidable_wait_cycles = count_avoidable_waits(
@@ -122,6 +129,20 @@ def _estimate_for(
     options: Mapping[str, str], estimates: Sequence[VariantEstimate]
 ) -> VariantEstimate | None:
     return next((estimate for estimate in estimates if estimate.options == options), None)
+
+
+def _compare_with_limited(
+    variant: VariantEstimate, first: CandidateReport, limited: CandidateReport
+) -> VariantEstimate:
+    """Return how `variant` differs from the build of `first` that is `limited` in its RAM.
+
+    The limit would not make the variant faster, so its own cycles are a lower bound.
+    """
+    extra_cycles = 0
+    if variant.extra_cycles and first.comparable_cycles and limited.comparable_cycles:
+        cycles_lost_to_limit = limited.comparable_cycles - first.comparable_cycles
+        extra_cycles = max(variant.extra_cycles - cycles_lost_to_limit, 0)
+    return variant.model_copy(update={"same_code": False, "extra_cycles": extra_cycles})
 
 
 def _skip_reason(

@@ -82,12 +82,12 @@ def compile_built_in(job: CompileJob) -> GeneratedCode:
         variant_tasks = (
             task.model_copy(update={"options": dict(options)}) for options in job.variants
         )
-        estimates = [
-            base_estimate,
-            *(
-                _estimate_or_refusal(plugin, variant_task, job.model)
-                for variant_task in variant_tasks
-            ),
+        # Without a module, no estimate could spare a variant its own build.
+        estimates = [base_estimate] + [
+            _estimate_or_refusal(plugin, variant_task, job.model)
+            if has_output
+            else EstimateOrRefusal(None)
+            for variant_task in variant_tasks
         ]
     files = read_output_files() if has_output else None
     return GeneratedCode(files, estimates, memory.needs if memory else None)

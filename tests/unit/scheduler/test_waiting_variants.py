@@ -6,6 +6,7 @@ import pytest
 
 from tests.support.scheduler.races import notes, raced
 from tests.unit.scheduler.variants_farm import SAME, SLOWER, farm
+from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.module.manifest import RegionUse
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.requests.objective import Objective
@@ -150,3 +151,21 @@ def test_a_skipped_variant_with_much_less_flash_is_named(
         "(estimated): add --max-flash 125000"
     )
     assert [each for each in notes(world, "job") if "--max-flash" in each] == [note] * named
+
+
+@pytest.mark.parametrize(
+    ("cycles_lost_to_limit", "specialised"), [(0, ["on", "on"]), (8_990_000, ["on", "on", "off"])]
+)
+def test_a_variant_is_compared_with_the_build_for_the_limit_on_ram(
+    monkeypatch, cycles_lost_to_limit, specialised
+):
+    stopped = {
+        "status": CandidateStatus.REJECTED,
+        "reason_code": ReasonCode.OVER_LIMIT,
+        "comparable_cycles": 1,
+    }
+    limited = TRACED | {"comparable_cycles": 1 + cycles_lost_to_limit}
+    world = farm(monkeypatch, {"extra_cycles": 9_000_000}, limited=limited, **stopped)
+    raced(world, race=Race(limits=Limits(ram_bytes=5)))
+    candidates = world.records["t", "j"].data.result.candidates
+    assert [report.options["specialise"] for report in candidates] == specialised

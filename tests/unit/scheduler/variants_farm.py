@@ -28,8 +28,16 @@ SAME, SLOWER = {"same_code": True}, {"cycles_at_least": 1021}
 WAITS = 100_000
 
 
-def farm(monkeypatch: pytest.MonkeyPatch, estimate: dict | None, **first: object) -> World:
-    """Return a farm whose builds take 1,000 cycles, and give this `estimate` of the variant."""
+def farm(
+    monkeypatch: pytest.MonkeyPatch,
+    estimate: dict | None,
+    limited: dict | None = None,
+    **first: object,
+) -> World:
+    """Return a farm whose builds take 1,000 cycles, and give this `estimate` of the variant.
+
+    With `limited`, its compiler takes a limit on RAM, and such a build has these facts.
+    """
     plain = simulated.built
 
     def built(task) -> Outcome:
@@ -39,6 +47,8 @@ def farm(monkeypatch: pytest.MonkeyPatch, estimate: dict | None, **first: object
         )
         if report.options == SLOW:
             return outcome.model_copy(update={"report": report})
+        if limited and "max-ram" in report.options:
+            return outcome.model_copy(update={"report": report.model_copy(update=limited)})
         variants = () if estimate is None else (VariantEstimate(options=SLOW, **estimate),)
         report = report.model_copy(update=first)
         return outcome.model_copy(update={"report": report, "variants": variants})
@@ -46,4 +56,6 @@ def farm(monkeypatch: pytest.MonkeyPatch, estimate: dict | None, **first: object
     monkeypatch.setattr(simulated, "built", built)
     monkeypatch.setattr(plan, "with_estimated_time", lambda report, board, in_floats: report)
     monkeypatch.setattr(waiting_variants, "wait_cycles", lambda work, board: WAITS)
-    return World(pools={"acme": 2}, described=lambda name: ACME)
+    abilities = Abilities(compares_variants=True, ram_limit=limited is not None)
+    description = ACME.model_copy(update={"abilities": abilities})
+    return World(pools={"acme": 2}, described=lambda name: description)
