@@ -57,11 +57,10 @@ class Optimiser:
         self._square += (1 - _SQUARE_DECAY) * (self._to_eigenbasis(scaled) ** 2 - self._square)
         rms = np.sqrt(self._square / (1 - _SQUARE_DECAY**self._step))
         # This is Adam's epsilon, relative to the typical size of the gradient.
-        rms += 1e-3 * rms.mean() + 1e-12
+        rms += 1e-3 * (rms.sum() / rms.size) + 1e-12
         # Adam's step is taken in the eigenbasis, clipped against outliers, and rotated back.
-        direction = self._to_eigenbasis(
-            (self._to_eigenbasis(self._mean) / rms).clip(-2, 2), back=True
-        )
+        step = np.minimum(np.maximum(self._to_eigenbasis(self._mean) / rms, -2), 2)
+        direction = self._to_eigenbasis(step, back=True)
         # The divisor is Adam's bias correction of the first moment.
         return direction.reshape(self._shape) * self._unit * (rate / (1 - _MEAN_DECAY**self._step))
 

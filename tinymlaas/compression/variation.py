@@ -112,16 +112,20 @@ def vary_along_time(x: Array, generator: np.random.Generator, *, stretch: bool) 
         speeds = np.exp(generator.uniform(-_STRETCH, _STRETCH, (count, 1)))
         positions = ((np.arange(steps) - steps // 2) * speeds + steps // 2).clip(0, steps - 1)
         left_steps = np.minimum(positions.astype(int), steps - 2)
-        rows = np.arange(count)[:, None]
-        fraction = (positions - left_steps).astype(np.float32)[..., None, None]
-        x = (
-            x[rows, :, left_steps] * (1 - fraction) + x[rows, :, left_steps + 1] * fraction
-        ).swapaxes(1, 2)
+        # NumPy is slow along a short last axis, so whole readings are taken, and are then flat.
+        readings = x.swapaxes(1, 2).reshape(count * steps, -1)
+        left_rows = (left_steps + steps * np.arange(count)[:, None]).ravel()
+        left, right = (readings.take(left_rows + shift, axis=0).ravel() for shift in (0, 1))
+        fraction = (positions - left_steps).astype(np.float32).repeat(readings.shape[1])
+        mixed = left * (1 - fraction) + right * fraction
+        x = mixed.reshape(count, steps, x.shape[1], -1).swapaxes(1, 2)
     mean = x.mean(axis=2, keepdims=True)
     offsets = _OFFSET * generator.random((count, 1, 1, 1), np.float32)
     gains = np.exp(_GAIN * generator.standard_normal(mean.shape, np.float32))
     # The offset is a part of the difference between the means of two other samples.
-    varied = mean + (x - mean) * gains + offsets * (np.roll(mean, 3, 0) - np.roll(mean, 7, 0))
+    shifts = offsets * (np.roll(mean, 3, 0) - np.roll(mean, 7, 0))
+    mean, gains, shifts = (factor.repeat(steps, axis=2) for factor in (mean, gains, shifts))
+    varied = mean + (x - mean) * gains + shifts
     return np.ascontiguousarray(varied.clip(x.min(), x.max()))
 
 

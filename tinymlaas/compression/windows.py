@@ -7,7 +7,6 @@ from dataclasses import dataclass
 from typing import Any
 
 import numpy as np
-from numpy.lib.stride_tricks import as_strided
 
 from tinymlaas.graph.operators import SAME
 from tinymlaas.models.arrays import Array
@@ -106,10 +105,12 @@ class KernelWindow:
         count, height, width, depth = padded_images.shape
         element_bytes = padded_images.itemsize
         pixel_bytes, row_bytes = depth * element_bytes, width * depth * element_bytes
-        return as_strided(
-            padded_images,
+        # This takes a fifth of the time of `as_strided`, which counts for small layers.
+        return np.ndarray(
             (count, self.count_positions(0), self.count_positions(1), *self.kernel, depth),
-            (
+            padded_images.dtype,
+            padded_images,
+            strides=(
                 *(height * row_bytes, row_bytes * self.stride[0], pixel_bytes * self.stride[1]),
                 *(row_bytes * self.dilation[0], pixel_bytes * self.dilation[1], element_bytes),
             ),

@@ -24,6 +24,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache
 from math import inf, isnan
 from typing import Any, NamedTuple
 
@@ -299,8 +300,9 @@ def _build(stored: _StoredTrees, ensemble: Ensemble) -> Ensemble:
     """Build the decision trees of `ensemble` from their ONNX form, without recursion."""
     builder = _TreeBuilder(ensemble)
     entered = set[Hashable]()
+    make_leaf = cache(builder.leaf)  # most leaves of a forest have the same few votes
     subtrees: dict[Hashable, Tree] = {
-        key: builder.leaf(votes) for key, votes in stored.votes.items()
+        key: make_leaf(tuple(votes)) for key, votes in stored.votes.items()
     }
     pending = list(stored.roots)
     while pending:
@@ -351,7 +353,7 @@ class _TreeBuilder:
         """Count the categories in a tree's set-membership tests, with shared subtrees repeated."""
         return self._members[tree] if isinstance(tree, Branch) else 0
 
-    def leaf(self, votes: _Votes) -> VotingLeaf:
+    def leaf(self, votes: Sequence[tuple[int, float]]) -> VotingLeaf:
         """Return a decision tree leaf, with the weights for each score column combined."""
         weights = defaultdict[int, list[float]](list)
         for column, weight in votes:

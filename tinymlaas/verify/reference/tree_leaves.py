@@ -47,6 +47,14 @@ class _Node:
     untried: list[int] = field(default_factory=list)
     open_leaves: int = 0
     open_values: int = 0
+    parent: _Node | None = None
+
+    def list_path(self) -> list[_Node]:
+        """Return this node and all above it."""
+        path = [self]
+        while (parent := path[-1].parent) is not None:
+            path.append(parent)
+        return path
 
 
 def trace_trees(
@@ -181,6 +189,8 @@ class _TreeSearch:
             sides.append(self._build(child, box, by_numbers=reached) if mask else None)
         box[feature] = allowed
         node.sides = sides[0], sides[1]
+        for side in filter(None, sides):
+            side.parent = node
         node.open_leaves = sum(side.open_leaves for side in sides if side)
         node.open_values = len(node.untried) + sum(side.open_values for side in sides if side)
         return node
@@ -228,16 +238,26 @@ class _TreeSearch:
 
     def _narrow_to_leaf(self, box: Box, root: _Node) -> None:
         """Narrow `box` to a leaf below `root` that no input has reached yet, if it allows one."""
-        pending = [([root], Box())] if root.open_leaves else []
+        pending = [(root, Box())] if root.open_leaves else []
         while pending:
-            path, narrowed = pending.pop()
-            if isinstance(path[-1].tree, VotingLeaf):
-                for node in path:
-                    node.open_leaves -= 1
+            node, narrowed = pending.pop()
+            if isinstance(branch := node.tree, VotingLeaf):
+                for ancestor in node.list_path():
+                    ancestor.open_leaves -= 1
                 box |= narrowed
                 return
-            children = self._children(path[-1], narrowed, box)
-            pending += [([*path, side], part) for side, part in children if side.open_leaves]
+            # This is `_children` for the sides with open leaves; a forest spends most time here.
+            self._steps += 1
+            feature = branch.feature
+            allowed = narrowed.get(feature) or box[feature]
+            left = allowed & self._left_mask(branch)
+            left_side, right_side = node.sides
+            if left and left_side and left_side.open_leaves:
+                part = narrowed if left == allowed else narrowed | {feature: left}
+                pending.append((left_side, part))
+            if left != allowed and right_side and right_side.open_leaves:
+                part = narrowed | {feature: allowed ^ left} if left else narrowed
+                pending.append((right_side, part))
 
     def try_thresholds(self) -> Iterator[PartialInput]:
         """Yield inputs until each branch has been tried with the values next to its threshold."""
@@ -257,15 +277,14 @@ class _TreeSearch:
 
         With `give_up`, nothing else is in the way, so values that do not fit never will.
         """
-        pending = [([root], Box())] if root.open_values else []
+        pending = [(root, Box())] if root.open_values else []
         while pending:
-            path, narrowed = pending.pop()
-            node = path[-1]
+            node, narrowed = pending.pop()
             for bit in node.untried[:]:
                 decisive_box = self._make_branch_matter(node, bit, narrowed, box)
                 if decisive_box is not None or give_up:
                     node.untried.remove(bit)
-                    for ancestor in path:
+                    for ancestor in node.list_path():
                         ancestor.open_values -= 1
                 if decisive_box is not None:
                     box |= decisive_box
@@ -274,7 +293,7 @@ class _TreeSearch:
                 child for child in self._children(node, narrowed, box) if child[0].open_values
             ]
             children.sort(key=lambda child: child[0].open_values)
-            pending += [([*path, side], part) for side, part in children]
+            pending += children
         return False
 
     def _make_branch_matter(self, node: _Node, bit: int, narrowed: Box, box: Box) -> Box | None:
