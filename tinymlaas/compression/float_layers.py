@@ -30,6 +30,7 @@ from tinymlaas.graph.operators import traits
 from tinymlaas.quantise import mixed_precision
 from tinymlaas.quantise.deviation import run_each
 from tinymlaas.quantise.evaluator import Evaluator
+from tinymlaas.quantise.trial_runs import run_on_real_values
 
 # The budget for the samples on which the layers are chosen; see `running.sample_budget`.
 _WORK = 1e9
@@ -69,7 +70,7 @@ def choose_float_layers(
 
     def measure(floats: frozenset[int]) -> Loss:
         mixed = writer.build_graph(replace(network, floats=floats), ranges)
-        outputs = mixed_precision.run_on_real_values(mixed, partial(run_each, samples))
+        outputs = run_on_real_values(mixed, partial(run_each, samples))
         return judging.measure_loss(test_set, outputs)
 
     try:

@@ -34,19 +34,19 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.evaluation import Evaluation, Metric, MetricName
 from tinymlaas.contract.results.quantisation import Activations, LayerPrecision
-from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate import text
 from tinymlaas.evaluate.limits import relative_damage
-from tinymlaas.graph import FLOAT, Graph, Operator, Tensor, float_run
+from tinymlaas.graph import FLOAT, Graph, Operator, Tensor
 from tinymlaas.graph.float_run import Ranges
 from tinymlaas.graph.loops import LOOP
 from tinymlaas.graph.operators import WEIGHTED, traits
 from tinymlaas.graph.spectra import find_spectrum_operators
-from tinymlaas.quantise.deviation import Play, with_real_values
-from tinymlaas.quantise.evaluator import Evaluator, Outputs
+from tinymlaas.quantise.evaluator import Evaluator
 from tinymlaas.quantise.float_parts import find_float_parts
 from tinymlaas.quantise.mixed_graph import Types, build_graph
 from tinymlaas.quantise.scales import reroll_with_ranges
+from tinymlaas.quantise.trial_runs import TrialRunner, has_weights
 from tinymlaas.samples import stratified_rows
 
 INT8_RUNS = 48
@@ -188,6 +188,7 @@ class _Search:
         self._graph = graph
         self._ranges = ranges
         self._evaluator = evaluator
+        self._runner = TrialRunner(evaluator)
         self._work = {operator: _macs(operator) for operator in graph.operators}
         # For an operator that failed alone in a type, the description of the loss.
         self._harms: dict[tuple[Operator, DType], str] = {}
@@ -242,7 +243,8 @@ class _Search:
         """
         types = self.types | dict.fromkeys(block, dtype)
         try:
-            evaluation = _evaluate(build_graph(self._graph, self._ranges, types), self._evaluator)
+            graph = build_graph(self._graph, self._ranges, types)
+            evaluation = _evaluate(graph, self._runner, self._evaluator)
         except UnsupportedModel:
             return "the model cannot be run"
         worst = max(evaluation.all_metrics, key=_weigh_damage, default=None)
@@ -279,23 +281,8 @@ def _weigh_damage(metric: Metric) -> float:
     return share * _MAX_DAMAGE_SHARE if by_chance else share
 
 
-def _evaluate(graph: Graph, evaluator: Evaluator) -> Evaluation:
-    """Run `graph` in LiteRT, whose kernels are much faster than TFLM's, and evaluate it."""
-    return evaluator(run_on_real_values(graph, evaluator.play))
-
-
-def run_on_real_values(graph: Graph, play: Play) -> Outputs:
-    """Have `play` run a graph of any number types in LiteRT, on and to real numbers."""
-    inputs, outputs = (list(map(_tensor_spec, ends)) for ends in (graph.inputs, graph.outputs))
-    with float_run.open_graph(graph) as run:
-        return play(with_real_values(run, inputs, outputs))
-
-
-def _tensor_spec(x: Tensor) -> TensorSpec:
-    quantization = x.affine and Quantization(
-        scale=float(x.affine.scale), zero_point=x.affine.zero_point
-    )
-    return TensorSpec(name="x", shape=x.shape, dtype=DType(x.dtype.name), quantization=quantization)
+def _evaluate(graph: Graph, runner: TrialRunner, evaluator: Evaluator) -> Evaluation:
+    return evaluator(runner.run(graph))
 
 
 def _subsample_if_slow(evaluator: Evaluator, work: int) -> Evaluator:
@@ -335,9 +322,7 @@ def _has_float_tensor(operator: Operator) -> bool:
 
 
 def _has_weights(block: Block) -> bool:
-    return any(
-        operator.name in WEIGHTED and operator.inputs[1].data is not None for operator in block
-    )
+    return any(map(has_weights, block))
 
 
 def _int16_blocks(graph: Graph, types: Types) -> Iterator[Block]:
