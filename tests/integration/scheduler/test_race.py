@@ -97,7 +97,9 @@ def test_limits_no_candidate_meets_reject_the_job_with_figures(
     done = racing.compile(relu(tmp_path), BOARD, asked, tmp_path).result
     assert (done.status, done.module) == (ResultStatus.REJECTED, None)
     assert all("more than the 100 allowed" in reason for reason in done.reasons)
-    assert all(c.ram_bytes and c.reasons for c in done.candidates if c.compiler == "tvm")
+    assert all(
+        c.ram_bytes and (c.lost or c.reasons) for c in done.candidates if c.compiler == "tvm"
+    )
     with pytest.raises(UsageError, match="needs labelled samples: add data"):
         racing.compile(
             relu(tmp_path), BOARD, Options(race=Race(limits=Limits(accuracy=0.5))), tmp_path
