@@ -210,12 +210,9 @@ class ListCandidates(JobPhase):
         candidates = make_build_work_items(
             order, inspection, compilers, board, pools.service_version
         )
-        candidates = [
-            add_size_limits(candidate, order)
-            if isinstance(candidate, WorkItem) and pools.runs_own_version(candidate.pool)
-            else candidate
-            for candidate in candidates
-        ]
+        for index, candidate in enumerate(candidates):
+            if isinstance(candidate, WorkItem) and pools.runs_own_version(candidate.pool):
+                candidates[index] = add_size_limits(candidate, order)
         uses = inspection.summary.operators
         # The cache needs only a rough size, with 50 bytes for each of the model's operators.
         size = _ENTRY_BYTES * (len(candidates) + len(uses)) + 50 * sum(len(u.indices) for u in uses)

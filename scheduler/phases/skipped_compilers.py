@@ -41,7 +41,7 @@ def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
         not_installed = _not_installed_reason(row, compilers)
         name_and_reason = not_installed or _cannot_win_reason(row, compilers, plan)
         if name_and_reason is not None and row.item is not None:
-            plan.left_out.reserve.append(row)
+            plan.left_out.reserve += (row,)
         if name_and_reason is None:
             plan.table.append(row)
         else:
@@ -88,8 +88,8 @@ def _hold_back_outpaced(plan: Plan) -> None:
     for row, job in jobs:
         if job.compiler in own_compiler.can.spare_kernels and is_outpaced(job.task):
             plan.table.remove(row)
-            plan.left_out.reserve.append(row)
-            plan.left_out.outpaced.append(row)
+            plan.left_out.reserve += (row,)
+            plan.left_out.outpaced += (row,)
             plan.left_out.cannot_win[job.compiler] = _OUTPACED
 
 
@@ -122,7 +122,10 @@ def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescript
     plan.table = []
     for row in table:
         is_held = row.item is not None and candidate_of(row.item).compiler in reserve_names
-        (plan.left_out.reserve if is_held else plan.table).append(row)
+        if is_held:
+            plan.left_out.reserve += (row,)
+        else:
+            plan.table.append(row)
 
 
 def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:
@@ -135,7 +138,7 @@ def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]
         if row.item is None or not _emits_only_source(row.item):
             plan.table.append(row)
             continue
-        plan.left_out.reserve.append(row)
+        plan.left_out.reserve += (row,)
         compiler = compilers[candidate_of(row.item).compiler]
         absent = plan.left_out.not_installed if compiler.unavailable else plan.left_out.cannot_win
         absent[compiler.name] = next(iter(compiler.unavailable.values()), _ONLY_SOURCE)

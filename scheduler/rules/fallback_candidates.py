@@ -160,8 +160,8 @@ def activate_reserve_compilers(plan: Plan) -> bool:
     rows = left_out.outpaced if sized or left_out.outpaced else left_out.reserve
     plan.table += rows
     plan.rows_by_build |= {row.item.digest: row for row in rows if row.item is not None}
-    left_out.reserve = [row for row in left_out.reserve if row not in rows]
-    left_out.outpaced = []
+    left_out.reserve = tuple(row for row in left_out.reserve if row not in rows)
+    left_out.outpaced = ()
     return bool(rows)
 
 

@@ -193,9 +193,10 @@ class LeftOut:
     cannot_win: dict[str, str] = field(default_factory=dict)
     not_installed: dict[str, str] = field(default_factory=dict)
     needless: dict[str, str] = field(default_factory=dict)
-    estimated: list[CandidateReport] = field(default_factory=list)  # of the `needless` variants
-    reserve: list[CandidateRow] = field(default_factory=list)  # built if no other takes the model
-    outpaced: list[CandidateRow] = field(default_factory=list)  # of `reserve`; see `is_outpaced`
+    # These are tuples since most stay empty, and the empty tuple takes no memory.
+    estimated: tuple[CandidateReport, ...] = ()  # of the `needless` variants
+    reserve: tuple[CandidateRow, ...] = ()  # built if no other takes the model
+    outpaced: tuple[CandidateRow, ...] = ()  # of `reserve`; see `is_outpaced`
     own_compiler: CompilerDescription | None = None  # its reasons explain a fallback to source code
 
 

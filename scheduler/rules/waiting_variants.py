@@ -121,7 +121,7 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
                 name_of(first.report.model_copy(update={"options": options}))
             ] = skip_reason
             if estimate and (report := estimate_report(first.report, estimate)):
-                plan.left_out.estimated.append(report)
+                plan.left_out.estimated += (report,)
     return released_rows
 
 
