@@ -41,9 +41,9 @@ def box_figures(
     if truth is not None:
         expected = objects.true_boxes(truth, layout)
     elif original is not None:
-        expected = objects.decode_boxes(original, layout).best(objects.CONFIDENT)
         # Which of an object's boxes wins is chance, and no loss; so the original's choice holds.
-        left_out = objects.find_duplicates(original, layout)
+        survivors, left_out = objects.decode_with_duplicates(original, layout)
+        expected = survivors.best(objects.CONFIDENT)
     else:
         return None
     class_count = max(class_count, layout.first_class + layout.scores.count)

@@ -74,10 +74,13 @@ def box_iou(single_boxes: Array, other_boxes: Array) -> Array:
 
 def _intersection_and_union(single_boxes: Array, other_boxes: Array) -> tuple[Array, Array]:
     box = single_boxes[:, None]
-    sides = np.minimum(box[..., 2:], other_boxes[..., 2:]) - np.maximum(
-        box[..., :2], other_boxes[..., :2]
+    # Each axis is computed by itself, since NumPy is slow along a last axis of two.
+    width, height = (
+        np.minimum(box[..., axis + 2], other_boxes[..., axis + 2])
+        - np.maximum(box[..., axis], other_boxes[..., axis])
+        for axis in (0, 1)
     )
-    intersection = np.maximum(sides[..., 0], 0) * np.maximum(sides[..., 1], 0)
+    intersection = np.maximum(width, 0) * np.maximum(height, 0)
     return intersection, _area(box) + _area(other_boxes) - intersection
 
 
@@ -152,18 +155,23 @@ def decode_boxes(
     candidates = read_candidates(outputs, layout)
     if left_out is not None:
         candidates.scores[left_out] = 0
+    return _select_objects(candidates)
+
+
+def _select_objects(candidates: Objects) -> Objects:
     return suppress(candidates.best(_MIN_SCORE, _MAX_CANDIDATES), _SAME_OBJECT_IOU)
 
 
-def find_duplicates(outputs: Sequence[Array], layout: BoxLayout) -> Array:
-    """Return which candidates `decode_boxes` drops for a better box of the same object."""
-    dropped = read_candidates(outputs, layout).scores >= _MIN_SCORE
-    survivors = decode_boxes(outputs, layout)
+def decode_with_duplicates(outputs: Sequence[Array], layout: BoxLayout) -> tuple[Objects, Array]:
+    """Return what `decode_boxes` does, and which candidates it drops for a better box."""
+    candidates = read_candidates(outputs, layout)
+    dropped = candidates.scores >= _MIN_SCORE
+    survivors = _select_objects(candidates)
     assert survivors.candidate_indices is not None  # noqa: S101 - for the type checker
     dropped[np.nonzero(survivors.scores)[0], survivors.candidate_indices[survivors.scores > 0]] = (
         False
     )
-    return dropped
+    return survivors, dropped
 
 
 def true_boxes(truth: Truth, layout: BoxLayout) -> Objects:
@@ -234,8 +242,8 @@ def to_corners(boxes: Array, order: BoxOrder) -> Array:
 
 
 def _area(boxes: Array) -> Array:
-    sides = np.maximum(boxes[..., 2:] - boxes[..., :2], 0)
-    return np.asarray(sides[..., 0] * sides[..., 1])
+    width, height = (np.maximum(boxes[..., axis + 2] - boxes[..., axis], 0) for axis in (0, 1))
+    return np.asarray(width * height)
 
 
 def suppress(candidates: Objects, max_iou: float, max_count: int = _MAX_OBJECTS) -> Objects:
