@@ -1,9 +1,9 @@
 """Estimates on which boards a model fits, the smallest board first.
 
 A model `FITS` if it does so at the largest error of its estimate, and gets `NO` if even its lower
-bound is too large. In between it is `TIGHT`, or `UNLIKELY` if it is too large by more than that
-error. For a compiler that plans its memory, only the code and the stack are uncertain. Any other
-estimate may be off by `ESTIMATE_ERROR` as a whole.
+bound is too large. In between it is `TIGHT`. For a compiler that plans its memory, only the code
+and the stack are uncertain. Any other estimate may be off by `ESTIMATE_ERROR` as a whole, and is
+`UNLIKELY` if it is too large by more than that.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR, Estimate
 from tinymlaas.contract.module.manifest import Level
-from tinymlaas.contract.module.planned_sizes import flash_range, stack_reserve
+from tinymlaas.contract.module.planned_sizes import max_flash_bytes, stack_reserve
 from tinymlaas.contract.module.timing import ModuleProfile
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.contract.results.report import (
@@ -266,10 +266,8 @@ class _MemoryCapacity:
         if self.min_used_fraction(estimate) > 1:
             return Verdict.NO
         if plans_memory(answer.candidate):
-            min_flash, max_flash = flash_range(estimate)
-            if _usage((max_flash, estimate.ram_at_least + self.stack_bytes), self.largest) <= 1:
-                return Verdict.FITS
-            return Verdict.TIGHT if min_flash <= self.total[0] else Verdict.UNLIKELY
+            max_sizes = (max_flash_bytes(estimate), estimate.ram_at_least + self.stack_bytes)
+            return Verdict.FITS if _usage(max_sizes, self.largest) <= 1 else Verdict.TIGHT
         if _usage((estimate.flash_bytes, estimate.ram_bytes), self.largest) <= 1 - ESTIMATE_ERROR:
             return Verdict.FITS
         likely = self.used_fraction(estimate) <= 1 + ESTIMATE_ERROR

@@ -64,7 +64,7 @@ def test_fit_verdict_allows_for_estimation_error(flash: int, ram: int, verdict: 
         (940, 40, 488, Verdict.FITS),
         (940, 42, 488, Verdict.TIGHT),
         (0, 800, 1, Verdict.TIGHT),
-        (0, 1600, 1, Verdict.UNLIKELY),
+        (0, 1600, 1, Verdict.TIGHT),
         (0, 1, 489, Verdict.TIGHT),
         (0, 1, 1000, Verdict.TIGHT),
         (0, 1, 1001, Verdict.NO),

@@ -14,7 +14,7 @@ from tinymlaas.contract.module.compiler import Estimate
 _SMALL_STACK = 256
 _STACK = 512
 _HOSTED_STACK = 4096
-_CODE_FACTOR = 1.5  # by which linked code may be larger or smaller than its estimate
+_CODE_FACTOR = 1.5  # by which linked code may be larger than its estimate
 
 
 def stack_reserve(core: Core) -> int:
@@ -24,10 +24,7 @@ def stack_reserve(core: Core) -> int:
     return _HOSTED_STACK if core.hosted else _STACK
 
 
-def flash_range(estimate: Estimate) -> tuple[int, int]:
-    """Return the least and the most flash that a planned module is expected to take when linked."""
+def max_flash_bytes(estimate: Estimate) -> int:
+    """Return the most flash that a planned module is expected to take when it is linked."""
     code_bytes = estimate.flash_bytes - estimate.flash_at_least
-    return (
-        estimate.flash_at_least + round(code_bytes / _CODE_FACTOR),
-        estimate.flash_at_least + round(code_bytes * _CODE_FACTOR),
-    )
+    return estimate.flash_at_least + round(code_bytes * _CODE_FACTOR)

@@ -16,7 +16,7 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.job.way_plans import PlanWaysTask, WayTrial
-from tinymlaas.contract.module.planned_sizes import flash_range, stack_reserve
+from tinymlaas.contract.module.planned_sizes import max_flash_bytes, stack_reserve
 from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
@@ -99,7 +99,7 @@ def _plan_way(task: PlanWaysTask, form: _Form, trial: WayTrial) -> WayToFit | No
             return None
         if ram_bytes - len(built.layout.fast) > room.arena_bytes:
             return None
-        if flash_range(estimate)[1] <= room.flash_bytes:
+        if max_flash_bytes(estimate) <= room.flash_bytes:
             milliseconds = _estimate_milliseconds(built, trial)
             if task.max_seconds and (milliseconds is None or milliseconds > 1e3 * task.max_seconds):
                 return None
