@@ -55,11 +55,11 @@ def repeats_training(data: DataSet, encoded: str, capacity: int = MAX_FINGERPRIN
     """
     fingerprints = _decode(encoded)
     tests = [recording for recording in data.recordings if is_for_testing(recording.split)]
-    counted = [*map(_fingerprint, tests or data.recordings)]
+    sample = [*map(_fingerprint, tests or data.recordings)]
     if len(fingerprints) >= capacity:
         highest = max(fingerprints)
-        counted = [fingerprint for fingerprint in counted if fingerprint <= highest]
-    return sum(map(fingerprints.__contains__, counted)) > _MAX_KNOWN_SHARE * len(counted)
+        sample = [fingerprint for fingerprint in sample if fingerprint <= highest]
+    return sum(map(fingerprints.__contains__, sample)) > _MAX_KNOWN_SHARE * len(sample)
 
 
 def make_novelty_test(encoded: str) -> Callable[[Recording], bool]:

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from tinymlaas.contract.front_ends.sensor import Sensor
-from tinymlaas.contract.models.evaluation import Meaning, MetricLimit
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning, MetricLimit
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.samples import UNJUDGED, confusion_counts, load_module_samples
@@ -73,6 +73,8 @@ def measure_archive_accuracy(
     # A stream must hear the samples of a class that is left out, too.
     tensors = replace(get_io_tensors(archive), is_test=True, keeps_foreign=manifest.is_streaming)
     tensors = tensors.with_sensor(sensor)
+    if meanings == {EVERY_OUTPUT: Meaning.VALUES}:  # a job records them only in the winner's module
+        tensors = replace(tensors, predicts_values=not tensors.classes)
     read = partial(load_module_samples, manifest, data)
     loaded = read(tensors)
     accuracy = Accuracy(

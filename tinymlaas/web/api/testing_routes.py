@@ -71,7 +71,9 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=data.name or "data"))
     test.data.as_stream().seek(0)
     fingerprints = report.trained_on[: 4 * KnownRecordings.MAX_FINGERPRINTS]
-    known = KnownRecordings(fingerprints=fingerprints, rate=report.rate) if fingerprints else None
+    training_data = (
+        KnownRecordings(fingerprints=fingerprints, rate=report.rate) if fingerprints else None
+    )
     sensor = record.sensor or Sensor()
     fields = {
         "model": File(filename="trained", content=archive.members[TRAINED_MODEL_PATH]),
@@ -87,7 +89,7 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         "columns": test.columns or sensor.columns or report.columns or None,
         "label_column": test.label_column or sensor.label,
         "group_column": test.group_column or sensor.group,
-        "prepared": Prepared(trained_windows=report.windows, known_recordings=known),
+        "prepared": Prepared(trained_windows=report.windows, known_recordings=training_data),
         "data": test.data,
         "file_pattern": test.file_pattern,
         "index": test.index,

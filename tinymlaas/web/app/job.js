@@ -11,6 +11,7 @@ const WORKING = "which is working on it";
 // How a figure is known, where the bare word would not say it.
 const LEVELS = { modelled: "modelled and not measured", linked: "as linked for this board", simulated: "in a simulator" };
 const DETECTOR = "This is an anomaly detector, which has learnt from one class only what is normal. ";
+const TOO_LARGE = ["misses-board", "too-large"];
 const NOT_APPLICABLE = ["other-format", "needs-int8"];
 
 export const isFinal = (job) => !["queued", "planning", "compiling"].includes(job.status);
@@ -101,7 +102,7 @@ function describeWay({ board, options = {}, int8, flash_bytes: flash, ram_bytes:
 
 function progress(job, race) {
   if (job.chosen != null) return `${isAnomalyDetector(job.training) ? DETECTOR : ""}${race.headline ?? "The model was compiled."}`;
-  if (job.codes?.some((each) => each.code === "misses-board")) return "The model does not fit the board.";
+  if (job.codes?.some((each) => TOO_LARGE.includes(each.code))) return "The model does not fit the board.";
   if (isFinal(job)) return "There is no module.";
   const causes = job.waits_for.filter((each) => !each.endsWith(WORKING));
   const parts = causes.map((each) => `waiting for ${each}`);

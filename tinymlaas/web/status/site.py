@@ -26,7 +26,7 @@ from starlette.types import Receive, Scope, Send
 
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.client_messages import JobChanged, JobEnded
-from tinymlaas.contract.job.queue_messages import QueueStatusReply
+from tinymlaas.contract.job.queue_messages import EndLine, JobLine, QueueStatusReply
 from tinymlaas.contract.patterns import JOB_ID, TENANT
 from tinymlaas.reports.templating import STYLE_SHEET, Templates, format_iso_time
 from tinymlaas.storage.port import StoreUnavailable
@@ -335,7 +335,7 @@ class StatusSite:
                 return set()
         for list_tenant in (tenant, None) if self._status_client else ():
             event = self._status_client and self._status_client.overview(list_tenant).event
-            lines = (
+            lines: tuple[JobLine | EndLine, ...] = (
                 (*event.data.jobs, *event.data.ended) if isinstance(event, QueueStatusReply) else ()
             )
             paths = {f"{x.tenant}/{x.job_id}" for x in lines if x.job_id.startswith(beginning)}

@@ -230,7 +230,9 @@ def _pick_samples(
         picked = samples[:max_samples]
         is_cut = len(samples) >= max_samples
     else:
-        samples = read_samples(file, get_io_tensors(archive), limit).samples
+        # Only the inputs are compared, so a regression's values must not be refused as classes.
+        tensors = replace(get_io_tensors(archive), predicts_values=True)
+        samples = read_samples(file, tensors, limit).samples
         picked = select_samples(model, samples, max_samples)
         is_cut = len(samples) > max_samples
     if is_cut and max_samples < MAX_USER_SAMPLES:

@@ -185,18 +185,20 @@ def _read_samples(path: Path, task: UnpackTask, index: bytes) -> _Content:
 
 def _refuse_known_recordings(path: Path, task: UnpackTask, index: bytes) -> None:
     """Raise UsageError if the recordings of a test have trained its model."""
-    if (known := task.known_recordings) is None:
+    if (training_data := task.known_recordings) is None:
         return
     from tinymlaas.samples import read_for_training
     from tinymlaas.training.fingerprints import repeats_training
 
     # A fingerprint matches only if the recordings are read as they were for the training.
-    options = replace(_to_read_options(task, index), rate=known.rate, leaves_out_classes=True)
+    options = replace(
+        _to_read_options(task, index), rate=training_data.rate, leaves_out_classes=True
+    )
     try:
         data = read_for_training(path, None, options, Training())
     except UsageError:
         return  # samples that `train` refuses have trained nothing
-    if repeats_training(data, known.fingerprints, known.MAX_FINGERPRINTS):
+    if repeats_training(data, training_data.fingerprints, training_data.MAX_FINGERPRINTS):
         raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=task.file.filename))
 
 
