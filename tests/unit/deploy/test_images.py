@@ -243,7 +243,7 @@ def test_build_context_contains_only_needed_files():
 
 
 def test_the_scheduler_imports_nothing_that_its_image_lacks():
-    assert image_locks.WITHOUT == {"scheduler": ("numpy", "pyelftools")}
+    assert image_locks.WITHOUT == {"scheduler": ("numpy", "pyelftools", "soundfile", "soxr")}
     rooms = ("web/api", "web/status", "scheduler")
     files = [p for room in rooms for p in (ROOT / "tinymlaas" / room).iterdir() if p.is_file()]
     late = [m for p in files for m in re.findall(r"from (tinymlaas\S+) import", p.read_text())]

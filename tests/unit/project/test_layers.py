@@ -29,6 +29,7 @@ VIOLATIONS = [
     ("core", "workers/tasks", "import tinymlaas.storage.s3"),
     ("compiler", "tinymlaas/compiler/passes", "import tinymlaas.compiler.emit"),
     ("kernels", "tinymlaas/compiler/kernels/dense", "import tinymlaas.compiler.kernels.pooling"),
+    ("samples", "tinymlaas/training", "import tinymlaas.samples.tables.logs"),
     ("scheduler", "scheduler", "import onnx"),
     ("scheduler", "scheduler", "def late():\n    import pika\n"),
     ("contract", "tinymlaas/contract", "from pathlib import Path"),
