@@ -61,6 +61,9 @@ def list_memory_misses(plan: Plan, limits: Limits) -> list[MemoryMiss]:
             continue
         room = find_room(row.board, limits, int(report.options.get(FAST_RAM, 0)))
         flash_bytes = report.flash_bytes or report.estimated_flash_bytes or 0
+        # For a core with 16-bit pointers, a compiler refuses such weights before it has any size.
+        if not flash_bytes and row.build and row.summary and report.cause is ReasonCode.TOO_LARGE:
+            flash_bytes = row.summary.weight_bytes
         ram_bytes = report.ram_bytes or report.estimated_ram_bytes or 0
         misses.append(MemoryMiss(row, report, row.board, room, flash_bytes, ram_bytes))
     return sorted((miss for miss in misses if miss.excess > 1), key=lambda miss: miss.excess)
