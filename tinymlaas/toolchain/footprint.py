@@ -171,6 +171,28 @@ def format_size(size: int) -> str:
     return f"{-(-size // 1024):,} kB"
 
 
+def with_header_table(footprint: Footprint, table_bytes: int, target: CapabilityClass) -> Footprint:
+    """Return `footprint` with a constant table that the module's header has, and check it again.
+
+    Raises:
+        ModuleDoesNotFit: the region that has the code has no room for it.
+    """
+    code_regions = (use.region for use in footprint.sections if use.section.startswith(".text"))
+    region = next(code_regions, _UNLIMITED)
+    table_use = SectionUse(section=".rodata (header)", region=region, bytes=table_bytes)
+    uses = (*footprint.sections, table_use)
+    new_footprint = footprint.model_copy(
+        update={
+            "flash_bytes": footprint.flash_bytes + table_bytes,
+            "sections": uses,
+            "regions": region_uses(uses, target),
+        }
+    )
+    if reasons := overflow_reasons(new_footprint, target):
+        raise ModuleDoesNotFit(new_footprint, *reasons)
+    return new_footprint
+
+
 def with_stack(footprint: Footprint, stack_bytes: int, target: CapabilityClass) -> Footprint:
     """Return `footprint` with the module's stack, and check it again.
 

@@ -69,6 +69,7 @@ from tinymlaas.toolchain.cross_compilers import (
     why_cannot_link,
     why_toolchain_declines,
 )
+from tinymlaas.toolchain.footprint import with_header_table
 from tinymlaas.toolchain.static_library import Library, build_library
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
@@ -80,7 +81,11 @@ from tinymlaas.workers.build.compiling.format_conversion import (
     restore_tensor_names,
     unroll_task_loops,
 )
-from tinymlaas.workers.build.compiling.job_limits import check_arena_within, check_estimate_within
+from tinymlaas.workers.build.compiling.job_limits import (
+    check_arena_within,
+    check_estimate_within,
+    check_footprint_within,
+)
 from tinymlaas.workers.build.compiling.size_estimate import (
     check_arena_fits,
     check_estimate_fits,
@@ -283,6 +288,10 @@ class Stages:
         )
         graph_scale = scales.get(task.summary.inputs[0].name) if model.readings else None
         boxes = self._decide_box_layout(files, model)
+        if boxes.layout and boxes.layout.heads and (table_bytes := boxes.layout.heads.table_bytes):
+            footprint = with_header_table(evidence.footprint, table_bytes, task.target)
+            check_footprint_within(self._limits, footprint)
+            evidence = replace(evidence, footprint=footprint)
         open_split = self._job.open_split and decision is None
         # The header has facts on which the library does not depend, so it is written again.
         header = c_interface.generate_header(

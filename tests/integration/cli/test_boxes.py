@@ -282,6 +282,8 @@ def test_described_raw_heads_give_their_true_boxes_in_firmware_and_python(
     (header,) = (cli.home / "exported").rglob("cam.h")
     picture = detector.picture
     archive = read_archive((cli.home / "cam-host.zip").read_bytes())
+    table_sizes = [x.bytes for x in archive.manifest.footprint.sections if "header" in x.section]
+    assert bool(table_sizes) == (detector.keys["kind"] == "ssd")
     if steps := archive.manifest.inputs[0].spec.quantization:
         picture = (np.rint(picture / steps.scale) + steps.zero_point).astype(np.int8)
     firmware = run_firmware(header.parent.parent, picture)

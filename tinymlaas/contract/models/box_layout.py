@@ -130,11 +130,16 @@ class RawHeads(Model):
         value_count = len(self.anchor_values)
         return next(size for size in (1, 2, 4) if value_count <= 1 << 8 * size)
 
-    def describe(self, candidates: int) -> str:
-        """Return what each of the `candidates` has besides the scores of its classes."""
+    @property
+    def table_bytes(self) -> int:
+        """The flash that the C function takes for an SSD's anchors."""
+        row_count = len(unpack_anchors(self.packed_anchors))
+        return 4 * (len(self.anchor_values) + row_count * self.index_bytes)
+
+    def describe(self) -> str:
+        """Return what each candidate has besides the scores of its classes."""
         if self.kind is HeadKind.SSD:
-            table_bytes = 4 * (len(self.anchor_values) + candidates * self.index_bytes)
-            return f"offsets from an anchor (their table adds {table_bytes:,} B of flash)"
+            return f"offsets from an anchor (their table takes {self.table_bytes:,} B of the flash)"
         strides = ", ".join(map(str, dict.fromkeys(part.stride for part in self.parts)))
         place = f"a cell of {strides} pixels"
         if self.kind is HeadKind.YOLOV5:
@@ -212,7 +217,7 @@ class BoxLayout(Model):
         scores += " after the background's" if self.has_background else ""
         scores += " in percent" if self.in_percent else ""
         if self.heads is not None:
-            contents = f"{self.heads.describe(self.candidates)}, and {scores}"
+            contents = f"{self.heads.describe()}, and {scores}"
             if self.heads.activation is not Activation.NONE:
                 contents += f", which get a {self.heads.activation}"
             return f"the raw heads have {self.candidates:,} boxes, each with {contents}"

@@ -13,9 +13,9 @@ import zlib
 from enum import StrEnum
 from typing import Annotated, Any, Literal, Self
 
-from pydantic import BeforeValidator, Field, StrictBool, StrictInt, model_validator
+from pydantic import BeforeValidator, Field, StrictBool, StrictInt, ValidationInfo, model_validator
 
-from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.base import STORED, Model, omittable
 
 MAX_ANCHORS = 1 << 15
 """The most rows of an SSD's table."""
@@ -157,9 +157,9 @@ class HeadDescription(Model):
         return ColumnRole.BOX, ColumnRole.SCORES
 
 
-def _validate_leniently(keys: object) -> HeadDescription:
+def _validate_leniently(keys: object, info: ValidationInfo) -> HeadDescription:
     # A message is validated strictly, which after `_pack_table` would take no list for a tuple.
-    return HeadDescription.model_validate(keys)
+    return HeadDescription.model_validate(keys, extra="ignore" if info.context == STORED else None)
 
 
 StatedHeads = Annotated[HeadDescription, BeforeValidator(_validate_leniently)]

@@ -16,7 +16,7 @@ from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.contract.models.graph_facts import GraphFacts
-from tinymlaas.contract.models.head_description import StatedHeads
+from tinymlaas.contract.models.head_description import HeadDescription
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.export_check import ExportCheck
 from tinymlaas.contract.module.input_columns import InputColumn
@@ -209,7 +209,7 @@ class BuildFacts(Model):
     input_costs: InputCosts | None = omittable(None)
     box_meanings: dict[str, Meaning] = omittable({})
     box_words: str | None = omittable(None)
-    box_heads: StatedHeads | None = omittable(None)
+    box_heads: HeadDescription | None = omittable(None)
     box_layout: BoxLayout | None = omittable(None)
     emulated: bool = omittable(False)
     graph_facts: GraphFacts | None = omittable(None)
