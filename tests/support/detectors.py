@@ -249,7 +249,8 @@ def make_raw_heads(kind, dtypes="float32"):
     keys, shapes = RAW_HEADS[kind]
     specs = []
     for number, (shape, dtype) in enumerate(zip(shapes, cycle(dtypes.split()))):
-        extremes = np.resize([-13 - number, 9], (1, *shape[1:]))
+        # In int8, the first output has a power of two as its scale, as a sigmoid's result does.
+        extremes = np.resize([-22.875 + number, 9], (1, *shape[1:]))
         specs.append(_describe(f"y{number}", extremes.astype(float), dtype))
     graph = GraphFacts(image=(WIDTH, HEIGHT))
     return fit_heads(HeadDescription.model_validate(keys), specs, graph, "abc"), specs
