@@ -7,6 +7,7 @@ whatever is uncertain. A doubt is *open* if the user can settle it with an optio
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
@@ -126,9 +127,12 @@ class DetectorFacts:
             reason = f"--meaning names {unknown_names[0][:60]!r}, but it has no such output"
             return LayoutDecision(note=Code.NO_BOXES(why=reason) if self.is_stated else None)
         clues = self._gather_clues()
-        if (choice := self._guess(outputs, clues)) is None:
-            if self._has_raw_heads() and not self.meanings:
-                return LayoutDecision(note=Code.NO_BOXES(why=self._advise_description()))
+        choice = self._guess(outputs, clues)
+        # The scores of one stride alone may look like rows of boxes.
+        is_unread = choice is None or self._has_lists_by_stride()
+        if is_unread and self._has_raw_heads() and not self.meanings:
+            return LayoutDecision(note=Code.NO_BOXES(why=self._advise_description()))
+        if choice is None:
             self._check_names_of_other_model()
             return LayoutDecision(note=self._describe_other_model())
         position, guess = choice
@@ -264,6 +268,12 @@ class DetectorFacts:
         has_scores = len(self.summary.outputs) > 1 and any(kind.is_score for kind in kinds)
         is_possible = may_have_raw_heads(self.summary) and not self.graph.selects
         return is_possible and (ColumnKind.LINEAR in kinds or has_scores or not kinds)
+
+    def _has_lists_by_stride(self) -> bool:
+        """Return whether there are several pairs of equally long lists, as for several strides."""
+        shapes = (long_axes(output.shape) for output in self.summary.outputs)
+        lengths = Counter(max(shape) for shape in shapes if len(shape) == 2)
+        return sum(count > 1 for count in lengths.values()) > 1
 
     def _advise_description(self) -> str:
         """Return the advice on ``--heads``, with the lines for the kinds that suit the shapes."""

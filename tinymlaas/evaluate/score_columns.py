@@ -22,17 +22,19 @@ _GIVE_NAMES = "--labels with one name for each class"
 class Reading(NamedTuple):
     """Scores of `class_count` classes, after a first column of this `kind` unless it is CLASSES.
 
-    `first_class` is 1 if the class names begin with one for the background.
+    `first_class` is 1 if the class names begin with one for the background. `gap` counts the other
+    columns between an objectness and the classes.
     """
 
     kind: ScoreKind
     class_count: int
     first_class: int = 0
+    gap: int = 0
 
     @property
     def skipped(self) -> int:
         """The number of columns before those of the classes."""
-        return int(self.kind is not ScoreKind.CLASSES)
+        return int(self.kind is not ScoreKind.CLASSES) + self.gap
 
 
 class ScoreColumns(NamedTuple):
@@ -146,12 +148,20 @@ class ScoreColumnChooser:
         if not later_runs[0].kind.is_score:
             # YOLOv5-Face has its key points between the objectness and the classes.
             is_split = self._has_anchors and any(run.kind.is_score for run in later_runs)
-            return [] if is_split else [one_class]
+            return self._read_split_scores(later_runs) if is_split else [one_class]
         # YOLOv6 has ones in the place of an objectness, and YOLOX a layer of its own.
         with_objectness = Reading(ScoreKind.OBJECTNESS, later_runs[0].count)
         if first.kind is ColumnKind.ONES or self._has_anchors:
             return [with_objectness]
         return [one_class] if self._clues.graph.lacks_objectness else [one_class, with_objectness]
+
+    def _read_split_scores(self, later_runs: Sequence[ColumnRun]) -> list[Reading]:
+        """Return the reading of scores that end a row, if the names count exactly these."""
+        *other_runs, last = later_runs
+        is_only_run = not any(run.kind.is_score for run in other_runs)
+        if not is_only_run or len(self._names) != last.count:
+            return []
+        return [Reading(ScoreKind.OBJECTNESS, last.count, gap=sum(run.count for run in other_runs))]
 
     def _read_shared_layer(self, first: ColumnRun) -> list[Reading]:
         """Return the readings of columns that come from the boxes' layer, or from unknown ones."""

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from tests.integration.module.exports.flag_sets import STRICT_WARNINGS
-from tests.support.detectors import EXPORTS, RAW_HEADS, make_export, make_raw_heads
+from tests.support.detectors import EXPORTS, RAW_HEADS, DetectorOutputs, make_export, make_raw_heads
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
@@ -94,6 +94,15 @@ def cache(tmp_path_factory):
 @pytest.mark.parametrize("dtype", ["float32", "int8"])
 def test_c_gives_the_boxes_of_python_on_the_host(kind, dtype, cache):
     check(kind, dtype, HOST, cache, transposed=dtype == "int8")
+
+
+def test_c_finds_an_objectness_that_key_points_separate_from_the_classes(cache):
+    (rows,) = make_export("yolov5").outputs
+    rows = np.insert(rows, [5] * 8, 0.5, axis=2)
+    export = DetectorOutputs([rows], ("other:4 sigmoid*:1 other:8 sigmoid*:3",))
+    layout = export.decide(names=3).layout
+    assert (layout.objectness.first, layout.scores.first, layout.scores.count) == (4, 13, 3)
+    compare(*write_header(layout, export.specs()), HOST, cache)
 
 
 @pytest.mark.parametrize("kind", RAW_HEADS)

@@ -461,3 +461,13 @@ def test_scores_in_percent_are_asked_for_and_then_given_from_0_to_1(dtype):
     rows[9] = [8, 8, 4, 4, 20, 100, 0, 0]
     (box,) = BoxDecoder(export.decide().layout, export.specs()).decode([rows], BoxLimits())
     assert (box.left, box.class_id, box.score) == (36, 1, pytest.approx(0.4))
+
+
+def test_the_scores_of_one_stride_are_not_taken_for_its_boxes(random):
+    lengths = (384, 96)
+    scores = [random.uniform(0, 0.2, (SAMPLES, length, 8)) for length in lengths]
+    for values in scores:  # each candidate has its own typical scores, as if they were a place
+        values[..., :2] += random.uniform(0, 0.8, (values.shape[1], 2))
+    sides = [random.normal(0, 2, (SAMPLES, length, 32)) for length in lengths]
+    export = DetectorOutputs(scores + sides, ("sigmoid:8",) * 2 + ("linear:32",) * 2)
+    assert 'kind = "yolov8"' in export.decide(names=8).note
