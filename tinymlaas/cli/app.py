@@ -16,14 +16,9 @@ from tinymlaas.cli.errors import UsageException, explain, is_debug_enabled
 from tinymlaas.cli.lazy import LazyCommand, LazyGroup
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.settings.sandbox import (
-    FARM_NO_SANDBOX_HINT,
-    UNSAFE_FLAG,
-    UNSAFE_VARIABLE,
-    find_disabling_variable,
-    require_job_runner,
-)
+from tinymlaas.settings.sandbox import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, require_job_runner
 from tinymlaas.system import sandbox_choice
+from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE, find_disabling_variable
 
 # By heading, in the order of `--help`: each command's module here, and the first line of its help.
 _COMMANDS = {

@@ -40,17 +40,13 @@ from tinymlaas.farm.workbench import WorkbenchConfig, open_workbench
 from tinymlaas.farm.worker_process import LIMITS, WorkerProcess, worker_name
 from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger
 from tinymlaas.settings import writable_cache
-from tinymlaas.settings.sandbox import (
-    FARM_NO_SANDBOX_HINT,
-    UNSAFE_FLAG,
-    UNSAFE_VARIABLE,
-    ignore_user_choice,
-)
+from tinymlaas.settings.sandbox import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, ignore_user_choice
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.result_keys import WorkerResultSigner
 from tinymlaas.signing.signer_process import SignerProcess
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import fork_server
+from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE
 from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.web.status.application import Health
 from tinymlaas.workers.compilers import registry

@@ -28,30 +28,33 @@ _MAX_TAG_VALUES = 32
 
 def find_tags(table: Table) -> list[int]:
     """Return the tags of a table whose rows are samples."""
-    window_axes, others = _split_columns(table)
+    window_axes, other_columns = _split_columns(table)
     by_heading = headings.find_augmentation_headings(table.columns)
-    if not window_axes or len(others) > _MAX_TAGS:
-        return [x for x in others if x in by_heading and _has_few_values(table.values[:, x])]
+    if not window_axes or len(other_columns) > _MAX_TAGS:
+        return [x for x in other_columns if x in by_heading and _has_few_values(table.values[:, x])]
     # One numbered series may be a spectrum, beside which a count is a feature like any other.
     is_tag = is_whole if len(window_axes) > 1 else _has_few_values
-    return [x for x in others if x in by_heading or is_tag(np.nan_to_num(table.values[:, x]))]
+    return [
+        x for x in other_columns if x in by_heading or is_tag(np.nan_to_num(table.values[:, x]))
+    ]
 
 
 def drop_window_tags(table: Table, size: int | None, signal: ColumnSelection) -> Table:
     """Return a table without its tags if each row is then a window, unless a model needs them."""
     if signal.columns or len(table.columns) <= MIN_ROW_WINDOW:
         return table
-    window_axes, others = _split_columns(table)
+    window_axes, other_columns = _split_columns(table)
     # One series beside a flag may as well be the channels of a log.
     is_clear = len(window_axes) > 1 or (
-        window_axes and set(others) <= set(headings.find_augmentation_headings(table.columns))
+        window_axes
+        and set(other_columns) <= set(headings.find_augmentation_headings(table.columns))
     )
-    if not (is_clear and others) or find_tags(table) != others:
+    if not (is_clear and other_columns) or find_tags(table) != other_columns:
         return table
     if find_input_columns(table, size, signal, "") is not None:
         return table
-    names = name_list([table.columns[column][:40] for column in others])
-    inputs = [column for column in range(len(table.columns)) if column not in others]
+    names = name_list([table.columns[column][:40] for column in other_columns])
+    inputs = [column for column in range(len(table.columns)) if column not in other_columns]
     return table.keep_columns(inputs, f"left out columns that {REASON}: {names}")
 
 
