@@ -9,6 +9,7 @@ from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.onnx.graph import iter_messages, parse_onnx
+from tinymlaas.models.onnx.new_opsets import lower_opset
 from tinymlaas.models.onnx.operator_sets import check_domains
 from tinymlaas.models.onnx.upgrade import lower_version_numbers
 from tinymlaas.models.onnx.wire import check_onnx_wire
@@ -30,6 +31,7 @@ def check_onnx(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> None:
             "the ONNX model holds no graph (truncated, or not a model at all): copy or export the "
             "model again"
         )
+    lower_opset(model)
     check_domains(model, limits)
     for message in iter_messages(model):
         match message.DESCRIPTOR.name:

@@ -13,6 +13,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.onnx.fourier_nodes import set_default_onesided
+from tinymlaas.models.onnx.new_opsets import lower_opset
 from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 from tinymlaas.models.onnx.operator_sets import (
     DEFAULT_DOMAINS,
@@ -51,6 +52,8 @@ def upgrade_model(data: bytes) -> StaticModel:
     from tinymlaas.models.onnx.text_outputs import remove_text_outputs
 
     model = onnx.ModelProto.FromString(data)
+    if lower_opset(model):
+        data = _serialise(model)
     inlined = inline_functions(model)
     notes = (*remove_text_outputs(model), *sort_top_k(model), *allow_unknown_categories(model))
     # `reference` is the file whose results the rewritten model must reproduce.
@@ -108,6 +111,7 @@ def lower_version_numbers(model: Any) -> bool:
     """
     import onnx
 
+    has_lower_opset = lower_opset(model)
     before = (model.ir_version, len(model.opset_import))
     inputs = {value.name for value in model.graph.input}
     has_unlisted_constants = any(tensor.name not in inputs for tensor in model.graph.initializer)
@@ -126,7 +130,9 @@ def lower_version_numbers(model: Any) -> bool:
     for domain in sorted(qonnx - {other_opset.domain for other_opset in opsets}):
         model.opset_import.add(domain=domain, version=1)
     has_changed_stft = set_default_onesided(walk_nodes(model.graph.node))
-    return has_changed_stft or before != (model.ir_version, len(model.opset_import))
+    return (
+        has_lower_opset or has_changed_stft or before != (model.ir_version, len(model.opset_import))
+    )
 
 
 def _used_domains(model: Any) -> set[str]:
