@@ -76,7 +76,8 @@ def _list_numbers(options: argparse.Namespace, compiler: str) -> list[int]:
         grown = cases.list_seeds(first, options.cases)
     else:
         grown = range(first, first + options.cases)
-    from_keras = (cases.FIRST_CONVERTED + first + n for n in range(options.converted))
+    starts = (cases.FIRST_CONVERTED, cases.FIRST_BY_RECIPE)
+    from_keras = (starts[n % 2] + first + n // 2 for n in range(options.converted))
     return options.only or [*grown, *from_keras]
 
 

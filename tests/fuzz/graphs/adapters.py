@@ -153,8 +153,8 @@ def _draw_any_case(rng: np.random.Generator, seed: int, name: str) -> Case:
 
     quantised = adapter.integers or rng.random() < 0.5
     if seed >= cases.FIRST_CONVERTED:
-        forms = cases.converted.FORMS
-        form = "int8" if adapter.integers else forms[seed % len(forms)]
+        integer_form = "static_wi8_ai8" if seed >= cases.FIRST_BY_RECIPE else "int8"
+        form = integer_form if adapter.integers else cases.choose_converted_form(seed)
         graph = cases.converted.draw_graph(rng, form)
     elif pick(*adapter.formats) == "onnx":
         graph = cases.onnx_moves.grown(rng, quantised=quantised, mixed=rng.random() < 0.3)

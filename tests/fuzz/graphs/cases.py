@@ -60,6 +60,7 @@ WARNED = "harmed, with a warning"
 FAULTS = (WRONG, CRASHED, UNEXPLAINED, MISJUDGED)
 PASSED, PASSED_INSIDE, LEFT_OUT = "passed", "passed, with inner tensors", "left out"
 FIRST_CONVERTED = 10**12
+FIRST_BY_RECIPE = 2 * FIRST_CONVERTED
 """Cases from this number on are Keras models, and need TensorFlow."""
 SUPPLIED = "with kernels of TVM"
 WITH_BANDS = "with a banded kernel"
@@ -170,7 +171,7 @@ def drawn(seed: int) -> Case:
     for_vectors = seed < 0 and -seed % _CYCLE in _FOR_VECTORS
     trained = seed < 0 and -seed % _CYCLE in _TRAINED
     if seed >= FIRST_CONVERTED:
-        graph = converted.draw_graph(rng, converted.FORMS[seed % len(converted.FORMS)])
+        graph = converted.draw_graph(rng, choose_converted_form(seed))
     elif int8_weights:
         graph = unlike_units.draw_graph(rng)
     elif unguarded:
@@ -206,6 +207,13 @@ def drawn(seed: int) -> Case:
         )
     target = "host" if rng.random() < 0.03 else pick("m4", "m4", "m55", "m0+", "rv32", "m7", "avr")
     return replace(case, target=target)
+
+
+def choose_converted_form(seed: int) -> str:
+    """Return how the Keras model of a case from `FIRST_CONVERTED` on is converted."""
+    if seed >= FIRST_BY_RECIPE:
+        return converted.RECIPES[(seed - FIRST_BY_RECIPE) % len(converted.RECIPES)]
+    return converted.FORMS[seed % len(converted.FORMS)]
 
 
 def verdict(case: Case) -> Verdict:
@@ -321,7 +329,7 @@ def _kernels(folder: Path) -> tuple[str, ...]:
 
 
 def _is_in_the_manual(reason: str, graph: Graph) -> bool:
-    """Return whether a refusal is for lack of memory, or of an operator that the manual lists.
+    """Return whether a refusal is for lack of memory, or of a form that the manual lists.
 
     A listed operator is refused only in some forms. No generator here makes such a loop.
     """
@@ -329,7 +337,7 @@ def _is_in_the_manual(reason: str, graph: Graph) -> bool:
     cells = " ".join(re.findall(r"^\|([^|]*)", section, re.MULTILINE))
     listed = set(re.findall(r"`(\w+)`", cells)) - {"WHILE"}
     named = set(re.findall(r"[\w.]+", reason)) & graph.list_operators()
-    return bool(named & listed or re.search(r"needs [\d,]+ B", reason))
+    return bool(named & listed or re.search(r"needs [\d,]+ B|has a scale for each block", reason))
 
 
 def run_here(

@@ -1,4 +1,7 @@
-"""Random Keras models, as TensorFlow's converter writes them in float, dynamic range and int8."""
+"""Random Keras models, as TensorFlow's converter writes them in float, dynamic range and int8.
+
+Others are converted in float, and then quantised by a recipe of Google's ai-edge-quantizer.
+"""
 
 from __future__ import annotations
 
@@ -11,9 +14,15 @@ import numpy as np
 from tests.fuzz.graphs.graph import Graph, Node, NoReference, draw_flat_inputs, is_defined
 from tests.fuzz.graphs.tflite_graph import open_litert
 from tests.support.compiler.operators.running import Oracle
-from tinymlaas.models.tflite.editing import pack, unpack
+from tinymlaas.models.tflite.editing import make_portable, pack, unpack
 
 FORMS = ("float", "dynamic range", "int8")
+RECIPES = (
+    *("static_wi8_ai8", "static_wi8_ai16", "weight_only_wi8_afp32", "weight_only_wi4_afp32"),
+    *("dynamic_wi8_afp32", "dynamic_wi4_afp32", "dynamic_legacy_wi8_afp32", "dynamic_wi2c_afp32"),
+    *("dynamic_wi4b32_afp32", "dynamic_wi8c_hr_afp32"),
+)
+"""Names in ``ai_edge_quantizer.recipe``. Its others differ only in bits or the size of blocks."""
 _QUANTISED_ROUNDING = 2e-3  # half a step of int8
 
 
@@ -33,7 +42,7 @@ class ConvertedGraph(Graph):
             lacking = self.operators & {"ELU", "SUM", "TILE"}  # no usable reference kernel
             kernels = "BUILTIN_WITHOUT_DEFAULT_DELEGATES" if lacking else "BUILTIN_REF"
             return open_litert(self.model, kernels)
-        oracle = Oracle(self.model)
+        oracle = Oracle(make_portable(self.model))
         return lambda sample: oracle.run(sample, 1)
 
     def rounds(self, node: Node) -> bool:
@@ -46,7 +55,7 @@ class ConvertedGraph(Graph):
 class _Network:
     """Draws layers over sequences of shape (steps, channels)."""
 
-    def __init__(self, rng: np.random.Generator) -> None:
+    def __init__(self, rng: np.random.Generator, *, for_recipe: bool = False) -> None:
         import keras
 
         keras.utils.clear_session(free_memory=False)
@@ -55,6 +64,7 @@ class _Network:
         self.layers = keras.layers
         self.ops = keras.ops
         self.has_loop = False
+        self.for_recipe = for_recipe
         x = given = keras.Input((self.pick(4, 6, 9), self.pick(3, 8, 40)), batch_size=1)
         x = self.normalise(x) if rng.random() < 0.6 else x
         for _ in range(self.pick(1, 1, 2)):
@@ -88,7 +98,7 @@ class _Network:
 
     def recur(self, x):
         layers = self.layers
-        unroll = self.rng.random() < 0.15
+        unroll = self.rng.random() < 0.15 or self.for_recipe  # recipes leave loops out
         self.has_loop |= not unroll
         kind = self.pick(layers.GRU, layers.GRU, layers.LSTM, layers.SimpleRNN)
         sequence = self.pick(True, False)
@@ -107,23 +117,27 @@ class _Network:
     def classify(self, x):
         layers = self.layers
         x = self.pick(layers.Flatten, layers.GlobalAvgPool1D, layers.GlobalMaxPool1D)()(x)
+        if self.for_recipe:
+            # From 256 KiB of weights on, the quantiser writes them behind the flatbuffer.
+            for width in self.pick((64, 32), (1024, 544)):
+                x = layers.Dense(width, "relu")(x)
         return layers.Dense(self.pick(3, 12), self.pick(None, "softmax", "sigmoid"))(x)
 
 
 def draw_graph(rng: np.random.Generator, form: str) -> ConvertedGraph:
-    """Return a random model in one of `FORMS`, with ordinary and flat samples."""
-    network = _Network(rng)
+    """Return a random model in one of `FORMS` or `RECIPES`, with ordinary and flat samples."""
+    network = _Network(rng, for_recipe=form in RECIPES)
     shape = network.model.input_shape
     ordinary = list(rng.normal(size=(20, *shape)).astype("f4"))
-    with contextlib.redirect_stdout(io.StringIO()):
+    with contextlib.redirect_stdout(io.StringIO()), contextlib.redirect_stderr(io.StringIO()):
         model = _convert(network, form, ordinary)
     graph = ConvertedGraph(["x"], ["y"], model=model)
     if form != "float":
         graph.rounding = _QUANTISED_ROUNDING
     # TFLM computes the sequence of an int8 loop wrongly, and lacks some operators.
-    if form == "int8" and not network.has_loop:
+    if form in ("int8", "static_wi8_ai8", "static_wi8_ai16") and not network.has_loop:
         with contextlib.suppress(RuntimeError):
-            graph.by_tflm = bool(Oracle(model).run(ordinary[:1], 1))
+            graph.by_tflm = bool(Oracle(make_portable(model)).run(ordinary[:1], 1))
     samples = [*ordinary[:4], np.zeros(shape, "f4"), *draw_flat_inputs(rng, shape)]
     samples, graph.operators = _keep_defined(model, samples)
     if not samples:
@@ -138,6 +152,8 @@ def _convert(network: _Network, form: str, calibration: list[np.ndarray]) -> byt
     import tensorflow as tf
 
     converter = tf.lite.TFLiteConverter.from_keras_model(network.model)
+    if form in RECIPES:
+        return _apply_recipe(converter.convert(), form, calibration)
     if form == "int8" and network.has_loop:
         return _quantise_with_drawn_ranges(converter.convert(), network.rng)
     if form != "float":
@@ -145,6 +161,22 @@ def _convert(network: _Network, form: str, calibration: list[np.ndarray]) -> byt
     if form == "int8":
         converter.representative_dataset = lambda: ([x] for x in calibration)
     return converter.convert()
+
+
+def _apply_recipe(model: bytes, name: str, calibration: list[np.ndarray]) -> bytes:
+    """Quantise with float inputs and outputs, as Ultralytics's exporter does."""
+    from ai_edge_quantizer import qtyping, quantizer, recipe
+
+    tool = quantizer.Quantizer(bytearray(model), getattr(recipe, name)())
+    for end in (qtyping.TFLOperationName.INPUT, qtyping.TFLOperationName.OUTPUT):
+        tool.update_quantization_recipe(".*", end, algorithm_key=recipe.AlgorithmName.NO_QUANTIZE)
+    (signature,) = unpack(model).signatureDefs
+    samples = [{signature.inputs[0].name.decode(): x} for x in calibration]
+    try:
+        ranges = tool.calibrate({signature.signatureKey.decode(): samples})
+        return bytes(tool.quantize(ranges).quantized_model)
+    except (RuntimeError, ValueError) as error:
+        raise NoReference(f"ai-edge-quantizer refuses the model: {error}") from error
 
 
 def _quantise_with_drawn_ranges(model: bytes, rng: np.random.Generator) -> bytes:

@@ -14,6 +14,7 @@ from tests.fuzz.graphs.cases import FAULTS, RIGHT, WRONG, Case, drawn, verdict
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.shrinking import shrunk
 from tests.fuzz.graphs.single_graphs import onnx, tflite
+from tests.support.optional import needs
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.from_onnx import elementwise, table
 
@@ -118,4 +119,12 @@ def test_refusal_that_the_manual_does_not_list_is_a_fault(monkeypatch):
 @pytest.mark.parametrize("number", range(9))
 def test_converted_keras_models_compile_to_correct_outputs(number):
     found = verdict(drawn(cases.FIRST_CONVERTED + number))
+    assert found.kind == RIGHT, found.why
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [0, 2, 3, 4, 7])
+def test_models_of_ai_edge_quantizer_compile_to_correct_outputs(number):
+    needs("ai_edge_quantizer", "dev")
+    found = verdict(drawn(cases.FIRST_BY_RECIPE + number))
     assert found.kind == RIGHT, found.why
