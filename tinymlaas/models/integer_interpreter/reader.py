@@ -9,7 +9,6 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.tflite.editing import unpack
 
 Kernel = Callable[..., Any]
 """Computes an operator's output, or a list of outputs, from its inputs (None if omitted)."""
@@ -117,10 +116,10 @@ def require(condition: object, otherwise: str) -> None:
 
 
 def read_subgraphs(data: bytes) -> list[Subgraph]:
-    """Return the subgraphs of a checked file; the first is the model."""
+    """Return the subgraphs of an inspected file; the first is the model."""
     from ai_edge_litert import schema_py_generated as schema
 
-    model = unpack(data)
+    model = schema.ModelT.InitFromObj(schema.Model.GetRootAs(data))
     operators = _names_by_code(schema.BuiltinOperator)
     types = _names_by_code(schema.TensorType)
     # Older files have an operator's code only in the deprecated field, and 0 in the other.
