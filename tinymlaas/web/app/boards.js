@@ -149,18 +149,22 @@ export function chooseBoard(name, profile) {
   search(profile);
 }
 
-// Shows a job's `device` as a board with its clock and sizes, if the farm makes the same of these.
-export async function chooseDevice(device) {
+// Returns the clock and sizes with which the farm makes a job's `device` of its name, or null.
+export async function findOverrides(device) {
   const lookUp = async (overrides) => (await get(`boards?${new URLSearchParams({ board: device.name, ...overrides })}`)).boards[0];
   const settingsOf = (board) => ({ clock: board?.clock_hz, flash_size: capacity(board, "flash"), ram_size: capacity(board, "ram") });
   const write = (id, value) => (id === "clock" ? `${value / 1e6}MHz` : value % 1024 ? `${value}` : `${value / 1024}k`);
   const usual = settingsOf(await lookUp({}));
   const changes = Object.entries(settingsOf(device)).filter(([id, value]) => value && value !== usual[id]);
   const overrides = Object.fromEntries(changes.map(([id, value]) => [id, write(id, value)]));
-  const isSame = JSON.stringify(await lookUp(overrides)) === JSON.stringify(device);
-  for (const id of OVERRIDES) $(id).value = (isSame && overrides[id]) || "";
-  $("chip").open ||= !isSame || changes.length > 0;
-  if (isSame) return chooseBoard(device.name);
+  return JSON.stringify(await lookUp(overrides)) === JSON.stringify(device) ? overrides : null;
+}
+
+// Shows a job's `device` as a board with its `overrides`, or without these as a profile.
+export function chooseDevice(device, overrides) {
+  for (const id of OVERRIDES) $(id).value = overrides?.[id] ?? "";
+  $("chip").open ||= !overrides || readOverrides().length > 0;
+  if (overrides) return chooseBoard(device.name);
   chooseBoard("", new File([JSON.stringify(device)], `${device.name}.json`, { lastModified: 0 }));
   $("board-facts").prepend(element("p", "", factsOf(device)));
 }

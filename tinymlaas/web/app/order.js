@@ -1,7 +1,7 @@
 // The form of a new job: switches its task, fills it in, and sends a job for each board.
 
 import { get, jobPath } from "./api.js";
-import { addBoard, awaitBoard, BOARD_FIELDS, chooseBoard, chooseDevice, chosenBoards, clearBoards } from "./boards.js";
+import { addBoard, awaitBoard, BOARD_FIELDS, chooseBoard, chooseDevice, chosenBoards, clearBoards, findOverrides } from "./boards.js";
 import { $, setFile } from "./dom.js";
 import { choiceOf, packChoice, setChoice, singleFile } from "./pickers.js";
 import { makeSender } from "./sender.js";
@@ -90,6 +90,7 @@ function setControls(values) {
 export async function fillInJob(id, changes = {}) {
   const form = await readForm(id);
   const { board, device, name: moduleName, ...values } = form.values;
+  const overrides = device && (await findOverrides(JSON.parse(device)));
   reset(form.task);
   for (const [field, name] of Object.entries(form.files)) {
     setChoice(field, { name, job: id, inherited: form.inherited });
@@ -99,7 +100,7 @@ export async function fillInJob(id, changes = {}) {
   const isRegression = label && label !== "none" && `${TRAINING}regression` in values;
   setControls({ ...values, ...(isRegression ? { ...others, [`${TRAINING}regression`]: label } : changes) });
   $("name").value = earlierName = moduleName; // every job has one, so its section stays closed
-  if (device) await chooseDevice(JSON.parse(device));
+  if (device) chooseDevice(JSON.parse(device), overrides);
   else chooseBoard(board);
   $("order-title").focus();
 }
