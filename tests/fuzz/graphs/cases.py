@@ -333,6 +333,9 @@ def _is_in_the_manual(reason: str, graph: Graph) -> bool:
 
     A listed operator is refused only in some forms. No generator here makes such a loop.
     """
+    # A recipe also gives int16 to operators that TFLM lacks, and the manual promises only TFLM's.
+    if "int16) is not supported" in reason and not getattr(graph, "by_tflm", True):
+        return True
     section = _MANUAL.read_text().partition(_REFUSING_SECTION)[2].partition("\n#")[0]
     cells = " ".join(re.findall(r"^\|([^|]*)", section, re.MULTILINE))
     listed = set(re.findall(r"`(\w+)`", cells)) - {"WHILE"}

@@ -8,6 +8,7 @@ from __future__ import annotations
 import contextlib
 import io
 from dataclasses import dataclass
+from unittest import mock
 
 import numpy as np
 
@@ -166,6 +167,13 @@ def _convert(network: _Network, form: str, calibration: list[np.ndarray]) -> byt
 def _apply_recipe(model: bytes, name: str, calibration: list[np.ndarray]) -> bytes:
     """Quantise with float inputs and outputs, as Ultralytics's exporter does."""
     from ai_edge_quantizer import qtyping, quantizer, recipe
+    from ai_edge_quantizer.utils import tfl_interpreter_utils as interpreters
+
+    create_interpreter = interpreters.create_tfl_interpreter
+
+    def open_without_xnnpack(*arguments, **options):
+        """The calibrator (0.10) reads scratch tensors too, which that delegate leaves empty."""
+        return create_interpreter(*arguments, **options | {"use_xnnpack": False, "num_threads": 1})
 
     tool = quantizer.Quantizer(bytearray(model), getattr(recipe, name)())
     for end in (qtyping.TFLOperationName.INPUT, qtyping.TFLOperationName.OUTPUT):
@@ -173,7 +181,8 @@ def _apply_recipe(model: bytes, name: str, calibration: list[np.ndarray]) -> byt
     (signature,) = unpack(model).signatureDefs
     samples = [{signature.inputs[0].name.decode(): x} for x in calibration]
     try:
-        ranges = tool.calibrate({signature.signatureKey.decode(): samples})
+        with mock.patch.object(interpreters, "create_tfl_interpreter", open_without_xnnpack):
+            ranges = tool.calibrate({signature.signatureKey.decode(): samples})
         return bytes(tool.quantize(ranges).quantized_model)
     except (RuntimeError, ValueError) as error:
         raise NoReference(f"ai-edge-quantizer refuses the model: {error}") from error

@@ -123,7 +123,7 @@ def test_converted_keras_models_compile_to_correct_outputs(number):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", [0, 2, 3, 4, 7])
+@pytest.mark.parametrize("number", [0, 1, 2, 3, 4, 7])
 def test_models_of_ai_edge_quantizer_compile_to_correct_outputs(number):
     needs("ai_edge_quantizer", "dev")
     found = verdict(drawn(cases.FIRST_BY_RECIPE + number))

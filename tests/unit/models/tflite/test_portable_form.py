@@ -8,13 +8,15 @@ import pytest
 import tflite
 from ai_edge_litert import schema_py_generated as schema
 
+from tests.support.compiler.operators.options import SplitOptions
+from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.models.builders import pack
 from tests.support.project.project import DIGITS
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.models.reference import TfliteReference, open_exact_reference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import make_portable
-from tinymlaas.models.tflite.model import constant_bytes
+from tinymlaas.models.tflite.model import constant_bytes, read_tflite
 
 PLAIN = (DIGITS / "digits_int8.tflite").read_bytes()
 START = 2 * len(PLAIN) // 16 * 16
@@ -85,3 +87,16 @@ def test_buffers_cannot_multiply_the_size_of_a_file():
 
     with pytest.raises(InvalidModel, match="its buffers overlap"):
         inspect(with_appended_weights(change), "overlapping")
+
+
+def test_an_unread_part_of_a_split_has_the_type_of_the_whole():
+    model = Model()
+    axis = model.add(T((), "int32", data=np.array(1)))
+    source = model.input(T((1, 4), "int8", 0.5))
+    parts = (model.add(T((1, 2), "float32")), model.add(T((1, 2), "int8", 0.5)))
+    model.operators.append(Op("SPLIT", (axis, source), parts, SplitOptions(2)))
+    model.outputs.append(parts[1])
+    static = inspect(model.to_bytes(), "m").model
+    assert {x.type for x in read_tflite(static).graphs[0].tensors} == {"INT32", "INT8"}
+    (half,) = open_exact_reference(static).run([np.array([[1, 2, 3, 4]], "int8")])
+    assert half.tolist() == [[3, 4]]
