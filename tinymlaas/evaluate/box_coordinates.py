@@ -137,6 +137,8 @@ class CoordinateReader:
             return self._clues.stated.unit
         if self._clues.graph.has_detection_operator:
             return CoordinateUnit.SHARES
+        if self._clues.graph.lacks_objectness and self._is_centred_in_shares():
+            return CoordinateUnit.SHARES
         extent = self._extent()
         is_few_pixels = MAX_SHARE < extent < min(self._clues.graph.image or (0,)) / 4
         # An untrained head's sizes may be many times the picture, while its centres stay inside.
@@ -144,6 +146,16 @@ class CoordinateReader:
         if is_few_pixels or has_small_centres or extent < _MIN_EXTENT:
             self._doubts.append(Doubt("the unit of its coordinates", tuple(CoordinateUnit)))
         return CoordinateUnit.SHARES if extent <= MAX_SHARE else CoordinateUnit.PIXELS
+
+    def _is_centred_in_shares(self) -> bool:
+        """Return whether boxes that Ultralytics's head has decoded lie around the point (½, ½).
+
+        It has a centre for every cell of the picture, so their median shows the unit even if a
+        briefly trained model gives some boxes of many times the picture's size.
+        """
+        if self._layout.class_numbers is not None or not len(self._used_boxes):
+            return False
+        return bool((abs(np.median(self._used_boxes[:, :2], axis=0) - 0.5) < 0.25).all())
 
     def _extent(self) -> float:
         """Return the size of the largest coordinates, without outliers."""

@@ -471,3 +471,13 @@ def test_the_scores_of_one_stride_are_not_taken_for_its_boxes(random):
     sides = [random.normal(0, 2, (SAMPLES, length, 32)) for length in lengths]
     export = DetectorOutputs(scores + sides, ("sigmoid:8",) * 2 + ("linear:32",) * 2)
     assert 'kind = "yolov8"' in export.decide(names=8).note
+
+
+def test_centres_show_the_unit_of_an_ultralytics_model_with_some_huge_boxes():
+    """A briefly trained model gives such boxes on generated inputs."""
+    random = np.random.default_rng(0)
+    boxes = to_shares(empty_boxes(random))
+    boxes[:, ::4, 2:] *= 30
+    rows = np.concatenate([boxes, low_scores(random, boxes, 3)], axis=-1)
+    decision = DetectorOutputs([rows], (YOLOV8,), yolov8_classes=3).transposed().decide()
+    assert decision.layout.in_shares
