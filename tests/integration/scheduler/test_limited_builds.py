@@ -75,3 +75,12 @@ def test_an_arena_that_no_region_holds_is_not_built(compile_digits, tmp_path: Pa
     (report,) = result.candidates
     assert "RAM of 128 bytes in the largest region" in report.reasons[0]
     assert LIBRARY not in stages
+
+
+def test_the_progress_rules_out_the_npu_before_the_processor_is_built_for(cli):
+    float_model = DIGITS.with_name("digits.onnx")
+    refused = cli("compile", float_model, "--board", "corstone-300-u55-128", "--max-flash", "100")
+    lines = refused.err.splitlines()
+    (ruled_out,) = (line for line in lines if line.startswith("NPU: ruled out: "))
+    assert "--calibration" in ruled_out
+    assert lines.index(ruled_out) < lines.index("candidates: compiling")
