@@ -94,20 +94,21 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
         task = candidate_of(row.item).task
         options = task.options
         estimate = _estimate_for(options, first.variants)
+        first_report = first.report
         if (limited := first.raced_limited) is not None:
             if limited.report is None:
                 continue
-            estimate = estimate and _compare_with_limited(estimate, first.report, limited.report)
+            estimate = estimate and _compare_with_limited(estimate, first_report, limited.report)
             first = limited
-            assert first.report is not None  # noqa: S101 - for the type checker
+            first_report = limited.report
         avoidable_wait_cycles = None
         if estimate and first.work and first.board:
             avoidable_wait_cycles = count_avoidable_waits(
-                estimate, first.report, first.work, first.board
+                estimate, first_report, first.work, first.board
             )
         within_limits = not plan.broken_limits_of(first)
         skip_reason = _skip_reason(
-            plan, task, first.report, estimate, avoidable_wait_cycles, within_limits=within_limits
+            plan, task, first_report, estimate, avoidable_wait_cycles, within_limits=within_limits
         )
         if skip_reason is not None and first.unsampled is not None and not has_winner:
             continue
@@ -118,9 +119,9 @@ def release_variants(plan: Plan, *, has_winner: bool = False) -> list[CandidateR
         else:
             plan.table.remove(row)
             plan.left_out.needless[
-                name_of(first.report.model_copy(update={"options": options}))
+                name_of(first_report.model_copy(update={"options": options}))
             ] = skip_reason
-            if estimate and (report := estimate_report(first.report, estimate)):
+            if estimate and (report := estimate_report(first_report, estimate)):
                 plan.left_out.estimated += (report,)
     return released_rows
 

@@ -85,16 +85,17 @@ class CondensedProgress:
                 prefix = f"{count} done; " if self._is_live and not count.is_complete else ""
                 self._progress.stage(item, prefix + self._add_up_inputs(item, who, what))
 
-    def _add_up_inputs(self, item: str, who: str, what: str) -> str:
-        """Return the stage `what`, with the inputs of all candidates in place of one's count."""
-        match = _COUNTED_STAGE.fullmatch(what)
+    def _add_up_inputs(self, item: str, candidate: str, stage: str) -> str:
+        """Return a candidate's `stage`, with the inputs of all candidates in place of its own."""
+        match = _COUNTED_STAGE.fullmatch(stage)
         if match is None:
-            return what
+            return stage
         stage_text = match[1]
         done, total = (int(number.replace(",", "")) for number in (match[2], match[3]))
         runs = self._inputs[item]
         # A stage may run the module twice, and then counts from the start again.
-        runs[who, stage_text] = max((done, total), runs.get((who, stage_text), (0, 0)))
+        run = candidate, stage_text
+        runs[run] = max((done, total), runs.get(run, (0, 0)))
         all_done, all_inputs = map(sum, zip(*runs.values(), strict=True))
         return f"{stage_text}, {Code.INPUTS_DONE(done=all_done, total=all_inputs)}"
 
