@@ -9,6 +9,7 @@ from tinymlaas.contract.compiler_names import FAST_RAM
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.job.way_plans import Room
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, ResultStatus
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
@@ -59,7 +60,10 @@ def list_memory_misses(plan: Plan, limits: Limits) -> list[MemoryMiss]:
         report = row.report
         if report is None or row.board is None or report.chip or report.own_memory:
             continue
-        room = find_room(row.board, limits, int(report.options.get(FAST_RAM, 0)))
+        # A build that has stopped because no region holds its arena reports that arena alone.
+        is_arena = report.cause is ReasonCode.TOO_LARGE and report.size_level is Level.ESTIMATED
+        fast_bytes = 0 if is_arena else int(report.options.get(FAST_RAM, 0))
+        room = find_room(row.board, limits, fast_bytes)
         flash_bytes = report.flash_bytes or report.estimated_flash_bytes or 0
         # For a core with 16-bit pointers, a compiler refuses such weights before it has any size.
         if not flash_bytes and row.build and row.summary and report.cause is ReasonCode.TOO_LARGE:
@@ -105,7 +109,9 @@ def _find_common_miss(plan: Plan, result: CompileResult, limits: Limits) -> Memo
 
 def _describe_shortage(miss: MemoryMiss) -> str:
     regions = sum(region.kind is MemoryKind.RAM for region in miss.board.memory)
-    ram_place = " in one region" if regions > 1 and FAST_RAM not in miss.report.options else ""
+    ram_place = (
+        " in one region" if regions > 1 and miss.room.ram_bytes == miss.room.arena_bytes else ""
+    )
     shortages = (
         f"{needed - room:,} B of {memory} (it needs {needed:,} B, and has {room:,} B{place})"
         for memory, needed, room, place in (

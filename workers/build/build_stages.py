@@ -14,7 +14,7 @@ from pathlib import Path
 from tinymlaas import sandbox
 from tinymlaas.compiler.board_memory import has_room
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM, WITH_OUR_ONNX_READER
+from tinymlaas.contract.compiler_names import FAST_RAM, TFLM, TFLM_ARM, WITH_OUR_ONNX_READER
 from tinymlaas.contract.errors import (
     CompilerCrashed,
     Rejection,
@@ -591,7 +591,8 @@ class Stages:
         if self.estimate is not None:
             check_estimate_fits(self.estimate, task.target)
             # A built-in compiler's lower bound is its arena, but a plugin's may add other data.
-            if isinstance(self._compiler, BuiltInCompiler):
+            # With two memories it covers both.
+            if isinstance(self._compiler, BuiltInCompiler) and FAST_RAM not in task.options:
                 check_arena_fits(self.estimate.ram_at_least, task.target)
             check_estimate_within(self._limits, self.estimate)
         with relay_progress_to(self._announce):
