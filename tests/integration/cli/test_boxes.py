@@ -187,6 +187,18 @@ def test_new_weights_must_keep_the_layout_of_the_header(cli, frame):
     assert "does not suit the module's header" in cli(*update).err
 
 
+def test_a_module_with_raw_heads_takes_new_weights_without_a_second_description(cli, frame):
+    detector = draw_raw_detector(10)
+    (cli.home / "cam.tflite").write_bytes(detector.file)
+    (cli.home / "heads.toml").write_text(detector.toml)
+    order = ("compile", "cam.tflite", "--board", "nucleo-f446re", "--updatable", "--first")
+    assert "the raw heads have" in " ".join(cli(*order, "--heads", "heads.toml").err.split())
+    update = ("image", "cam.tflite", "--for", "cam-nucleo-f446re.zip", "-o", "new.tmi")
+    updated = cli(*update)
+    assert updated.status == 0, updated.err
+    assert "has 5 names" in " ".join(cli(*update, "--labels", "a,b,c,d,e").err.split())
+
+
 def test_a_header_with_an_earlier_releases_guess_still_takes_new_weights():
     model = colour_detector()
     inspected = inspect(model, "cam.onnx")

@@ -150,6 +150,18 @@ def test_the_stated_stack_holds_on_the_cores_with_the_largest_frames(board, cach
     check_decoder("net", header, outputs, decoder, cases, target, cache)
 
 
+def test_a_row_of_raw_heads_leads_to_its_other_columns(tmp_path):
+    layout, specs = make_raw_heads("anchors")
+    (tmp_path / "net.h").write_bytes(write_header(layout, specs)[0])
+    row = 2 * 8 * 12 + 1 * 4 * 6 + 2 * 6 + 5  # the second stride's second anchor, at (5, 2)
+    element = np.ravel_multi_index((0, 1, 2, 5, 7), specs[1].shape)
+    is_right = f"NET_BOX_OUTPUT({row}) == 1 && NET_BOX_ELEMENT({row}, 7) == {element}"
+    (tmp_path / "main.c").write_text(
+        f'#include "net.h"\nint main(void) {{ return !({is_right}); }}'
+    )
+    subprocess.run("gcc -O1 main.c && ./a.out", shell=True, cwd=tmp_path, check=True)
+
+
 def test_the_check_finds_a_decoder_that_keeps_duplicates(cache):
     header, outputs, decoder = build_header(make_export("yolov8"), "int8")
     broken = header.replace(b"- both) * max_iou", b"- both) * (max_iou + 1.0f)")

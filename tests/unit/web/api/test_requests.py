@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 import tempfile
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -24,6 +25,7 @@ from tinymlaas.contract.client_errors import FarmBusy, NoScheduler, NotFinished
 from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.queue_messages import JobList
+from tinymlaas.contract.models.head_description import unpack_anchors
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.devices.management.fleet_devices import Devices
@@ -34,6 +36,7 @@ from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.targets import catalog
 from tinymlaas.web.api import application, bodies, job_routes, tokens
 from tinymlaas.web.api.job_routes import NewJob
+from tinymlaas.web.app.form import render_page
 
 
 @pytest.fixture(scope="module")
@@ -406,6 +409,24 @@ def test_features_are_keys_or_toml_but_never_a_path(tmp_path) -> None:
     assert [order.features.definition.bands for order in orders] == [40] * 3
     data = {"board": "host", "features": str(tmp_path / "f.toml")}
     assert "not TOML" in Http(url, ACME).reason("POST", "/v1/jobs", 400, files=MODEL, data=data)
+
+
+def test_the_pages_field_of_raw_heads_takes_a_large_table_but_never_a_path(tmp_path) -> None:
+    rows = (np.ones((9000, 4)) / [3, 3, 7, 7]).tolist()
+    toml = f'kind = "ssd"\norder = "xywh"\nvariances = {[0.1] * 4}\nanchors = {rows}'
+    (tmp_path / "heads.toml").write_text(toml)
+    orders = []
+
+    def submit(model: Any, heads: Any, **_: Any) -> None:
+        orders.append(make_farm_order("acme", model, Options(board="host", heads=heads))[0])
+        raise UsageError("far enough")
+
+    http = Http(served(Mock(submit=submit)), ACME)
+    assert re.search(r'<input(?=[^>]*name="heads")[^>]*type="file"', render_page().decode())
+    http("POST", "/v1/jobs", 400, files=MODEL | {"heads": ("h", toml)}, data={"board": "host"})
+    assert len(unpack_anchors(orders[0].heads.packed_anchors)) == len(rows)
+    data = {"board": "host", "heads": str(tmp_path / "heads.toml")}
+    assert "not TOML" in http.reason("POST", "/v1/jobs", 400, files=MODEL, data=data)
 
 
 def test_a_job_that_outlasts_its_wait_is_answered_with_what_it_waits_for() -> None:
