@@ -36,9 +36,9 @@ def _resize_axis(op: Operation, image: Array, axis: int, name: str) -> Array:
     # The step is stored as whole input elements, and a remainder.
     step = op.bits(f"{name}_STEP", 32, 4) * scale + op.bits(f"{name}_STEP", 0, 11)
     positions = np.arange(op.shape[axis]) * step + op.read_int(f"{name}_OFFSET", 12)
-    whole, fractions = np.divmod(positions, scale)
+    indices, fractions = np.divmod(positions, scale)
     if op.mode == _NEAREST:
-        return image.take(whole + (2 * fractions >= scale), axis, mode="clip")
-    before, after = (image.take(whole + offset, axis, mode="clip") for offset in (0, 1))
+        return image.take(indices + (2 * fractions >= scale), axis, mode="clip")
+    before, after = (image.take(indices + offset, axis, mode="clip") for offset in (0, 1))
     weights = fractions.reshape(-1, *[1] * (2 - axis))
     return np.asarray(before * (scale - weights) + after * weights)

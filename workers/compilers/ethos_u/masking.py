@@ -43,6 +43,7 @@ def mask_operators(data: bytes, graph: Graph, cpu_indices: Iterable[int]) -> byt
     for x, name in _name_results(graph).items():
         main.tensors[x.number].name = name.encode(errors="replace")
     for tensor in main.tensors:
+        tensor.shapeSignature = None  # all shapes are fixed by now, and Vela declines open ones
         if tensor.type == schema.TensorType.BOOL:
             tensor.type = schema.TensorType.INT8
         if tensor.shape is not None and 0 in tensor.shape:

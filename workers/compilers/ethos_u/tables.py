@@ -36,6 +36,7 @@ _TABLE_BYTES = len(EVERY_INT8)
 _FREE_ALONE = ("MAXIMUM", "MINIMUM", "QUANTIZE", "RELU6")
 # For these, Vela loads the table of a transposition to an address beyond the NPU's own RAM.
 _SMALL_NPUS = ("ethos-u55-32", "ethos-u55-64")
+_MAX_SCALE = 2.0**30  # Vela keeps scales, and here their inverses, as fixed-point numbers
 # The product of two of these is steeper than any, so that two markers in a row give no third.
 _SLOPES = [sign * size for size in range(12, 128) for sign in (1, -1)]
 
@@ -88,7 +89,9 @@ def _find_functions(graph: Graph, program: Program) -> dict[Tensor, tuple[Tensor
     # Vela would compute a placeholder on constants itself.
     constant_tensors = computed_from_constants(graph)
     tensors = {x.number: x for x in graph.tensors()}
-    unfit_numbers = {n for n, x in tensors.items() if x in constant_tensors or not _is_int8(x)}
+    unfit_numbers = {
+        n for n, x in tensors.items() if x in constant_tensors or not _suits_placeholder(x)
+    }
     from_start: dict[int, Function] = {}
     stored_numbers = set[int]()
     for step in program.steps:
@@ -111,8 +114,11 @@ def _find_functions(graph: Graph, program: Program) -> dict[Tensor, tuple[Tensor
     return functions
 
 
-def _is_int8(x: Tensor) -> bool:
-    return x.element_type is DType.INT8 and x.affine is not None and len(x.affine.scales) == 1
+def _suits_placeholder(x: Tensor) -> bool:
+    """Return whether Vela takes a multiplication of `x` or to `x`, which must have an axis."""
+    if x.element_type is not DType.INT8 or not x.shape or x.affine is None:
+        return False
+    return len(x.affine.scales) == 1 and bool(1 / _MAX_SCALE < x.affine.scale < _MAX_SCALE)
 
 
 class _Placeholders:

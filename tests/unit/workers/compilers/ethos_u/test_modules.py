@@ -115,7 +115,7 @@ def test_random_operators_on_the_npu_match_tflm(case: Case, tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize(
-    "name", ["constant_output", "computed_weights", "long_rows", "reshape_to_a_scalar"]
+    "name", ["constant_output", "computed_weights", "long_rows", "reshape_to_a_scalar", "scalars"]
 )
 def test_operators_that_vela_drops_or_refuses_stay_on_the_cpu(name: str, tmp_path: Path) -> None:
     equals_tflm(GRAPHS[name], "ethos-u85-256", tmp_path)

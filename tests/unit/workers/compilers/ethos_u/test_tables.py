@@ -116,6 +116,14 @@ def test_relus_are_exact_where_velas_own_are_not(tmp_path: Path) -> None:
     run_every_value(model, NPUS[0], tmp_path)
 
 
+def test_functions_with_extreme_scales_stay_on_the_cpu(tmp_path: Path) -> None:
+    model = Model()
+    for scale in (1e-12, 2e-9, 5e8, 1e12):
+        x = model.input(T(ROW, "int8", scale, 3))
+        model.outputs.append(model.op("RELU", [x], T(ROW, "int8", 0.7 * scale, -128)))
+    assert origins(equals_tflm(model, NPUS[0], tmp_path)).count("RELU") == 2
+
+
 def test_a_table_that_vela_has_changed_is_noticed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
