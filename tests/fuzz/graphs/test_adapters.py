@@ -89,7 +89,7 @@ def test_module_with_misplaced_outputs_is_wrong(monkeypatch: pytest.MonkeyPatch)
         outputs = tuple(x.model_copy(update={"offset": offset}) for x in compiled.outputs)
         return compiled.model_copy(update={"outputs": outputs})
 
-    case = replace(draw_case(2, "cmsis-nn/source"), verified=False)
+    case = replace(draw_case(5, "cmsis-nn/source"), verified=False)
     assert judge(case).kind == RIGHT
     monkeypatch.setattr(cmsis_nn, "compile", misplace_outputs)
     assert judge(case).kind == WRONG
