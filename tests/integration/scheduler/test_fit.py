@@ -85,7 +85,9 @@ def test_fit_counts_strips_of_rows_and_answers_for_int8(cli: Cli, tmp_path: Path
 @pytest.mark.slow
 def test_fit_counts_a_cameras_frame(cli: Cli, tmp_path: Path) -> None:
     camera = tmp_path / "camera.toml"
-    camera.write_text('kind = "image"\nformat = "rgb565-be"\nwidth = 320\nheight = 240\n')
+    camera.write_text(
+        'kind = "image"\nformat = "rgb565-be"\nwidth = 320\nheight = 240\ndeviation = 255\n'
+    )
     ran = cli("fit", write_wide_network(tmp_path), "--features", camera, "--json")
     assert ran.status == 0, ran.err
     by_name = {board["board"]: board for board in ran.json["boards"]}
