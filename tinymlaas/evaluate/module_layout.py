@@ -188,11 +188,11 @@ class DetectorFacts:
         if self.heads is None:
             return self._compare_with_guess(layout, outputs)
         try:
-            described = fit_heads(self.heads, self.summary.outputs, self.graph, self.class_names)
+            new_layout = fit_heads(self.heads, self.summary.outputs, self.graph, self.class_names)
         except UsageError as error:
             return str(error)
-        is_same = (described.heads, described.first_class) == (layout.heads, layout.first_class)
-        return "" if is_same else self._describe(described)
+        is_same = (new_layout.heads, new_layout.first_class) == (layout.heads, layout.first_class)
+        return "" if is_same else self._describe(new_layout)
 
     def _compare_with_guess(self, layout: BoxLayout, outputs: Sequence[Array]) -> str:
         if (choice := self._guess(outputs, self._gather_clues())) is None:

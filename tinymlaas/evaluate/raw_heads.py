@@ -46,14 +46,14 @@ def _to_numbers(values: Array) -> Array:
 
 
 def _exp(x: Array) -> Array:
-    """Return e ** x as 2 ** whole × a polynomial of the rest, within 3e-6 of the true value."""
+    """Return e ** x as 2 ** exponent × a polynomial of the rest, within 3e-6 of the true value."""
     power = np.clip(x, -MAX_EXPONENT, MAX_EXPONENT) * np.float32(np.log2(np.e))
-    whole = (power + np.float32(64.5)).astype(np.int32) - 64
-    rest = power - whole.astype(np.float32)
+    exponent = (power + np.float32(64.5)).astype(np.int32) - 64
+    rest = power - exponent.astype(np.float32)
     result = np.zeros_like(rest)
     for coefficient in EXP_COEFFICIENTS:
         result = result * rest + np.float32(coefficient)
-    return np.asarray(np.ldexp(result, whole))
+    return np.asarray(np.ldexp(result, exponent))
 
 
 def _sigmoid(x: Array) -> Array:

@@ -88,12 +88,14 @@ def _list_runs(sources: Array) -> tuple[ColumnRun, ...]:
     columns = join(sources[:, :_MAX_COLUMNS], 0)[0]
     box_layers = columns["layer"][:COORDINATES]
 
-    def identify(position: int) -> tuple[ColumnKind, int]:
+    def identify(position: int) -> tuple[ColumnKind, int, bool]:
         kind = _COLUMN_KINDS.get(int(columns["kind"][position]), ColumnKind.OTHER)
-        return kind, int(columns["layer"][position]) if kind.is_score else 0
+        layer = int(columns["layer"][position]) if kind.is_score else 0
+        return kind, layer, bool(columns["in_percent"][position])
 
     runs = []
-    for (kind, layer), positions in islice(groupby(range(len(columns)), identify), _MAX_RUNS):
+    groups = groupby(range(len(columns)), identify)
+    for (kind, layer, in_percent), positions in islice(groups, _MAX_RUNS):
         members = columns[list(positions)]
         runs.append(
             ColumnRun(
@@ -102,7 +104,7 @@ def _list_runs(sources: Array) -> tuple[ColumnRun, ...]:
                 shares_box_layer=kind.is_score and layer in box_layers,
                 class_count=int(members["class_count"].max()),
                 step=float(members["step"].max()),
-                in_percent=bool(members["in_percent"].all()),
+                in_percent=in_percent,
             )
         )
     return tuple(runs)

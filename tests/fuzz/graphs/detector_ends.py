@@ -219,7 +219,7 @@ class _Head:
         """As YOLOv5 if it has three anchors."""
         has_objectness = self.anchors > 1 or self.rng.random() < 0.5
         self.kind = "objectness" if has_objectness else "classes"
-        self.needs_names = self.anchors > 1 and "unit" in self.extras
+        self.needs_names = self.anchors > 1 and "unit" in self.extras and self.full_score == 1
         self.is_evident = self.anchors > 1 and not self.needs_names
         columns = self.box_columns() + (self.objectness_column() if has_objectness else Columns())
         columns += self.class_columns(behind_objectness=has_objectness) + self.extra_columns()

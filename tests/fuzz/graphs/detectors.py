@@ -131,7 +131,7 @@ def judge_raw(detector: RawDetector) -> tuple[list[str], list[str]]:
         ((), keys | {"classes": len(names)}, {RIGHT}),
         (names, None, {LED}),
         ((), None, {LED}),
-        ((*names, "black", "white", "grey"), keys, {MISFIT}),
+        ((*names, *"uvwxyz"), keys, {MISFIT}),
         ((), keys, {RIGHT, MISFIT}),
         (names, {"kind": "yolov8"}, {RIGHT, MISFIT}),
     ]

@@ -174,13 +174,15 @@ class _Fitter:
 
     def _find_activation(self, heads: Sequence[_Head], of_logits: Activation | None) -> Activation:
         """Return what the scores still need. If they are logits, that is `of_logits`, if known."""
-        stated = self._description.activation
+        stated_activation = self._description.activation
         views = [view for head in heads for role, view in head.items() if role != ColumnRole.BOX]
         is_activated = list(map(self._is_activated, views))
-        if any(is_activated) and (stated not in (None, Activation.NONE) or not all(is_activated)):
+        if any(is_activated) and (
+            stated_activation not in (None, Activation.NONE) or not all(is_activated)
+        ):
             raise self._misfit("the graph applies a sigmoid or a softmax to some scores already")
-        if stated is not None or all(is_activated):
-            return stated or Activation.NONE
+        if stated_activation is not None or all(is_activated):
+            return stated_activation or Activation.NONE
         if of_logits is not None and all(map(self._is_linear, views)):
             return of_logits
         choices = '"sigmoid"' if of_logits else '"sigmoid", "softmax"'
@@ -274,12 +276,12 @@ class _YoloFitter(_Fitter):
 
     def _list_readings(self) -> list[list[_View]]:
         """Return the outputs that lie on grids, for each side of the channels that suits most."""
-        stated = self._description.channels
+        stated_side = self._description.channels
         named_outputs = {*self._box_outputs, *self._score_outputs}
         numbers = sorted(named_outputs) if self._box_outputs else range(len(self._outputs))
         readings = [
             [view for number in numbers if (view := self._view(number, is_last=is_last))]
-            for is_last in ((stated == "last",) if stated else (False, True))
+            for is_last in ((stated_side == "last",) if stated_side else (False, True))
         ]
         if not (view_count := max(map(len, readings))):
             raise self._misfit("none has the cells of a grid over the input")
@@ -487,8 +489,12 @@ class _SsdFitter(_Fitter):
         """Return the head of a model that has joined the candidates of all its grids."""
         numbers = range(len(self._outputs))
         box_views, score_views = (
-            [view for number in named or numbers if (view := self._view(number, candidates))]
-            for named in (self._box_outputs, self._score_outputs)
+            [
+                view
+                for number in named_outputs or numbers
+                if (view := self._view(number, candidates))
+            ]
+            for named_outputs in (self._box_outputs, self._score_outputs)
         )
         if len(box_views) == 1 and box_views == score_views:
             if not self._count_stated_classes():
