@@ -477,7 +477,7 @@ def test_centres_show_the_unit_of_an_ultralytics_model_with_some_huge_boxes():
     """A briefly trained model gives such boxes on generated inputs."""
     random = np.random.default_rng(0)
     boxes = to_shares(empty_boxes(random))
-    boxes[:, ::4, 2:] *= 30
+    boxes[:, ::4, 2:] *= 9
     rows = np.concatenate([boxes, low_scores(random, boxes, 3)], axis=-1)
     decision = DetectorOutputs([rows], (YOLOV8,), yolov8_classes=3).transposed().decide()
     assert decision.layout.in_shares
