@@ -174,7 +174,9 @@ class CoordinateReader:
         # `spread` is how far the candidates lie apart, and `moves` the step from one to the next.
         spread = mean_centres.std(axis=0)
         moves = np.median(np.abs(np.diff(mean_centres, axis=0)), axis=0)
-        is_steady = spread.min() > max(centres.std(axis=0).mean(), 0.1 * self._extent())
+        is_in_shares = self._clues.graph.lacks_objectness and self._is_centred_in_shares()
+        side = 1 if is_in_shares else self._extent()  # huge boxes would overstate the picture
+        is_steady = spread.min() > max(centres.std(axis=0).mean(), 0.1 * side)
         return bool(is_steady and (moves < 0.3 * spread).any())
 
     def _check_for_anchors(self, order: BoxOrder, *, follows_cells: bool) -> None:
