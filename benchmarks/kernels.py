@@ -261,6 +261,9 @@ def side_by_side(rows: Sequence[Row]) -> Iterator[str]:
                 yield line.format(core, model, _millions(ours), _millions(arms), theirs, verdict)
         if any(row.core == core for row in rows):
             yield f"      modelled for, and published on, a {best.board} ({best.engines})"
+            for chip in published.ACCELERATED.get(core, ()):
+                mcycles = ", ".join(map(str, chip.mcycles))
+                yield f"      with an accelerator, on a {chip.board} ({chip.engines}): {mcycles}"
 
 
 def notes(rows: Sequence[Row]) -> list[str]:

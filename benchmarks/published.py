@@ -1,7 +1,8 @@
 """Lists the lowest published cycle counts of the MLPerf Tiny models, measured on real chips.
 
 Each is the board's clock over the median throughput in ``results.txt`` of the closed division in
-github.com/mlcommons/tiny_results_v1.1 and v1.2. The engines are closed, so they are not rebuilt.
+github.com/mlcommons/tiny_results_v1.1 to v1.4; of results that are equal to three digits, the
+first is named. The engines are closed, so they are not rebuilt.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ class Published:
 
 
 _L4R5 = (5.18, 19.8, 10.7, 0.486)
-_L4R5_ENGINES = "ST, with one bank; ad: Plumerai, who do not say how many banks"
+_L4R5_ENGINES = "ST in v1.2, with one bank; ad: Plumerai in v1.1, who do not say how many banks"
 BEST = {
     "m0+": Published(
         "NUCLEO-G0B1RE",
-        "Bosch",
+        "Bosch in v1.2",
         (30.4, 97.4, 90.5, 2.62),
         Timing(wait_states=2, code_cache_bytes=16, prefetch=True),  # RM0444
     ),
@@ -40,10 +41,24 @@ BEST = {
         # closed/STMicroelectronics/code/README.md clears the option bit DBANK.
         Timing(wait_states=5, line_bytes=16, code_cache_bytes=1024, data_cache_bytes=256),
     ),
-    "m33": Published("NUCLEO-U575ZI-Q", "ST; ic: Plumerai; ad: Bosch", (4.64, 16.7, 9.48, 0.495)),
+    "m33": Published(
+        "NUCLEO-U575ZI-Q",
+        "kws: ST in v1.3; ic: Plumerai in v1.1; vww: ST in v1.2; ad: Bosch in v1.2",
+        (4.64, 16.7, 9.48, 0.495),
+    ),
     "m7": Published(
         "NUCLEO-H7A3ZI-Q",
-        "ST; ad: Bosch, with the weights in RAM",
+        "ST in v1.2; ad: Bosch in v1.2, with the weights in RAM",
         (3.17, 11.4, 6.67, 0.303),
+    ),
+}
+
+# Chips with the same core and a vendor's accelerator, which no module of ours uses.
+ACCELERATED = {
+    "m33": (
+        Published("NUCLEO-U3C5ZI-Q", "ST in v1.4, signal processor", (1.59, 4.80, 3.56, 0.358)),
+        Published(
+            "xG24-EK2703A", "DeepGate in v1.4, matrix vector processor", (2.72, 9.35, 8.64, 0.234)
+        ),
     ),
 }
