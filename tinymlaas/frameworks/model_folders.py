@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.other_files import EON_EXPORT
+from tinymlaas.samples import SAMPLE_SUFFIXES
 from tinymlaas.system.inputs import read_input
 from tinymlaas.user_files.unzipping import FARM_LIMITS
 
@@ -18,6 +21,13 @@ _EON_FOLDERS = ("tflite-model/", "src/tflite-model/", "")
 # The keys with which MLflow's flavours name their file or folder: see each one's `save_model`.
 _MLFLOW_PATH_KEYS = ("data", "pickled_model", "model_data", "saved_model_dir")
 _LISTED_MODELS = 4
+# The folder of such a file is one model, with all that is in it.
+MODEL_MEMBERS = ("MLmodel", "saved_model.pb", "saved_model.pbtxt", "model.weights.h5")
+# Files that come with a model, and are no samples although they have such a suffix.
+_BESIDE_MODEL = re.compile(
+    r"(onnx|model|weights)\.data$|(label|class|readme|licen[cs]e|requirements).*\.txt$",
+    re.IGNORECASE,
+)
 
 
 @dataclass(frozen=True)
@@ -56,6 +66,18 @@ MODEL_KINDS = (
 def find_kind(path: str) -> ModelKind | None:
     """Return the kind of model that a file's name suggests, or None."""
     return next((x for x in MODEL_KINDS if f"/{path.lower()}".endswith(x.endings)), None)
+
+
+def list_sample_files(paths: Sequence[tuple[str, ...]]) -> list[str]:
+    """Return those of the `paths`, each in its parts, that are samples and no part of a model."""
+    model_folders = {parts[:-1] for parts in paths if parts[-1] in MODEL_MEMBERS}
+    return [
+        "/".join(parts)
+        for parts in paths
+        if parts[-1].lower().endswith(SAMPLE_SUFFIXES)
+        and not _BESIDE_MODEL.search(parts[-1])
+        and not any(parts[:depth] in model_folders for depth in range(len(parts)))
+    ]
 
 
 def find_model(folder: Path, name: str, limit: int) -> Path:

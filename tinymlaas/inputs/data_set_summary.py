@@ -16,21 +16,14 @@ from tinymlaas.contract.quantities import parse, parse_count
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.text import path_text
-from tinymlaas.samples import DATA_SUFFIXES, SAMPLE_SUFFIXES
+from tinymlaas.samples import DATA_SUFFIXES
 from tinymlaas.system import files
 
 if TYPE_CHECKING:
     from tinymlaas.samples import IndexFile, ReadOptions
 
-# The folder of such a file is one model, with all that is in it.
-_MODEL_MEMBERS = ("MLmodel", "saved_model.pb", "saved_model.pbtxt", "model.weights.h5")
 # Modules and PyTorch's files have these, but so have many projects.
 _ARCHIVE_MEMBERS = ("manifest.json", "data.pkl")
-# Files that come with a model, and are no samples although they have such a suffix.
-_BESIDE_MODEL = re.compile(
-    r"(onnx|model|weights)\.data$|(label|class|readme|licen[cs]e|requirements).*\.txt$",
-    re.IGNORECASE,
-)
 _BOOSTER_TEXT = re.compile(rb"(\xef\xbb\xbf)?\s*(tree\s*\n|booster\[)")  # LightGBM's and XGBoost's
 
 
@@ -52,27 +45,15 @@ def is_data_set(path: Path) -> bool:
     return path.suffix.lower() in DATA_SUFFIXES
 
 
-def list_sample_files(paths: Sequence[tuple[str, ...]]) -> list[str]:
-    """Return those of the `paths`, each in its parts, that are samples and no part of a model."""
-    model_folders = {parts[:-1] for parts in paths if parts[-1] in _MODEL_MEMBERS}
-    return [
-        "/".join(parts)
-        for parts in paths
-        if parts[-1].lower().endswith(SAMPLE_SUFFIXES)
-        and not _BESIDE_MODEL.search(parts[-1])
-        and not any(parts[:depth] in model_folders for depth in range(len(parts)))
-    ]
-
-
 def _holds_samples(paths: Sequence[tuple[str, ...]]) -> bool:
     """Return whether a folder with these `paths`, each in its parts, is not just a model's.
 
     A project's repository often has both its recordings and the model that was trained on them.
     """
-    from tinymlaas.frameworks.model_folders import find_kind
+    from tinymlaas.frameworks.model_folders import MODEL_MEMBERS, find_kind, list_sample_files
 
     sample_count = len(list_sample_files(paths))
-    if any(parts[-1] in (*_MODEL_MEMBERS, *_ARCHIVE_MEMBERS) for parts in paths):
+    if any(parts[-1] in (*MODEL_MEMBERS, *_ARCHIVE_MEMBERS) for parts in paths):
         return sample_count > 1  # a packed model may bring an example of its input
     return bool(sample_count) or not any(find_kind(parts[-1]) for parts in paths)
 

@@ -160,7 +160,7 @@ def _read_model(path: Path, name: str) -> _Content:
 
 def _note_unused_samples(folder: Path) -> tuple[str, ...]:
     """Return a note if the `folder` of a model holds samples too, which its sender may count on."""
-    from tinymlaas.inputs.data_set_summary import list_sample_files
+    from tinymlaas.frameworks.model_folders import list_sample_files
     from tinymlaas.samples import name_list
 
     names = list_sample_files(sorted(path.relative_to(folder).parts for path in folder.rglob("*")))
