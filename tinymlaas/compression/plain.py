@@ -59,8 +59,8 @@ def improve_for_int8(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Gr
         return None
     new_body, new_ranges = improved
     old_ends, new_ends = ((*part.inputs, *part.outputs) for part in (body, new_body))
-    whole = Graph.of(graph.inputs, [*new_body.operators, *tail], graph.outputs)
-    return whole.with_tensors(dict(zip(old_ends, new_ends, strict=True))), new_ranges
+    joined_graph = Graph.of(graph.inputs, [*new_body.operators, *tail], graph.outputs)
+    return joined_graph.with_tensors(dict(zip(old_ends, new_ends, strict=True))), new_ranges
 
 
 def _improve_body(graph: Graph, ranges: Ranges, samples: Samples) -> tuple[Graph, Ranges] | None:
