@@ -10,7 +10,7 @@ from tests.fuzz.graphs import adapters, cases
 from tests.fuzz.graphs.adapters import ADAPTERS, draw_case, judge
 from tests.fuzz.graphs.cases import FAULTS, RIGHT, UNEXPLAINED, WRONG
 from tests.fuzz.graphs.single_graphs import tflite
-from tests.support.optional import optional
+from tests.support.optional import needs, optional
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 
@@ -93,3 +93,12 @@ def test_module_with_misplaced_outputs_is_wrong(monkeypatch: pytest.MonkeyPatch)
     assert judge(case).kind == RIGHT
     monkeypatch.setattr(cmsis_nn, "compile", misplace_outputs)
     assert judge(case).kind == WRONG
+
+
+@pytest.mark.slow
+def test_tflm_refuses_weights_that_are_dequantised_by_channel() -> None:
+    """The recipe weight_only_wi8_afp32 writes them, and TFLM would use the first scale for all."""
+    needs("ai_edge_quantizer", "dev")
+    number = cases.FIRST_BY_RECIPE + 2
+    (found,) = check_cases("tflm/source", range(number, number + 1))
+    assert "takes no scale for each channel" in found.why

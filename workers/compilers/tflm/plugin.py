@@ -173,6 +173,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
 def _plan_module(task: CompileTask, data: bytes) -> TflmModule:
     """Lay out the arena: inputs, outputs, TFLM's resolver and interpreter, then its tensors."""
     methods = _resolver_methods(data)
+    _refuse_dequantising_channels(data)
     inputs, end = _lay_out(task.summary.inputs, 0)
     outputs, end = _lay_out(task.summary.outputs, end)
     runtime_bytes = _align_up(_INTERPRETER_BYTES + _OPERATOR_BYTES * len(methods))
@@ -187,6 +188,17 @@ def _plan_module(task: CompileTask, data: bytes) -> TflmModule:
         tensors_offset=end + runtime_bytes,
         tensor_arena=tflm_host.smallest_arena(data),
     )
+
+
+def _refuse_dequantising_channels(data: bytes) -> None:
+    """Refuse weight-only quantisation by channel: TFLM's DEQUANTIZE uses only the first scale."""
+    for graph in read_tflite(data).graphs:
+        dequantised = (n for op in graph.operators if op.name == "DEQUANTIZE" for n in op.inputs)
+        if any(len(set(graph.tensors[n].quantization.scales)) > 1 for n in dequantised):
+            raise UnsupportedModel(
+                "TFLM cannot run the model: its DEQUANTIZE takes no scale for each channel; "
+                "use --compiler native"
+            )
 
 
 def _resolver_methods(data: bytes) -> list[str]:
