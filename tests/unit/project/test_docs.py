@@ -35,16 +35,10 @@ def test_file_paths_in_inline_code_exist(page: Path) -> None:
 
 def test_decision_records_are_numbered_and_short() -> None:
     assert len({int(record.name[:4]) for record in DECISIONS}) == len(DECISIONS)
-    statuses = "\n".join(status_of(record) for record in DECISIONS)
-    merge_targets = re.findall(r"Merged into \[\d{4}\]\((.*)\)", statuses)
     for record in DECISIONS:
         text = record.read_text(encoding="utf-8")
         assert text.startswith(f"# {record.name[:4]}: ")
-        if status_of(record).startswith("Merged into"):
-            assert len(text.splitlines()) == 3, f"{record.name} only leads to another record"
-            continue
-        # Only a record that others were merged into has sections.
-        sections = text.split("\n## ") if record.name in merge_targets else [text]
+        sections = text.split("\n## ")  # a record that others were merged into has several
         assert all(len(section.splitlines()) < 25 for section in sections), record.name
         assert all(f"**{part}" in text for part in ("Decided.", "Why.", "Follows."))
 
@@ -58,12 +52,7 @@ def status_of(record: Path) -> str:
 def test_a_decision_is_accepted_or_names_the_later_ones_that_change_it(record: Path) -> None:
     link = r"\[(\d{4})\]\(([\w-]+\.md)\)"
     status = status_of(record)
-    if merge := re.fullmatch(rf"Merged into {link}", status):
-        number, name = merge.groups()
-        assert name[:4] == number
-        assert not status_of(record.with_name(name)).startswith("Merged")
-        return
-    assert re.fullmatch(rf"Accepted|(Amended|Superseded) by {link}((, | and ){link})*", status)
+    assert re.fullmatch(rf"Accepted|Amended by {link}((, | and ){link})*", status)
     for number, name in re.findall(link, status):
         assert record.with_name(name) in DECISIONS
         assert name[:4] == number > record.name[:4]
