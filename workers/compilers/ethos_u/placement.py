@@ -167,6 +167,8 @@ def _must_stay_on_cpu(operator: Operator, *, u85: bool) -> bool:
         depth = inputs[1].shape[-1]
         # Vela pads a grouped convolution on one side only.
         return has_narrow_sums(operator) or _is_grouped(operator) or depth > _MAX_DEPTH
+    if name.startswith("RESIZE_"):  # for a batch on a U55 or U65, Vela refuses the whole model
+        return not u85 and inputs[0].shape[0] > 1
     if name == "PRELU":  # wrong where the input is broadcast
         return inputs[0].shape != operator.outputs[0].shape
     if name == "BATCH_MATMUL":

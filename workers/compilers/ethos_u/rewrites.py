@@ -124,14 +124,15 @@ def _average_repeated_pixels(graph: Graph, operator: Operator) -> list[Tensor] |
     """Write a bilinear doubling as a nearest one, followed by a mean of 2×2 neighbours.
 
     This is for a U55 or U65, and a doubling without half-pixel centres, which Vela does not compute
-    exactly. With few channels, or for larger factors, our kernel on the CPU is faster.
+    exactly. With few channels, or for larger factors, our kernel on the CPU is faster. These NPUs
+    resize no batch.
     """
     image = operator.inputs[0]
     (result,) = operator.outputs
     batch, height, width, depth = image.shape
     is_plain = not (operator.option("align_corners") or operator.option("half_pixel_centers"))
     is_doubled = result.shape[1:3] == (2 * height, 2 * width) and image.affine == result.affine
-    if not (is_plain and is_doubled and depth >= _BRICK):
+    if not (is_plain and is_doubled and batch == 1 and depth >= _BRICK):
         return None
     for axis in (1, 2):  # TFLM repeats the last row and column
         edge = _slice_axis(graph, image, axis, image.shape[axis] - 1, 1)

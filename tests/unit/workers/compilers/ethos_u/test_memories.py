@@ -104,6 +104,18 @@ def test_only_the_first_job_after_setup_names_the_weights(tmp_path: Path) -> Non
     assert module.named_weight_bytes == 3 * weight_bytes
 
 
+def test_modules_that_share_an_arena_each_name_their_weights(tmp_path: Path) -> None:
+    model = network()
+    modules = []
+    for folder in (tmp_path / "first", tmp_path / "second"):
+        folder.mkdir()
+        modules.append(Module(model.to_bytes(), "ethos-u55-128", folder))
+    for module in modules:
+        module.arena = modules[0].arena
+        assert_equals_tflm(module, model)
+        assert module.named_weight_bytes == len(module.made.optimised.weights)
+
+
 def test_a_driver_for_several_kinds_of_npu_gets_the_jobs(tmp_path: Path) -> None:
     model = network()
     module = Module(model.to_bytes(), "ethos-u55-128", tmp_path)

@@ -29,13 +29,15 @@ def grouped(groups: int, depth: int, filters: int, stride: int) -> Model:
     return model
 
 
-def resized(kind: str, sides: tuple[int, int], *, aligned: bool, centred: bool) -> Model:
-    """Return a model that resizes a picture of 5 by 3 pixels."""
+def resized(
+    kind: str, sides: tuple[int, int], *, aligned: bool, centred: bool, batch: int = 1
+) -> Model:
+    """Return a model that resizes pictures of 5 by 3 pixels."""
     model = Model()
-    picture = model.input(T((1, 5, 3, 20), "int8", 0.05, -37))
+    picture = model.input(T((batch, 5, 3, 20), "int8", 0.05, -37))
     is_bilinear = kind == "BILINEAR"
     table = options.ResizeBilinearOptions if is_bilinear else options.ResizeNearestNeighborOptions
-    result = T((1, *sides, 20), "int8", 0.05, -37)
+    result = T((batch, *sides, 20), "int8", 0.05, -37)
     how = table(aligned, centred)
     model.outputs.append(model.op(f"RESIZE_{kind}", [picture, int32(model, sides)], result, how))
     return model
@@ -56,6 +58,17 @@ def test_pictures_are_doubled_on_the_npu(accelerator: str, tmp_path: Path) -> No
         for centred in (False, True)
     ]
     assert origins(equals_tflm(merged(models), accelerator, tmp_path)) == ["DRIVER"]
+
+
+@pytest.mark.parametrize(("accelerator", "cpu_steps"), [(U55, 4), (U85, 0)])
+def test_only_a_u85_resizes_a_batch(accelerator: str, cpu_steps: int, tmp_path: Path) -> None:
+    models = [
+        resized(kind, (10, 6), aligned=False, centred=centred, batch=2)
+        for kind in ("BILINEAR", "NEAREST_NEIGHBOR")
+        for centred in (False, True)
+    ]
+    steps = origins(equals_tflm(merged([*models, grouped(1, 1, 1, 1)]), accelerator, tmp_path))
+    assert sum(step != "DRIVER" for step in steps) == cpu_steps
 
 
 def test_u85_resizes_only_by_powers_of_two(tmp_path: Path) -> None:

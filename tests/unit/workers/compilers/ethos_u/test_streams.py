@@ -27,6 +27,7 @@ from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
+from tinymlaas.workers.compilers.ethos_u.memories import Memories
 
 needs("ethosu", "ethos-u")
 NPU = "ethos-u55-128"
@@ -69,10 +70,13 @@ def test_a_stream_equals_its_model_on_every_window(seed: int, tmp_path: Path) ->
         module.reset()
 
 
-def test_state_is_fed_back(tmp_path: Path) -> None:
+@pytest.mark.parametrize("weights_in_ram", [False, True])
+def test_state_is_fed_back(weights_in_ram: bool, tmp_path: Path) -> None:
     n = recurrent_cell()
     file, (_, h), (new, _) = n.graph.file(), n.graph.inputs, n.graph.outputs
-    module = Module(file, NPU, tmp_path, summary=streamed(file, state={"1": "0"}))
+    summary, memories = streamed(file, state={"1": "0"}), Memories(weights_in_ram=weights_in_ram)
+    module = Module(file, NPU, tmp_path, summary=summary, memories=memories)
+    assert (module.made.built.state.size, module.made.built.state.needs_init) == (8, weights_in_ram)
     oracle, (scale, zero), (own, own_zero) = Oracle(file), n.graph.steps[h], n.graph.steps[new]
     for steps in np.random.default_rng(0).integers(-128, 128, (2, 20, 1, 6), np.int8):
         state = np.full((1, 8), zero, np.int8)
