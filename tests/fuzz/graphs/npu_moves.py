@@ -48,6 +48,12 @@ def chain_functions(grower: TfliteGrower, x: str) -> str:
     return results[-1]
 
 
+def transpose_between_activations(grower: TfliteGrower, x: str) -> str:
+    """Add a layer, a transposition and a function, which an NPU's compiler may fuse."""
+    x = _same_size_layer(grower, moves.ranked(grower, x, 4))
+    return chain_functions(grower, moves.transpose(grower, x))
+
+
 def convolve_in_groups(grower: TfliteGrower, x: str, stride: int | None = None) -> str:
     """Add a grouped convolution. Without a `stride`, that and the padding are drawn."""
     x = moves.ranked(grower, x, 4)
@@ -110,6 +116,6 @@ def grown_with_branches(rng: np.random.Generator) -> Graph:
     choices += (moves.any_conv, moves.any_dense, moves.split, moves.concat, moves.transpose)
     choices += (moves.reshape, moves.pad, moves.activation, moves.softmax)
     choices += (chain_functions, chain_functions, convolve_in_groups, convolve_in_groups)
-    choices += (enlarge, enlarge, enlarge, repeat_pixels)
+    choices += (enlarge, enlarge, enlarge, repeat_pixels, transpose_between_activations)
     grower.grow(choices, grower.between(1, 4))
     return grower.graph

@@ -93,6 +93,7 @@ def cpu_operators(
         or _may_become_table(operator, constant_tensors)
         or _is_inexact_mul_on_npu(operator)
         or _is_inexact_resize(operator, u85="u85" in accelerator)
+        or ("u85" not in accelerator and _resizes_batch(operator))
         or _must_stay_on_cpu(operator, u85="u85" in accelerator)
     }
     npu_operators = (
@@ -167,8 +168,6 @@ def _must_stay_on_cpu(operator: Operator, *, u85: bool) -> bool:
         depth = inputs[1].shape[-1]
         # Vela pads a grouped convolution on one side only.
         return has_narrow_sums(operator) or _is_grouped(operator) or depth > _MAX_DEPTH
-    if name.startswith("RESIZE_"):  # for a batch on a U55 or U65, Vela refuses the whole model
-        return not u85 and inputs[0].shape[0] > 1
     if name == "PRELU":  # wrong where the input is broadcast
         return inputs[0].shape != operator.outputs[0].shape
     if name == "BATCH_MATMUL":
@@ -188,6 +187,11 @@ def has_narrow_sums(layer: Operator) -> bool:
     """
     types = {x.element_type for x in layer.inputs}
     return DType.INT16 in types and DType.INT64 not in types
+
+
+def _resizes_batch(operator: Operator) -> bool:
+    """Return whether `operator` resizes several pictures, which Vela refuses for a U55 or U65."""
+    return operator.name.startswith("RESIZE_") and operator.inputs[0].shape[0] > 1
 
 
 def _is_inexact_resize(operator: Operator, *, u85: bool) -> bool:

@@ -11,7 +11,7 @@ result, each marker that a command stream loads is then replaced by the real tab
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import product
 
@@ -26,7 +26,7 @@ from tinymlaas.compiler.passes.tables_of_chains import Function, find_function
 from tinymlaas.compiler.passes.tables_of_floats import tabulate_floats
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Affine, Graph, Operator, Tensor, constant, constant_like
-from tinymlaas.graph.operators import traits
+from tinymlaas.graph.operators import FUSED, traits
 from tinymlaas.verify.ethos_u.commands import decode
 from tinymlaas.workers.compilers.ethos_u.placement import computed_from_constants
 from tinymlaas.workers.compilers.ethos_u.vela import VelaOutput
@@ -69,15 +69,36 @@ def tabulate_functions(graph: Graph, program: Program, accelerator: str) -> Tabu
         if operator.outputs and operator.outputs[0] in functions:
             source, table = functions[operator.outputs[0]]
             is_alone = all(x is source or x.data is not None for x in operator.inputs)
-            if not (is_alone and operator.name in _FREE_ALONE):
-                writer = graph.writers.get(source)
-                copies = bool(writer and traits(writer.name).moves and accelerator in _SMALL_NPUS)
+            moves = _moves_before(graph, source)
+            # An operation has one activation, but after a transposition Vela gives a U85 two.
+            is_second = "u85" in accelerator and _transposes_activation(graph, moves, functions)
+            if is_second or not (is_alone and operator.name in _FREE_ALONE):
+                copies = is_second or (bool(moves) and accelerator in _SMALL_NPUS)
                 parts = placeholders.build(source, operator.outputs[0], table, copies) or parts
         needed_tensors.update(x for part in parts for x in part.inputs)
         operators += reversed(parts)
     operators.reverse()
     indices = {n for n, operator in enumerate(operators) if operator in placeholders.operators}
     return TabulatedModel(operators, indices, placeholders.tables)
+
+
+def _moves_before(graph: Graph, x: Tensor) -> list[Operator]:
+    """Return the operators that only move data and lead to `x`, the nearest first."""
+    moves = []
+    while (writer := graph.writers.get(x)) and traits(writer.name).moves:
+        moves.append(writer)
+        x = next((operand for operand in writer.inputs if operand.data is None), writer.inputs[0])
+    return moves
+
+
+def _transposes_activation(
+    graph: Graph, moves: list[Operator], functions: Container[Tensor]
+) -> bool:
+    """Return whether `moves` transpose the result of a function, or of a layer's activation."""
+    if not any(move.name == "TRANSPOSE" for move in moves):
+        return False
+    layers = (graph.writers[x] for x in moves[-1].inputs if x in graph.writers)
+    return any(layer.outputs[0] in functions or layer.option(FUSED) for layer in layers)
 
 
 def _find_functions(graph: Graph, program: Program) -> dict[Tensor, tuple[Tensor, bytes]]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import numpy as np
@@ -93,6 +95,24 @@ def test_function_after_a_transposition_on_a_small_npu(tmp_path: Path) -> None:
     z = model.op("TRANSPOSE", [x, int32(model, [0, 1, 3, 2])], T((1, 4, 5, 4), *KIND))
     model.outputs += [silu(model, source) for source in (turned, y, z)]
     assert origins(equals_tflm(model, "ethos-u55-64", tmp_path)) == ["DRIVER"]
+
+
+def test_activations_on_both_sides_of_a_transposition_on_a_u85(tmp_path: Path) -> None:
+    model, shape = Model(), (1, 4, 4, 8)
+
+    def transposed(x: int) -> int:
+        return model.op("TRANSPOSE", [x, int32(model, [0, 2, 1, 3])], replace(model.tensors[x]))
+
+    def relu6(model: Model, x: int) -> int:
+        return model.op("RELU6", [x], replace(model.tensors[x]))
+
+    def clamped_layer(model: Model, x: int) -> int:
+        return conv(model, x, weights_of((8, 1, 1, 8)), shape, act=2)  # RELU_N1_TO_1
+
+    for first, second in product((silu, relu6, clamped_layer), (sigmoid, relu6)):
+        x = first(model, model.input(T(shape, *KIND)))
+        model.outputs.append(second(model, transposed(x)))
+    assert origins(equals_tflm(model, "ethos-u85-256", tmp_path)) == ["DRIVER"]
 
 
 def test_float_function_between_int8_tensors_is_a_table(tmp_path: Path) -> None:
