@@ -34,9 +34,9 @@ SSD = {
 }
 
 
-def fit(keys, *shapes, names="abc"):
+def fit(keys, *shapes, names="abc", image=(WIDTH, HEIGHT)):
     specs = [TensorSpec(name=f"y{n}", shape=x, dtype="float32") for n, x in enumerate(shapes)]
-    return fit_heads(read_head_description(keys), specs, GraphFacts(image=(WIDTH, HEIGHT)), names)
+    return fit_heads(read_head_description(keys), specs, GraphFacts(image=image), names)
 
 
 @pytest.mark.parametrize(
@@ -99,9 +99,38 @@ def test_a_description_that_does_not_fit_or_leaves_something_open_is_refused(key
         fit(keys, *shapes)
 
 
-def test_key_points_are_never_counted_as_classes():
+@pytest.mark.parametrize("widths", [[64 + 1 + 15], [64 + 4, 51], [64 + 80, 1]])
+def test_key_points_and_angles_are_never_counted_as_classes(widths):
     with pytest.raises(UsageError, match="how many classes"):
-        fit(V8, (1, 64 + 1 + 15, 8, 12), names=())
+        fit(V8, *((1, width, 8, 12) for width in widths), names=())
+
+
+@pytest.mark.parametrize("anchors_first", [False, True])
+@pytest.mark.parametrize("has_finer_grid", [False, True])
+def test_three_anchors_on_three_by_three_cells_are_not_confused(anchors_first, has_finer_grid):
+    logits = np.full((1, 3, 3, 3, 8), -9, np.float32)
+    logits[0, 0, 1, 2] = [0, 0, 0, 0, 9, 9, -9, -9]  # row 0, column 1, anchor 2
+    outputs = [logits, np.full((1, 6, 6, 3, 8), -9, np.float32)][: 1 + has_finer_grid]
+    outputs = [np.moveaxis(output, 3, 1) if anchors_first else output for output in outputs]
+    shapes = [output.shape for output in outputs]
+    keys = V5 | {"anchors": V5["anchors"] * len(outputs)}
+    if not has_finer_grid:
+        with pytest.raises(UsageError, match="write anchors_first"):
+            fit(keys, *shapes, image=(96, 96))
+        keys["anchors_first"] = anchors_first
+    specs = [TensorSpec(name="y", shape=shape, dtype="float32") for shape in shapes]
+    (box,) = BoxDecoder(fit(keys, *shapes, image=(96, 96)), specs).decode(outputs, BoxLimits())
+    assert [box.left, box.top, box.right, box.bottom] == pytest.approx([43, 11, 53, 21])
+
+
+@pytest.mark.parametrize("shapes", [[(1, 8, 16, 24), (1, 8, 8, 12)], [(1, 4, 768), (1, 4, 192)]])
+def test_an_ssd_with_four_scores_is_not_read_along_its_cells(shapes):
+    keys = SSD | {"anchors": SSD["anchors"] * 32, "activation": "softmax"}
+    keys |= {"box_outputs": ["y0", "y1"], "score_outputs": ["y2", "y3"]}
+    with pytest.raises(UsageError, match="channels first"):
+        fit(keys, *shapes, *shapes)
+    transposed_shapes = [(1, *shape[2:], shape[1]) for shape in shapes]
+    assert fit(keys, *transposed_shapes, *transposed_shapes).candidates == 960
 
 
 def test_an_ssd_with_outputs_for_each_grid_has_its_rows_in_the_listed_order():

@@ -37,6 +37,11 @@ _MAX_OUTPUTS = 32  # later outputs are not searched
 _MAX_SHAPES_SHOWN = 9
 _ASK_FOR_CLASSES = "how many classes it has: give --labels, or the key classes"
 _ASK_FOR_OUTPUTS = "which outputs are its heads: name them with box_outputs and score_outputs"
+_ASK_FOR_BINS = "how many numbers each side of a box has: write bins = 16, or 1"
+_ASK_FOR_ROW_ORDER = (
+    "the order of its rows: write anchors_first = true if all cells of an anchor come before the "
+    "next anchor's, as in PyTorch, and otherwise false"
+)
 
 
 class _OpenQuestion(UsageError):
@@ -227,7 +232,8 @@ class _YoloFitter(_Fitter):
             raise self._misfit("the model's first input is no picture")
         layouts = []
         errors = []
-        for views in self._list_readings():
+        readings = self._list_readings()
+        for views in readings:
             try:
                 layouts.append(self._fit_views(views))
             except UsageError as error:
@@ -236,6 +242,8 @@ class _YoloFitter(_Fitter):
         if not layouts:
             raise (questions or errors)[0]
         if len(layouts) + len(questions) > 1:
+            if all(view.channel_step == 1 for views in readings for view in views):
+                raise _OpenQuestion(_ASK_FOR_ROW_ORDER)
             raise _OpenQuestion('which axis has the channels: write channels = "first" or "last"')
         return layouts[0]
 
@@ -274,21 +282,33 @@ class _YoloFitter(_Fitter):
         width, height = self._graph.image or (0, 0)
         return ceil(height / stride), ceil(width / stride)
 
-    def _list_readings(self) -> list[list[_View]]:
-        """Return the outputs that lie on grids, for each side of the channels that suits most."""
+    def _list_readings(self) -> list[tuple[_View, ...]]:
+        """Return the outputs that lie on grids, for each order of the axes that suits most.
+
+        One output may suit several orders, as three anchors on a grid of 3×3 cells do.
+        """
         stated_side = self._description.channels
+        stated_order = self._description.anchors_first
         named_outputs = {*self._box_outputs, *self._score_outputs}
         numbers = sorted(named_outputs) if self._box_outputs else range(len(self._outputs))
-        readings = [
-            [view for number in numbers if (view := self._view(number, is_last=is_last))]
+        readings = dict.fromkeys(
+            tuple(
+                view
+                for number in numbers
+                if (view := self._view(number, is_last=is_last, anchors_first=anchors_first))
+            )
             for is_last in ((stated_side == "last",) if stated_side else (False, True))
-        ]
+            for anchors_first in ((True, False) if stated_order is None else (stated_order,))
+        )
         if not (view_count := max(map(len, readings))):
             raise self._misfit("none has the cells of a grid over the input")
         return [views for views in readings if len(views) == view_count]
 
-    def _view(self, number: int, *, is_last: bool) -> _View | None:
-        """Return an output as the cells of one or more grids, if its shape allows that."""
+    def _view(self, number: int, *, is_last: bool, anchors_first: bool) -> _View | None:
+        """Return an output as the cells of one or more grids, if its shape allows that.
+
+        `anchors_first` says whether an axis of anchors comes before or after those of the grid.
+        """
         batch, *shape = self._outputs[number].shape or (0,)
         if batch != 1 or not shape:
             return None
@@ -304,11 +324,11 @@ class _YoloFitter(_Fitter):
             rows = (anchors * width, 1, width)
             steps_by_shape = {(anchors * width, *grid): planes, (anchors, width, *grid): planes}
             if is_last:
-                steps_by_shape = {
-                    (*grid, anchors * width): rows,
-                    (*grid, anchors, width): rows,
-                    (anchors, *grid, width): (width, 1, width * cells),
-                }
+                steps_by_shape = {(*grid, anchors * width): rows}
+                if anchors_first:
+                    steps_by_shape[anchors, *grid, width] = (width, 1, width * cells)
+                else:
+                    steps_by_shape[*grid, anchors, width] = rows
             if not rest and (steps := steps_by_shape.get(tuple(shape))):
                 cell_step, channel_step, anchor_step = steps
                 return _View(number, width, cells, cell_step, channel_step, (stride,), anchor_step)
@@ -343,7 +363,11 @@ class _YoloFitter(_Fitter):
             for scores in score_views
             if scores is not boxes
         ]
-        if not class_count and (len(heads), len(views)) != (1, 2):
+        # An unusual width may be that of boxes with scores, beside key points or an angle.
+        is_evident = (len(heads), len(views)) == (1, 2) and (
+            heads[0][ColumnRole.BOX].count in box_counts
+        )
+        if not class_count and not is_evident:
             raise _OpenQuestion(_ASK_FOR_CLASSES)
         heads += [
             self._split(view, box_count)
@@ -353,7 +377,7 @@ class _YoloFitter(_Fitter):
             if not self._score_outputs
         ]
         if len({head[ColumnRole.BOX].count for head in heads}) > 1:
-            raise _OpenQuestion("how many numbers each side of a box has: write bins = 16, or 1")
+            raise _OpenQuestion(_ASK_FOR_BINS)
         if len(heads) > 1:
             raise _OpenQuestion(_ASK_FOR_OUTPUTS)
         return next(iter(heads), None)
@@ -393,10 +417,7 @@ class _YoloFitter(_Fitter):
         anchors = self._anchor_count
         anchors_first = self._description.anchors_first
         if anchors > 1 and head[ColumnRole.BOX].anchor_step is None and anchors_first is None:
-            raise _OpenQuestion(
-                "the order of its rows: write anchors_first = true if all cells of an anchor come "
-                "before the next anchor's, as in PyTorch, and otherwise false"
-            )
+            raise _OpenQuestion(_ASK_FOR_ROW_ORDER)
         first_row = 0
         for stride in head[ColumnRole.BOX].strides:
             rows, columns = self._find_grid(stride)
@@ -540,7 +561,25 @@ class _SsdFitter(_Fitter):
             heads.append({ColumnRole.BOX: box_view, ColumnRole.SCORES: score_view})
         if len({head[ColumnRole.SCORES].count for head in heads}) > 1:
             raise self._misfit("the score_outputs have different numbers of classes")
+        # Only with as many scores as offsets do outputs with their channels first get this far.
+        if heads[0][ColumnRole.SCORES].count == COORDINATES and self._has_channels_first():
+            raise self._misfit("they have their channels first, and must have them last")
         return heads
+
+    def _has_channels_first(self) -> bool:
+        """Return whether the shapes of the listed boxes show that their channels come first."""
+        shapes = [self._outputs[number].shape[1:] for number in self._box_outputs]
+        if all(len(shape) == 2 for shape in shapes):
+            return all(offsets == COORDINATES < length for offsets, length in shapes)
+        return any(
+            len(shape) == 3 and self._is_grid(*shape[1:]) and not self._is_grid(*shape[:2])
+            for shape in shapes
+        )
+
+    def _is_grid(self, rows: int, columns: int) -> bool:
+        """Return whether so many cells have the picture's proportions, to within one cell."""
+        width, height = self._graph.image or (0, 0)
+        return abs(rows * width - columns * height) < max(width, height)
 
     def _has_background(self, scores: _View, activation: Activation) -> bool:
         """Return whether the first of `scores` is the background's."""
