@@ -244,6 +244,7 @@ def make_weights(
         *(loaded.notes if isinstance(loaded, UserModelFile) else ()),
         *sample_notes,
         *normalisation_notes,
+        *_warn_of_kept_anchors(record),
         *_describe_classes(
             read_record(new_weights.module), record, is_named=is_named or bool(model_classes)
         ),
@@ -376,6 +377,12 @@ def _warn_of_kept_normalisation(module: Archive) -> tuple[str, ...]:
     features = module.manifest.front_end.features if module.manifest.front_end else None
     is_fitted = isinstance(features, Features) and (features.mean or features.std)
     return (Code.KEEPS_NORMALISATION(),) if is_fitted else ()
+
+
+def _warn_of_kept_anchors(record: ModuleRecord) -> tuple[str, ...]:
+    """Return a note for YOLOv5, whose training may fit new anchors that raw heads do not show."""
+    has_anchors = record.box_heads is not None and record.box_heads.anchors
+    return (Code.KEEPS_ANCHORS(),) if has_anchors else ()
 
 
 def _open_workbench(progress: Progress) -> BuildTools:

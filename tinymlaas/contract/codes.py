@@ -316,6 +316,10 @@ class Code(Enum):
         "the features keep the module's mean and std: if this training had others, give them to "
         "'tinymlaas image' with --features"
     )
+    KEEPS_ANCHORS = _Warns(
+        "the boxes keep the anchors in the module's header: if this training chose others, compile "
+        "the model again with these in --heads"
+    )
     NO_TIME_TO_COMPARE = _Warns(
         "during an update a device runs two modules, which take {took_ms:.4g} ms of a hop's "
         "{hop_ms:.4g} ms: buffer the readings, or set the port's compared_inferences to "

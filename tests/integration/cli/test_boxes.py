@@ -196,6 +196,7 @@ def test_a_module_with_raw_heads_takes_new_weights_without_a_second_description(
     update = ("image", "cam.tflite", "--for", "cam-nucleo-f446re.zip", "-o", "new.tmi")
     updated = cli(*update)
     assert updated.status == 0, updated.err
+    assert "keep the anchors in the module's header" in " ".join(updated.err.split())
     assert "has 5 names" in " ".join(cli(*update, "--labels", "a,b,c,d,e").err.split())
 
 
