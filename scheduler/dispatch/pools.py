@@ -177,6 +177,10 @@ class LiveWorkers:
         """
         return [worker for worker in self._workers.values() if worker.seen >= self._last_join]
 
+    def all_run(self, service: str) -> bool:
+        """Return whether no worker has another version than `service`. Takes O(workers)."""
+        return all(worker.service == service for worker in self._workers.values())
+
     def count_idle(self) -> int:
         """Return the number of workers without a task."""
         return sum(worker.action is None for worker in self._workers.values())
@@ -442,9 +446,14 @@ class KnownPools:
         is_waking = pool in self._unconfirmed and pool not in self._overdue
         return self._own if description is None or is_waking else description.service
 
-    def runs_own_version(self, pool: str) -> bool:
-        """Return whether the workers of `pool` run the scheduler's version, and know its fields."""
-        return self.service_version(pool) == self._own
+    def runs_own_version(self, pool: str, workers: LiveWorkers) -> bool:
+        """Return whether all `workers` of `pool` run the scheduler's version, and know its fields.
+
+        Any of them may be handed a task. A pool that sleeps is judged by its last description.
+        """
+        description = self._descriptions.get(pool)
+        is_described_so = description is not None and description.service == self._own
+        return is_described_so and workers.all_run(self._own)
 
     def missing_kernels(self) -> dict[str, dict[str, str]]:
         """Return for each pool the kernel libraries that it cannot build with, and why."""

@@ -37,12 +37,14 @@ AwaitedTask = tuple[WorkItem, OnTaskEnd]
 class ListedCandidates(NamedTuple):
     """A cached list of the builds and rejections for one variant of a model.
 
-    The list is valid only for the same `inspection`, `board` and `compilers`.
+    The list is valid only for the same `inspection`, `board`, `compilers` and `limited_pools`.
+    The builds of these pools have the job's limits.
     """
 
     inspection: Inspection
     board: DeviceProfile
     compilers: tuple[CompilerDescription, ...]
+    limited_pools: tuple[str, ...]
     candidates: list[WorkItem | CandidateReport]
 
 

@@ -122,6 +122,7 @@ class ListCandidates(JobPhase):
             plan.notes += result.notes if result else ()
         for inspection, _ in forms[:1]:
             plan.notes += rate_notes(order, inspection.summary)
+        limited_pools = self._list_limited_pools()
         table = []
         for inspection, quantisation in forms:
             hop_rate = hops_per_second(order, inspection.summary)
@@ -134,7 +135,9 @@ class ListCandidates(JobPhase):
             # That is the variant with int8 weights, which `PrepareModel` adds by itself.
             is_unasked = quantisation is not None and quantisation is not plan.model.quantisation
             list_form = self._list_builds if is_unasked else self._list_candidates
-            for candidate in list_form(inspection, board):
+            # A float module that shows what quantising has lost must be run, however large it is.
+            is_baseline = quantisation is None and plan.needs_float_module
+            for candidate in list_form(inspection, board, () if is_baseline else limited_pools):
                 if isinstance(candidate, WorkItem):
                     table.append(
                         make_row(candidate, board=board, hops_per_second=hop_rate, quality=quality)
@@ -175,21 +178,33 @@ class ListCandidates(JobPhase):
             (inspection.with_features(features, target), report) for inspection, report in forms
         ]
 
+    def _list_limited_pools(self) -> tuple[str, ...]:
+        """Return the pools whose builds may be told the job's limits on flash and RAM."""
+        limits = self.plan.order.race.limits
+        if limits.flash_bytes is None and limits.ram_bytes is None:
+            return ()
+        pools = self.shared.pools
+        actions = self.shared.actions
+        names = (compiler.name for compiler in pools.all_compilers())
+        return tuple(
+            name for name in names if pools.runs_own_version(name, actions.pool(name).workers)
+        )
+
     def _list_builds(
-        self, inspection: Inspection, board: DeviceProfile
+        self, inspection: Inspection, board: DeviceProfile, limited_pools: tuple[str, ...]
     ) -> list[WorkItem | CandidateReport]:
         """Return the build tasks for an optional variant of the model, such as a quantised one.
 
         Compilers that reject it are left out silently, as the user did not ask for this variant.
         """
         try:
-            candidates = self._list_candidates(inspection, board)
+            candidates = self._list_candidates(inspection, board, limited_pools)
         except Rejection:  # the job's options are for a compiler that does not take this form
             return []
         return [candidate for candidate in candidates if isinstance(candidate, WorkItem)]
 
     def _list_candidates(
-        self, inspection: Inspection, board: DeviceProfile
+        self, inspection: Inspection, board: DeviceProfile, limited_pools: tuple[str, ...]
     ) -> list[WorkItem | CandidateReport]:
         """Return the builds and rejections for one form of the model.
 
@@ -204,6 +219,7 @@ class ListCandidates(JobPhase):
             and cached.inspection is inspection
             and cached.board is board
             and cached.compilers is compilers
+            and cached.limited_pools == limited_pools
         ):
             return cached.candidates
         order = self.plan.order
@@ -211,12 +227,12 @@ class ListCandidates(JobPhase):
             order, inspection, compilers, board, pools.service_version
         )
         for index, candidate in enumerate(candidates):
-            if isinstance(candidate, WorkItem) and pools.runs_own_version(candidate.pool):
+            if isinstance(candidate, WorkItem) and candidate.pool in limited_pools:
                 candidates[index] = add_size_limits(candidate, order)
         uses = inspection.summary.operators
         # The cache needs only a rough size, with 50 bytes for each of the model's operators.
         size = _ENTRY_BYTES * (len(candidates) + len(uses)) + 50 * sum(len(u.indices) for u in uses)
         self.shared.listed.put(
-            key, ListedCandidates(inspection, board, compilers, candidates), size
+            key, ListedCandidates(inspection, board, compilers, limited_pools, candidates), size
         )
         return candidates

@@ -21,8 +21,6 @@ def add_size_limits(build: WorkItem, order: CompileOrder) -> WorkItem:
     the times of the modules that are too large. A host needs no simulator.
     """
     limits = order.race.limits
-    if limits.flash_bytes is None and limits.ram_bytes is None:
-        return build
     is_hosted = candidate_of(build).task.target.core.hosted
     if order.compiler == ALL or limits.loss is not None or is_hosted:
         return build

@@ -35,3 +35,20 @@ def test_a_build_gets_the_limits_if_its_worker_can_take_them(monkeypatch, order,
     world.run()
     assert [work.limits for work in works] == [limits]
     assert ('"limits"' in works[0].model_dump_json()) == (limits is not None)
+
+
+def test_no_build_gets_the_limits_while_its_pool_has_a_worker_of_the_last_release():
+    world = World(pools={"cc": 2})
+    old_worker = world.workers[0]
+    old_worker.service = "the last release, which would refuse the field"
+    world.beat()
+    world.beats(2000)
+    world.submit(request("t", "during", race=LIMITED))
+    world.run()
+    old_worker.service = simulated.SERVICE
+    world.beat()
+    world.outcomes.clear()
+    world.submit(request("t", "after", race=LIMITED))
+    world.run()
+    limits = [task.work.limits for _, _, task in world.started if task.pool == "cc"]
+    assert limits == [None, SizeLimits(ram_bytes=900)]

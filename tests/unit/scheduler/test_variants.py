@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import json
+from datetime import timedelta
 
 import pytest
 
 from tests.support.scheduler import world as simulated
 from tests.support.scheduler.races import farm, raced
 from tests.support.scheduler.world import World
+from tinymlaas.contract.job.pool_messages import NamedTask
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, name_of
 
@@ -56,6 +58,24 @@ def test_a_job_that_lacks_memory_is_rejected_with_the_ways_that_were_planned(kin
     assert chosen(world, "hopeless", 2000) is None
     result = world.records["t", "hopeless"].data.result
     assert (result.status, [way.kind for way in result.ways]) == ("rejected", kinds or [])
+
+
+@pytest.mark.parametrize(
+    ("order", "max_seconds"),
+    [({}, 80), ({"budget": 20.0}, 35), ({"deadline": simulated.START + timedelta(seconds=40)}, 40)],
+    ids=["no limit", "budget", "deadline"],
+)
+def test_a_rejection_does_not_wait_long_for_its_ways(order, max_seconds) -> None:
+    world = farm(pools=("native",), named_result="[]")
+    world.seconds_of = lambda task: 3600.0 if isinstance(task.work, NamedTask) else 1.0
+    world.beats(4000)
+    world.submit(simulated.request("t", "busy", race=Race(limits=Limits(ram_bytes=1000))))
+    world.run(until=10)
+    race = Race(limits=Limits(ram_bytes=2000))
+    world.submit(simulated.request("t", "hopeless", race=race, **order))
+    world.run(until=max_seconds)
+    assert world.records["t", "hopeless"].data.result.status == "rejected"
+    assert ("t", "busy") not in world.records  # its ways are being planned
 
 
 def test_reported_options_reproduce_the_same_module() -> None:

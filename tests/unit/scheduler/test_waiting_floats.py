@@ -10,6 +10,7 @@ from tests.unit.scheduler.float_and_int8_farm import (
     CYCLES,
     FLOAT,
     INT8,
+    INT8_MODEL,
     MACS,
     OTHER_FLOAT,
     OTHER_INT8,
@@ -19,6 +20,7 @@ from tests.unit.scheduler.float_and_int8_farm import (
     winner_of,
 )
 from tests.unit.scheduler.judged_jobs import DATA, compared
+from tinymlaas.contract.job.pool_messages import BuildTask
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.results.report import CandidateStatus, name_of
 
@@ -132,3 +134,21 @@ def test_another_float_module_is_compared_if_the_first_does_not_fit(monkeypatch)
         on_samples=on_samples,
     )
     assert winner_of(farm.race(data=DATA)) == OTHER_FLOAT
+
+
+@pytest.mark.parametrize("is_needed", [True, False])
+def test_a_float_over_the_limit_is_not_stopped_if_it_must_show_what_int8_loses(
+    monkeypatch, is_needed
+):
+    farm = make_farm(
+        monkeypatch,
+        macs=MACS - 1,
+        quantiser={"evaluation": compared(0, 0), "evaluated_on_data": not is_needed},
+        reports={name: {"flash_bytes": 9000} for name in (FLOAT, OTHER_FLOAT)},
+        on_samples={FLOAT: missing_faults(0)} | both_int8(**missing_faults(60)),
+    )
+    result = farm.race(data=DATA, race={"limits": {"flash_bytes": 5000}})
+    builds = [task.work for _, _, task in farm.started if isinstance(task.work, BuildTask)]
+    may_stop = {(work.job.source_digest == INT8_MODEL, work.limits is not None) for work in builds}
+    assert may_stop == {(True, True), (False, not is_needed)}
+    assert (result.chosen is None) == is_needed
