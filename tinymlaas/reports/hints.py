@@ -33,8 +33,7 @@ def hints_for_failed_job(job: JobStatus) -> Iterator[str]:
         yield Code.RUN_DOCTOR()
     yield from (_describe_way(way, _write_changes(way)) for way in job.ways)
     if job.status is JobState.REJECTED and ReasonCode.TOO_LARGE in causes:
-        on_fpga = _exceeds_fpga(job.candidates)
-        yield Code.TRY_LARGER_FPGA() if on_fpga else _fit_command_hint(Path("MODEL"), Options())
+        yield _larger_board_hint(job.candidates, Path("MODEL"), Options())
 
 
 def _exceeds_fpga(reports: Sequence[CandidateReport]) -> bool:
@@ -43,11 +42,14 @@ def _exceeds_fpga(reports: Sequence[CandidateReport]) -> bool:
     return any(chip is not None and chip.name == FPGA for chip in chips)
 
 
-def _fit_command_hint(model: Path, options: Options) -> str:
+def _larger_board_hint(reports: Sequence[CandidateReport], model: Path, options: Options) -> str:
+    if _exceeds_fpga(reports):
+        return Code.TRY_LARGER_FPGA()
     values = {name: options[name] for name in ("shapes", "signature", "features")}
     if not isinstance(values["features"], str | Path):
         del values["features"]
-    int8 = ["--int8"] if options.calibration is not None else []
+    # Calibration samples are no sign: a forest takes them too, and has no int8 form.
+    int8 = ["--int8"] if any(x.quantised and not x.int8_weights for x in reports) else []
     words = ["tinymlaas", "fit", _name_file(model), *_write_options(values), *int8]
     return Code.TRY_OTHER_BOARDS(command=command_line(words))
 
@@ -85,8 +87,7 @@ def next_steps(
         else:
             yield _describe_way(way, _write_command(way, file, options, board, arguments))
     if ReasonCode.TOO_LARGE in causes:
-        on_fpga = _exceeds_fpga(result.candidates)
-        yield Code.TRY_LARGER_FPGA() if on_fpga else _fit_command_hint(file, options)
+        yield _larger_board_hint(result.candidates, file, options)
 
 
 def _for_board_as_typed(ways: Iterable[WayToFit], board: str) -> Iterator[WayToFit]:

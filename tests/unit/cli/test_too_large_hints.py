@@ -76,10 +76,12 @@ def test_no_memory_is_added_to_a_profile_in_a_file() -> None:
     assert list_commands(board, Options(), way) == []
 
 
-def test_the_command_that_lists_boards_describes_the_same_model() -> None:
+@pytest.mark.parametrize(("quantised", "int8"), [(True, " --int8"), (False, "")])
+def test_the_command_that_lists_boards_describes_the_same_model(quantised: bool, int8: str) -> None:
+    result = ended("rejected", {"reason_code": "too-large", "quantised": quantised})
     options = Options(calibration=b"", features=Path("camera.toml"), signature="infer")
-    (hint,) = compile_hints.next_steps(LARGE, Path("m"), options, "nucleo-l4r5zi")
-    assert hint.startswith("'tinymlaas fit m --signature infer --features camera.toml --int8'")
+    (hint,) = compile_hints.next_steps(result, Path("m"), options, "nucleo-l4r5zi")
+    assert hint.startswith(f"'tinymlaas fit m --signature infer --features camera.toml{int8}'")
 
 
 @pytest.mark.parametrize(
