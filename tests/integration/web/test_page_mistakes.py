@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import re
 import zipfile
 from pathlib import Path
@@ -124,6 +125,26 @@ def test_a_job_whose_answer_is_lost_is_made_once(page, client: Client):
     job_id = send_job(page)
     listed = client.jobs(labels="answer=lost")
     assert [line.job_id for line in (*listed.jobs, *listed.ended)] == [job_id]
+
+
+def test_a_folder_that_has_changed_since_a_lost_answer_gets_a_new_id(page, tmp_path):
+    page.execute_script(
+        "window.sentIds = []; const send = fetch;"
+        "window.fetch = (path, options) => options?.method !== 'POST' ? send(path, options) :"
+        " (sentIds.push(options.body.get('job_id')), Promise.reject(new TypeError()))"
+    )
+    give_model(page)
+    for count, label in enumerate(("cat", "cat", "dog"), 1):
+        sample = tmp_path / str(count) / "pets" / label / "1.csv"
+        sample.parent.mkdir(parents=True)
+        sample.write_text("1,2\n")
+        os.utime(sample, (1e9, 1e9))
+        pick(page, "model", sample.parents[1])
+        click(page, "#send")
+        until(lambda count=count: page.execute_script("return sentIds.length") == count)
+        until(lambda: shown(page, "send") == "Compile")
+    first, again, changed = page.execute_script("return sentIds")
+    assert first == again != changed
 
 
 @pytest.mark.parametrize("button", ["#stop", "#clear"])

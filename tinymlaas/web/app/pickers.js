@@ -66,8 +66,9 @@ export async function packChoice(field) {
   if (!content || content.size > MAX_BYTES) {
     throw new Error(`${field}: a farm takes at most ${MAX_BYTES >> 20} MiB, and ${name} has more${isSingle ? "" : " even when it is compressed"}`);
   }
-  const lastModified = entries.reduce((latest, each) => Math.max(latest, each.file.lastModified), 0);
-  return isSingle ? file : new File([content], `${name}.zip`, { lastModified });
+  // The `members` tell a changed folder from the same one: moving a file keeps all sizes and dates.
+  const members = Object.fromEntries(entries.map((each) => [each.path, each.file]).sort(([a], [b]) => (a < b ? -1 : 1)));
+  return isSingle ? file : Object.assign(new File([content], `${name}.zip`), { members });
 }
 
 async function collect(entry, found) {

@@ -6,7 +6,7 @@ const DOUBLE_CLICK_MS = 1000;
 const STOPPED = "The upload was stopped. If the farm had all of it, the job is in the list below.";
 
 const newId = () => [...crypto.getRandomValues(new Uint8Array(16))].map((byte) => byte.toString(16).padStart(2, "0")).join("");
-const describeFiles = (_, value) => (value instanceof File ? [value.name, value.size, value.lastModified] : value);
+const describeFiles = (_, value) => (value instanceof File ? [value.name, value.size, value.members ?? value.lastModified] : value);
 
 // `button` sends the form, and `stopButton` is shown while it does.
 export function makeSender(button, stopButton) {
