@@ -5,11 +5,12 @@ from __future__ import annotations
 import heapq
 import json
 from collections.abc import Iterator
+from functools import partial
 from itertools import islice
 from typing import Any
 
 from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.contract.job.job_filter import JobFilter
+from tinymlaas.contract.job.job_filter import JobFilter, split_into_words
 from tinymlaas.contract.job.queue_messages import (
     FarmView,
     JobLine,
@@ -21,6 +22,7 @@ from tinymlaas.contract.job.queue_messages import (
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.dispatch.messages import SOURCE
+from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.phases.job_status import progress_of, short_wait_reason
 
@@ -41,6 +43,13 @@ def farm_overview(
     for (tenant, state), load in core.unfinished.cached_counts().items():
         if of in {None, tenant}:
             jobs.setdefault(tenant, {})[state] = load.number
+    planned = [job for job in core.unfinished.planned_jobs() if of in {None, job.tenant}]
+    running = {job.key for job in planned if _is_running(core, job)}
+    first_jobs = heapq.nsmallest(
+        max_jobs, _matching_jobs(iter(planned), job_filter), key=partial(_job_sort_key, running)
+    )
+    unplanned = _matching_jobs(core.unfinished.unplanned(of), job_filter)
+    listed_jobs = [*first_jobs, *islice(unplanned, max_jobs - len(first_jobs))]
     return FarmView(
         tenants=tuple(
             TenantQueue(tenant=tenant_name, jobs=jobs[tenant_name]) for tenant_name in sorted(jobs)
@@ -48,9 +57,8 @@ def farm_overview(
         pools=tuple(_pool_queue_statuses(core)),
         unsafe_broker=core.faults.unsafe_broker,
         scheduler=name,
-        jobs=tuple(
-            _job_summary_line(core, job) for job in _select_jobs(core, of, max_jobs, job_filter)
-        ),
+        running=len(running),
+        jobs=tuple(_job_summary_line(core, job) for job in listed_jobs),
         ended=tuple(core.finished_jobs.latest_summaries(max_jobs, of, job_filter)),
         without_store=() if of else tuple(islice(_list_processes_without_store(core), max_jobs)),
         silent=() if of else tuple(islice(_list_silent_processes(core), max_jobs)),
@@ -94,20 +102,8 @@ def _pool_queue_statuses(core: Core) -> Iterator[PoolQueue]:
         )
 
 
-def _select_jobs(
-    core: Core, of: str | None, max_jobs: int, job_filter: JobFilter | None
-) -> list[FarmJob]:
-    """Return up to `max_jobs` jobs: first those being built, then planned jobs, then those that
-    wait.
-    """
-    planned = (job for job in core.unfinished.planned_jobs() if of in {None, job.tenant})
-    first_jobs = heapq.nsmallest(max_jobs, _matching_jobs(planned, job_filter), key=_job_sort_key)
-    return [
-        *first_jobs,
-        *islice(
-            _matching_jobs(core.unfinished.unplanned(of), job_filter), max_jobs - len(first_jobs)
-        ),
-    ]
+def _is_running(core: Core, job: FarmJob) -> bool:
+    return any(map(core.actions.is_running, core.actions.wanted_by(job)))
 
 
 def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Iterator[FarmJob]:
@@ -125,6 +121,15 @@ def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Ite
     possible_matches = (
         j for j in jobs if j.state in states and all(map(j.order.__contains__, encoded_texts))
     )
+    if job_filter.search:
+        # Neither the name nor the board can match a search without words.
+        word = max(split_into_words(job_filter.search), key=len, default=job_filter.search)
+        encoded_word = word.encode(errors="replace")
+        possible_matches = (
+            job
+            for job in possible_matches
+            if word in job.job_id.lower() or encoded_word in job.order.lower()
+        )
     return (
         job
         for job in possible_matches
@@ -132,13 +137,9 @@ def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Ite
     )
 
 
-def _job_sort_key(job: FarmJob) -> tuple[bool, bool, float]:
-    # False sorts first: jobs with a begun task, then other compiling jobs, each oldest first.
-    return (
-        not (job.plan and job.plan.progress),
-        job.state is not JobState.COMPILING,
-        job.times.received_at,
-    )
+def _job_sort_key(running: set[JobKey], job: FarmJob) -> tuple[bool, bool, float]:
+    # False sorts first: running jobs, then other compiling jobs, each oldest first.
+    return job.key not in running, job.state is not JobState.COMPILING, job.times.received_at
 
 
 def _job_summary_line(core: Core, job: FarmJob) -> JobLine:

@@ -3,16 +3,20 @@
 from __future__ import annotations
 
 import json
+from types import SimpleNamespace
 
 import jsonschema
 import pytest
 
 from tests.support.contract.published_schemas import payload
 from tests.support.scheduler.facts import compiler
+from tests.support.scheduler.outages import wait
 from tests.support.scheduler.training_farm import TrainingFarm
 from tests.support.scheduler.world import World, request
+from tinymlaas.client.jobs.job_lists import list_jobs
 from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
+from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.queue_messages import (
     FarmView,
     QueueAsked,
@@ -24,6 +28,7 @@ from tinymlaas.scheduler.effects import PublishStatus
 from tinymlaas.scheduler.farm_status import answer_query, farm_overview
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.runtime.incoming_messages import MessageDispatcher
+from tinymlaas.web.status.views import overview_values
 
 
 def asked(world: World) -> QueueStatusReply:
@@ -187,3 +192,35 @@ def test_job_waiting_for_the_store_is_listed(unanswered: type) -> None:
     for tenant, listed in (("a", ["1"]), (None, ["1"]), ("b", [])):
         assert [each.job_id for each in farm_overview(world.core, tenant, 10).jobs] == listed
     assert farm_overview(world.core, "a", 10).jobs[0].waits_for == "the store"
+
+
+def test_running_jobs_are_counted_beyond_those_that_are_listed() -> None:
+    world = World(pools={"cc": 4}, seconds_of=lambda _: 1e6)
+    for number in range(7):
+        world.submit(request("a" if number else "b", f"j{number}", model=f"m{number}"))
+    wait(world, 3)
+    counts = overview_values(asked_for(world, 2))["counts"]
+    assert (counts["running"], counts["waiting"]) == (4, 3)
+    assert asked_for(world, 2, "b").running == 1
+
+
+@pytest.mark.parametrize(
+    ("search", "ids"),
+    [("Door-Bell", ["j5"]), ("J4", ["j4"]), ("bell door", []), ("-", []), ("模型", [])],
+)
+def test_a_search_finds_waiting_jobs_even_if_the_scheduler_skips_it(search, ids) -> None:
+    world = World(policy=Policy(lookahead=2), pools={"cc": 1})
+    for number, name in enumerate(["kws"] * 5 + ["door_bell"]):
+        world.submit(request("a", f"j{number}", model=f"m{number}", name=name))
+    world.submit(request("b", "j4", name="door_bell"))
+    world.run(until=0.5)
+    job_filter = JobFilter(search=search)
+    assert [line.job_id for line in farm_overview(world.core, "a", 9, "", job_filter).jobs] == ids
+    farm = SimpleNamespace(tenant="a", store=None)
+    job_list = list_jobs(farm, lambda *_: asked_for(world, 9, "a"), job_filter, None, 9)
+    assert [line.job_id for line in job_list.jobs] == ids
+
+
+@pytest.mark.parametrize("search", ["my_board", "My Board", "my-board.v2"])
+def test_a_search_ignores_the_signs_in_a_boards_name(search: str) -> None:
+    assert JobFilter(search=search).matches("1", JobState.DONE, "kws", "My_Board-v2", {})

@@ -86,9 +86,15 @@ def _list_page(
         except StoreError as error:
             page = job_history.Page(from_scheduler.ended[:max_jobs], None)
             notes = (f"only the jobs that the scheduler remembers are listed: {error}",)
+    # During an upgrade, the scheduler may have skipped a condition that it does not know.
+    unfinished = tuple(
+        line
+        for line in from_scheduler.jobs
+        if job_filter.matches(line.job_id, line.state, line.name, line.board, line.labels)
+    )
     return JobList(
         tenant=farm.tenant,
-        jobs=from_scheduler.jobs[:max_jobs] if lists_unfinished else (),
+        jobs=unfinished[:max_jobs] if lists_unfinished else (),
         ended=page.lines,
         next=page.next and page.next.cursor,
         notes=notes,

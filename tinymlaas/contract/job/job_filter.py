@@ -44,18 +44,18 @@ class JobFilter(Model):
         self, job_id: str, state: JobState, name: str, board: str | None, labels: Mapping[str, str]
     ) -> bool:
         """Return whether a job passes the filter, time aside. `name` is that of its module."""
-        text = self.search.lower()
-        # A module's name has underscores in place of the other signs of its file's name.
-        is_found = (
-            job_id.lower().startswith(text)
-            or re.sub("[-. ]", "_", text) in name
-            or text.replace("_", "-") in (board or "").lower()
-        )
-        return is_found and (
+        return (not self.search or self._is_found(job_id, name, board or "")) and (
             (not self.states or state in self.states)
             and (self.board is None or self.board.lower() == (board or "").lower())
             and self.labels.items() <= labels.items()
         )
+
+    def _is_found(self, job_id: str, name: str, board: str) -> bool:
+        # Signs between words do not count: a module's name has underscores for those of its file.
+        text = " ".join(split_into_words(self.search))
+        names = (" ".join(split_into_words(name)), " ".join(split_into_words(board)))
+        is_in_name = bool(text) and any(text in words for words in names)
+        return is_in_name or job_id.lower().startswith(self.search.lower())
 
     def has_time(self, time: datetime) -> bool:
         """Return whether a job that ended at `time` is within the filter's time range."""
@@ -65,6 +65,11 @@ class JobFilter(Model):
     def can_match_unfinished(self) -> bool:
         """Whether the job filter can match a job that has not finished."""
         return self.until is None and not (self.states and all(s.final for s in self.states))
+
+
+def split_into_words(text: str) -> list[str]:
+    """Return the runs of letters from a to z and digits in `text`, as a search compares them."""
+    return re.findall("[a-z0-9]+", text.lower())
 
 
 def parse_job_filter(

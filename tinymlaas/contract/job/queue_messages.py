@@ -210,9 +210,11 @@ class FarmView(QueueOverview):
     `jobs` has running jobs before waiting ones. `ended` has the latest that finished under this
     `scheduler`, newest first. `without_store` names the schedulers and workers that cannot reach
     the store, and `silent` those whose heartbeats have stopped; a tenant is not told.
+    `running` counts the jobs, listed or not, at one of whose tasks a live worker is.
     """
 
     scheduler: str = ""
+    running: Count | None = omittable(None)
     jobs: tuple[JobLine, ...] = ()
     ended: tuple[EndLine, ...] = ()
     without_store: tuple[str, ...] = omittable(())

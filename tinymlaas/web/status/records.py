@@ -16,13 +16,20 @@ from starlette.responses import HTMLResponse, Response
 
 from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
+from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription
-from tinymlaas.contract.job.queue_messages import FarmCompiler, FarmCompilers, QueueReport
+from tinymlaas.contract.job.queue_messages import (
+    MAX_LISTED,
+    FarmCompiler,
+    FarmCompilers,
+    QueueReport,
+)
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.reports.page import POLICY, render_report
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
-from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StreamingStore
+from tinymlaas.storage.job_history import read_history_page
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, PagedStore, StreamingStore
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status.fleets import FleetCache
 from tinymlaas.web.status.http import Busy, ClosingStream
@@ -113,6 +120,17 @@ class Records:
             return None
         self._ends.put((tenant, job_id), stored_end, len(data))
         return stored_end
+
+    def list_ended_ids(self, tenant: str, beginning: str) -> set[str]:
+        """Return the ids with this `beginning` among the tenant's latest finished jobs.
+
+        Raises:
+            Busy, StoreError: see `read_end`.
+        """
+        store = self._store if isinstance(self._store, PagedStore) else None
+        with self._acquire_read_slot():
+            page = read_history_page(store, tenant, JobFilter(search=beginning), None, MAX_LISTED)
+        return {line.job_id for line in page.lines if line.job_id.startswith(beginning)}
 
     def read_log_tail(self, end: JobEnd) -> str | None:
         """Return the end of the log of a job's failure, None if there is none (any more).

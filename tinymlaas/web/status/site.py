@@ -47,6 +47,7 @@ _FASTEST_SECONDS = 2
 _SLOWEST_SECONDS = 30
 _WINDOW_SECONDS = 10.0
 _MAX_RECENT_VISITS = 4096
+_MAX_NAMED_JOBS = 10
 MAX_FORM_BYTES = 4096
 _FORM_SECONDS = 10.0
 _log = logging.getLogger(__name__)
@@ -318,30 +319,33 @@ class StatusSite:
             )
         if wrong:
             return self._error(request, HTTPStatus.BAD_REQUEST, "Invalid name", wrong)
-        paths = self._find_listed_jobs(tenant, job) or {f"{tenant}/{job}"}
+        paths = sorted(self._find_jobs(tenant, job)) or [f"{tenant}/{job}"]
         if len(paths) > 1:
-            reason = f"The ids of {len(paths)} jobs begin with {job}: type more of it."
+            examples = ", ".join(paths[:_MAX_NAMED_JOBS])
+            reason = f"The ids of {len(paths)} jobs begin with {job}, such as {examples}."
             return self._error(request, HTTPStatus.BAD_REQUEST, "Several jobs", reason)
-        return redirect_to(f"/jobs/{paths.pop()}")
+        return redirect_to(f"/jobs/{paths[0]}")
 
-    def _find_listed_jobs(self, tenant: str, beginning: str) -> set[str]:
-        """Return ``TENANT/ID`` for each job in the lists whose id has this `beginning`.
+    def _find_jobs(self, tenant: str, beginning: str) -> set[str]:
+        """Return ``TENANT/ID`` for each listed or recent job whose id has this `beginning`.
 
-        A whole id wins, also that of a job which is no longer listed. Then those of `tenant` do.
+        A whole id wins, also that of a job which no list shows. Then those of `tenant` do.
         """
+        whole_path = {f"{tenant}/{beginning}"}
         records = self._records()
+        if self._status_client is None or records is None:
+            return whole_path
+        event = self._status_client.job_status(tenant, beginning).event
+        if isinstance(event, JobChanged) and event.data.state is not None:
+            return whole_path
+        paths = _find_listed_jobs(self._status_client.overview(tenant), beginning)
         with contextlib.suppress(StoreError):
-            if records is not None and records.read_end(tenant, beginning):
-                return set()
-        for list_tenant in (tenant, None) if self._status_client else ():
-            event = self._status_client and self._status_client.overview(list_tenant).event
-            lines: tuple[JobLine | EndLine, ...] = (
-                (*event.data.jobs, *event.data.ended) if isinstance(event, QueueStatusReply) else ()
-            )
-            paths = {f"{x.tenant}/{x.job_id}" for x in lines if x.job_id.startswith(beginning)}
-            if paths:
-                return paths & {f"{tenant}/{beginning}"} or paths
-        return set()
+            if records.read_end(tenant, beginning):
+                return whole_path
+            paths |= {f"{tenant}/{job_id}" for job_id in records.list_ended_ids(tenant, beginning)}
+        paths = paths or _find_listed_jobs(self._status_client.overview(), beginning)
+        # The lists show some tenant's short id whole, even if it is the beginning of another.
+        return {path for path in paths if path.endswith(f"/{beginning}")} or paths
 
     def _download(self, request: Request) -> Response:
         records = self._records()
@@ -448,6 +452,14 @@ async def _read_form(request: Request) -> QueryParams:
     except (TimeoutError, ClientDisconnect):
         raise HTTPException(HTTPStatus.REQUEST_TIMEOUT, "the form took too long") from None
     return QueryParams(body)
+
+
+def _find_listed_jobs(overview: Snapshot, beginning: str) -> set[str]:
+    """Return ``TENANT/ID`` for each job of the `overview` whose id has this `beginning`."""
+    if not isinstance(overview.event, QueueStatusReply):
+        return set()
+    lines: tuple[JobLine | EndLine, ...] = (*overview.event.data.jobs, *overview.event.data.ended)
+    return {f"{line.tenant}/{line.job_id}" for line in lines if line.job_id.startswith(beginning)}
 
 
 def _stale_notice(snapshot: Snapshot) -> str | None:

@@ -25,10 +25,9 @@ def overview_values(view: FarmView) -> dict[str, Any]:
         for state, count in tenant.jobs.items():
             totals[state] += count
     unfinished = sum(totals.values())
-    # A job runs if a worker has begun one of its tasks. Such jobs head the list, which may be cut.
-    running = sum(job.stage is not None for job in view.jobs)
-    if running == len(view.jobs):
-        running = max(running, unfinished - totals[JobState.QUEUED])
+    running = view.running
+    if running is None:  # during an upgrade, the active scheduler may not count them
+        running = sum(job.stage is not None for job in view.jobs)
     counts = {
         "running": running,
         "waiting": max(0, unfinished - running),

@@ -31,6 +31,7 @@ from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.reports import report_text
 from tinymlaas.storage import keys
 from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.storage.job_history import HistoryAppender
 from tinymlaas.storage.port import ObjectDamaged
 from tinymlaas.web.status.http import SECURE
 from tinymlaas.web.status.status_client import StatusClient
@@ -407,3 +408,20 @@ def test_a_job_is_found_by_its_id(query: str, status: int) -> None:
     assert answer.status == status
     if status == 303:
         assert answer.headers["Location"] == "/jobs/acme/a1"
+
+
+def test_a_whole_id_wins_over_the_listed_ones_that_begin_with_it() -> None:
+    farm = Farm()
+    answer = farm.get("/jobs?tenant=acme&job=job")
+    assert (answer.status, b"acme/job-0, acme/job-1" in answer.body) == (400, True)
+    farm = Farm()
+    farm.standings["job"] = standing("job")
+    assert farm.get("/jobs?tenant=acme&job=job").headers["Location"] == "/jobs/acme/job"
+
+
+def test_a_short_id_is_found_after_its_job_has_left_the_lists() -> None:
+    farm = Farm()
+    line = farm.view.ended[0].model_copy(update={"job_id": "0123456789abcdef"})
+    HistoryAppender(farm.store).write("acme", [line])
+    answer = farm.get("/jobs?tenant=acme&job=0123456789ab")
+    assert answer.headers["Location"] == "/jobs/acme/0123456789abcdef"
