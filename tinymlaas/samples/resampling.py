@@ -1,6 +1,6 @@
 """Converts evenly spaced samples to another rate, with the SoX resampler.
 
-Its filter keeps frequencies up to 90% of the lower rate's Nyquist frequency within 0.01 dB, and
+Its filter keeps frequencies up to 90% of the lower rate's Nyquist frequency within 0.001 dB, and
 removes those above that Nyquist frequency.
 """
 
@@ -86,7 +86,10 @@ class Resampler:
         # The library assumes zeros before the signal, so the signal is shifted to begin at zero.
         origin = samples[0]
         padded = np.concatenate([samples, samples[-1:].repeat(self._reach, axis=0)]) - origin
-        return np.asarray(soxr.resample(padded, self._period_in, self._period_out) + origin)
+        # At any quality, odd ratios lose up to 0.01 dB at the band's edge, and factors of two none.
+        # So the odd step is made at twice both rates, where the signal is far from that edge.
+        doubled = soxr.resample(soxr.resample(padded, 1, 2), self._period_in, self._period_out)
+        return np.asarray(soxr.resample(doubled, 2, 1) + origin)
 
 
 def resample(samples: Array, rate: float, target_rate: float, name: str = "the recording") -> Array:

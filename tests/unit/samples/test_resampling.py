@@ -23,10 +23,7 @@ def test_resampled_tones_keep_their_level_and_timing(rate, wanted) -> None:
     hertz = np.linspace(0, 0.9, 7) * min(rate, wanted) / 2
     got = resample(tones(hertz, rate, 3000), rate, wanted)
     assert len(got) == np.ceil(3000 * wanted / rate)
-    errors = np.abs(got - tones(hertz, wanted, len(got)))[INNER].max(axis=0)
-    assert errors[:-1].max() < 5e-4
-    # The last tone is at the edge of the band, where soxr.h states a roll-off of up to 0.01 dB.
-    assert errors[-1] < 10 ** (0.01 / 20) - 1
+    assert np.abs(got - tones(hertz, wanted, len(got)))[INNER].max() < 5e-4
 
 
 @pytest.mark.parametrize(("rate", "wanted"), [each for each in RATES if each[0] > each[1]])
@@ -63,7 +60,7 @@ def test_resampled_part_equals_the_whole_and_reads_only_nearby_samples(rate, wan
 
 @pytest.mark.parametrize(("rate", "wanted"), [*RATES, (16, 16000), (16000, 16)])
 def test_blocks_of_a_long_signal_join_without_a_seam(rate, wanted) -> None:
-    hertz = np.array([0.2, 0.7]) * min(rate, wanted) / 2
+    hertz = np.array([0.2, 0.7, 0.9]) * min(rate, wanted) / 2
     count = round(600_000 * min(rate / wanted, 1))
     got = resample(tones(hertz, rate, count), rate, wanted)
     inner = slice(margin := round(150 * max(wanted / rate, 1)), -margin)
