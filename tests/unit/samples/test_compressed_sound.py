@@ -119,3 +119,20 @@ def test_a_system_without_a_sandbox_decodes_only_if_the_user_agrees(tmp_path, mo
         read_wav(tmp_path / "a.flac")
     monkeypatch.setenv("TINYMLAAS_NO_SANDBOX", "1")
     assert read_wav(tmp_path / "a.flac")[1] == RATE
+
+
+def test_a_small_file_cannot_fill_the_memory_by_stating_a_low_rate(tmp_path):
+    soundfile.write(tmp_path / "a.flac", np.zeros(300_000, np.int16), 16)
+    with pytest.raises(UsageError, match="268,435,456 samples once it is resampled from 16 Hz"):
+        read_wav(tmp_path / "a.flac", 16000, resample=True)
+    with open_sound(tmp_path / "a.flac") as sound:
+        assert len(sound.read_resampled(16000, max_samples=10)) == 10
+
+
+@pytest.mark.parametrize("suffix", ["flac", "ogg", "wav"])
+def test_samples_that_look_like_a_file_reach_no_parser_outside_the_sandbox(suffix, tmp_path):
+    soundfile.write(tmp_path / f"inner.{suffix}", make_tone(300), RATE)
+    content = (tmp_path / f"inner.{suffix}").read_bytes()
+    steps = np.frombuffer(content, "<i2", len(content) // 2)
+    soundfile.write(tmp_path / "a.wav", steps, RATE)
+    np.testing.assert_array_equal(read_wav(tmp_path / "a.wav")[0] * 32768, steps)

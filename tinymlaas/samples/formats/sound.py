@@ -75,13 +75,19 @@ class Sound:
         """Return up to `max_samples` of mono audio, resampled to `rate` if it is given.
 
         Raises:
-            UsageError: the samples are damaged, or see `Resampler`.
+            UsageError: the samples are damaged or would be too many, or see `Resampler`.
         """
         if rate in (None, self.rate) and self.frames * self.channels <= _AT_ONCE:
             return self.read_mono(0, min(self.frames, max_samples or self.frames))
         resampler = Resampler(self.rate, self.rate if rate is None else rate, self.name)
         total = resampler.out_length(self.frames)
         total = min(total, max_samples or total)
+        # A small file that states a low rate would otherwise fill the memory.
+        if total > max(self.frames, compressed_sound.MAX_SAMPLES):
+            raise UsageError(
+                f"{self.name}: would have more than {compressed_sound.MAX_SAMPLES:,} samples once "
+                f"it is resampled from {self.rate:,} Hz: cut it into parts"
+            )
         step = min(resampler.out_length(_AT_ONCE // self.channels), _AT_ONCE)
         blocks = [
             resampler.resample_range(self.read_mono, self.frames, first, min(step, total - first))
