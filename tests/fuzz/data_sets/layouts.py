@@ -9,6 +9,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 from random import Random
 
+import soundfile
+
 from tests.fuzz.data_sets.takes import Session, Take
 
 EPOCH_MS = 1_760_000_000_000
@@ -67,7 +69,8 @@ class Layout:
         oddity: What else the reader has to see through, if anything: "packets", "sensors in turn",
             "marks", "list of labels", "label tracks", "long names", "joined takes", "bursts",
             "class of 0 or 1", "file for each channel", "late packets", "list with times",
-            "two accents", "arrays", "unused rows", "other headings", or a style of `PRINTED`.
+            "two accents", "arrays", "unused rows", "other headings", "FLAC", "tagged windows", or a
+            style of `PRINTED`.
     """
 
     file_per: str
@@ -142,6 +145,8 @@ def draw_layout(random: Random, session: Session) -> Layout:
 def name_file(layout: Layout, take: Take) -> str:
     person = take.person and f"{take.person}/"
     suffix = "wav" if layout.style == "wav" else "csv"
+    if layout.oddity == "FLAC" and take.number % 3:  # the others stay WAV
+        suffix = "flac"
     if layout.oddity in ("list of labels", "label tracks"):
         return f"{person}{('left', 'right')[take.number % 2]}/{take.start_ms}.{suffix}"
     if layout.oddity == "list with times":
@@ -167,7 +172,12 @@ def render(case: Case, takes: list[Take], trim: int = 0) -> list[Line] | bytes:
     layout = case.layout
     if layout.style == "wav":
         (take,) = takes
-        return encode_wav(take.readings[trim : -trim or None].astype("<i2").tobytes())
+        samples = take.readings[trim : -trim or None].astype("<i2")
+        if name_file(layout, take).endswith(".flac"):
+            file = io.BytesIO()
+            soundfile.write(file, samples, AUDIO_RATE, format="FLAC")
+            return file.getvalue()
+        return encode_wav(samples.tobytes())
     lines = [Line(_format_headings(case))] * (layout.style == "headings")
     for take in takes:
         if layout.divider == "dashes":

@@ -10,6 +10,7 @@ from random import Random
 import numpy as np
 
 from tests.fuzz.data_sets import layouts
+from tests.fuzz.data_sets.commands import WINDOW
 from tests.fuzz.data_sets.layouts import Case, Line
 
 
@@ -40,6 +41,8 @@ def add_oddity(case: Case, random: Random) -> None:
         and has_headings
         and list(layout.columns) == [*session.axes],
         "class of 0 or 1": layout.file_per == "session" and len(session.axes) > 1,
+        "FLAC": layout.style == "wav",
+        "tagged windows": layout.file_per == "session" and len(session.axes) > 1,
     }
     if layout.file_per == "session" or layout.divider == "number":
         suitable["sensors in turn"] = False
@@ -70,6 +73,8 @@ def add_oddity(case: Case, random: Random) -> None:
         case.told = "bursts of"
     elif layout.oddity == "class of 0 or 1":
         _alternate_two_classes(case)
+    elif layout.oddity == "tagged windows":
+        _cut_to_windows(case)
     elif layout.oddity == "file for each channel":
         case.cause = "seem to be channels of one recording"
 
@@ -110,6 +115,14 @@ def _alternate_two_classes(case: Case) -> None:
     case.advice = "--label-column grazing"
 
 
+def _cut_to_windows(case: Case) -> None:
+    """Give all takes one length, so that each can be a row without a clock."""
+    for take in case.session.takes:
+        take.readings = take.readings[:WINDOW]
+    case.layout.columns = {}
+    case.told = "as a mark of augmentation does"
+
+
 def _lengthen_names(case: Case) -> None:
     """Divide the first class into two whose names differ only in a number."""
     label = case.session.takes[0].label
@@ -145,6 +158,8 @@ def add_label_files(case: Case, random: Random) -> None:
         for name in [x for x in files if "ö" in x][1::2]:
             case.files[unicodedata.normalize("NFD", name)] = case.files.pop(name)
         case.told = "were treated as one name"
+    elif case.layout.oddity == "tagged windows":
+        _write_tagged_windows(case, random)
     elif case.layout.oddity == "arrays":
         _save_arrays(case, random)
     elif case.layout.oddity in ("unused rows", "other headings"):
@@ -162,6 +177,20 @@ def _list_times(case: Case, random: Random) -> None:
             rows.append(f"{name},{start:.3f},{end:.3f},{take.label},{take.person}")
     case.files["labels.csv"] = [*map(Line, rows)]
     case.told = "own time stamps" if is_stamped else "from each log's first reading"
+
+
+def _write_tagged_windows(case: Case, random: Random) -> None:
+    """Write each take as a row, after a tag that says how it was made."""
+    session = case.session
+    tag = random.choice(("is_augmented", "aug", "variant"))
+    names = [f"{axis}_{step}" for axis in session.axes for step in range(WINDOW)]
+    rows: list[list[object]] = [[tag, *names, "label", "subject"]]
+    rows += (
+        [take.number % 2, *take.readings.T.ravel().tolist(), take.label, take.person]
+        for take in session.takes
+    )
+    end = None if session.takes[0].person else -1
+    case.files["data.csv"] = [Line(case.layout.separator.join(map(str, x[:end]))) for x in rows]
 
 
 def _save_arrays(case: Case, random: Random) -> None:
