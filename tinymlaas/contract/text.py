@@ -66,6 +66,12 @@ def decode_text(
     return str(match)
 
 
+def is_code_page(data: bytes, text: str) -> bool:
+    """Return whether `decode_text` took `data` for a code page, which may be the wrong one."""
+    # Unicode needs several bytes for each character beyond ASCII.
+    return len(text) == len(data) and not text.isascii()
+
+
 def cut_between_characters(start: bytes) -> bytes:
     """Shorten the `start` of a longer file, so that it ends with a whole character."""
     # In UTF-8, UTF-16 and UTF-32, two bytes below 128 before a multiple of four end a character.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.classes import MAX_CLASS_TEXT_CHARS, decode_class_file, read_classes
-from tinymlaas.contract.text import decode_text, path_text
+from tinymlaas.contract.text import decode_text, is_code_page, path_text
 from tinymlaas.system.inputs import read_input
 
 _ONE_NAME = re.compile(r"\w[\w -]*")  # with neither a folder nor a suffix
@@ -56,7 +56,7 @@ def describe_guess(classes: object, encoding: str | None) -> str | None:
     if not os.path.isfile(classes):
         return None
     data = read_input(Path(classes), "file of class names", MAX_CLASS_TEXT_CHARS)
-    if data.isascii() or decode_text(data, any_bytes=True).encode("cp1252", "replace") != data:
+    if not is_code_page(data, decode_text(data, any_bytes=True)):
         return None
     return (
         f"{path_text(os.fspath(classes))} is not UTF-8, and was read as Windows-1252: if letters "

@@ -229,6 +229,7 @@ def test_western_labels_with_many_accents_are_read(labels):
     rows = "".join(f"{number}.csv,{labels[number % 2]}\n" for number in range(20))
     index = parse_index(IndexFile("index.csv", f"file,class\n{rows}".encode("cp1252")))
     assert {row.label for row in index.rows} == set(labels)
+    assert "read as Windows-1252" in index.notes[0]
 
 
 def test_another_code_page_is_refused_only_where_it_garbles_labels():

@@ -184,3 +184,12 @@ def test_tables_and_text_that_are_not_used_are_named(tmp_path):
     data = read(tmp_path)
     assert data.classes == ("no", "yes")
     assert data.notes == ("these tables or text files were not used: labels.csv, yes/1.txt",)
+
+
+@pytest.mark.parametrize("encoding", ["cp1250", "utf-8"])
+def test_a_list_whose_labels_depend_on_a_code_page_gets_a_note(encoding, tmp_path):
+    write_logs(tmp_path)
+    rows = (f"{x}.csv,{label}" for x, label in zip(NAMES, ("běh", "chůze") * 2, strict=True))
+    (tmp_path / "labels.csv").write_text("\n".join(["file,label", *rows]), encoding)
+    note = "labels.csv: labels were read as Windows-1252"
+    assert any(note in x for x in read(tmp_path).notes) == (encoding == "cp1250")

@@ -451,3 +451,22 @@ def test_groups_with_very_long_names_stay_apart(tmp_path):
     rows = [[*row, name] for at, name in enumerate(names) for row in take(0, at)]
     write(tmp_path, {"log.csv": text(rows, "x,y,z,subject")})
     assert len(read_data_set(tmp_path / "log.csv").groups) == 3
+
+
+@pytest.mark.parametrize(
+    ("heading", "label", "encoding", "is_told"),
+    [
+        ("x", "běh", "cp1250", True),
+        ("x", "šťastný", "cp1250", True),
+        ("x", "бег", "cp1251", True),
+        ("x", "běh", "utf-8", False),
+        ("x", "běh", "utf-16", False),
+        ("výška", "run", "cp1250", False),
+    ],
+)
+def test_labels_that_depend_on_a_code_page_get_a_note(heading, label, encoding, is_told, tmp_path):
+    rows = [f"{np.sin(x):.3f},{np.cos(x):.3f},{('walk', label)[x // 100]}" for x in range(200)]
+    (tmp_path / "a.csv").write_text("\n".join([f"{heading},z,label", *rows]), encoding)
+    for is_table in (False, True):
+        notes = inspect_data(tmp_path / "a.csv", table=is_table).notes
+        assert any("labels were read as Windows-1252" in note for note in notes) == is_told

@@ -15,12 +15,12 @@ from math import isfinite
 from typing import NamedTuple, TypeVar
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import ZEROS_CAUSE, decode_text
+from tinymlaas.contract.text import ZEROS_CAUSE, decode_text, is_code_page
 from tinymlaas.samples.folders.data_sets import SPLIT_NAMES
 from tinymlaas.samples.tables.clocks import CLOCK_WORDS, find_named_clock, read_clock
 from tinymlaas.samples.tables.number_notation import Row
 from tinymlaas.samples.tables.table_dialect import SEPARATORS, split_line
-from tinymlaas.samples.tables.table_text import HEAD_LINES
+from tinymlaas.samples.tables.table_text import CODE_PAGE_NOTE, HEAD_LINES
 
 MAX_INDEX_BYTES = 64 << 20
 # Labels repeat, so Western ones with many accents, such as "ação" and "créé", reach 0.4.
@@ -138,10 +138,11 @@ class IndexRow(NamedTuple):
 
 
 class ParsedIndex(NamedTuple):
-    """The `rows` of an index, and the headings of its columns that were `not_read`."""
+    """The `rows` of an index, and the headings of its columns that were `not_read`, and `notes`."""
 
     rows: list[IndexRow]
     not_read: list[str]
+    notes: list[str]
 
 
 class UnknownEncoding(UsageError):
@@ -223,17 +224,18 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
             raise UsageError(f"{location}: {error}") from None
         rows.append(row._replace(clock=clock) if clock else row)
     not_read = [x for column, x in enumerate(headings) if x and column not in columns.values()]
-    _check_labels_encoding(file, rows)
-    return ParsedIndex(rows, not_read)
+    return ParsedIndex(rows, not_read, _check_labels_encoding(file, rows))
 
 
-def _check_labels_encoding(file: IndexFile, rows: list[IndexRow]) -> None:
-    """Refuse another code page if it garbles labels. In a column of comments it does no harm."""
-    if not all((row.label or "").isascii() for row in rows):
-        try:
-            decode_text(file.data, max_chaos=_MAX_CHAOS)
-        except UnicodeError as error:
-            raise UnknownEncoding(f'{file.name}: {error}: save it as "CSV UTF-8"') from None
+def _check_labels_encoding(file: IndexFile, rows: list[IndexRow]) -> list[str]:
+    """Refuse a code page that evidently garbles labels, and return a note if it may."""
+    if all((row.label or "").isascii() for row in rows):  # in comments it does no harm
+        return []
+    try:
+        text = decode_text(file.data, max_chaos=_MAX_CHAOS)
+    except UnicodeError as error:
+        raise UnknownEncoding(f'{file.name}: {error}: save it as "CSV UTF-8"') from None
+    return [f"{file.name}: {CODE_PAGE_NOTE}"] if is_code_page(file.data, text) else []
 
 
 def _read_records(file: IndexFile, *, is_list: bool) -> tuple[list[str], list[Row]]:

@@ -201,7 +201,7 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     if not (has_file or (is_label_list and any(map(finder.find_padded, words)))):
         return []
     try:
-        rows = parse_index(IndexFile(name, data), is_list=True).rows
+        rows, _, encoding_notes = parse_index(IndexFile(name, data), is_list=True)
     except UnknownEncoding:
         raise
     except UsageError as error:
@@ -212,6 +212,7 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     has_readings = whole_files.total() > _MAX_ROWS_PER_FILE * len(whole_files)
     if has_readings or not any(row.label for row in rows):
         return []
+    notes += encoding_notes
     # Replace each row's file by its real path, and report the rows whose file is missing.
     present = []
     missing = []

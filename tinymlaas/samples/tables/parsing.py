@@ -61,6 +61,7 @@ from tinymlaas.samples.tables.table_dialect import (
     with_decimal_mark,
 )
 from tinymlaas.samples.tables.table_text import (
+    CODE_PAGE_NOTE,
     HEAD_LINES,
     NotATable,
     read_text,
@@ -105,7 +106,7 @@ def read_table(
         NotATable: it is no text, or a line has anything but numbers, or an ambiguous number.
     """
     # Rewrite the text as a plain table: no stamps of a serial monitor, marks, names or categories.
-    text = read_text(file, None if rows is None else rows + _SPARE_LINES, log=log)
+    text, is_code_page = read_text(file, None if rows is None else rows + _SPARE_LINES, log=log)
     lines, stamps = strip_serial_monitor(split_lines(text))
     marks = remove_take_marks(lines) if _LONE_DASH.search(text) else []
     value_names = tuple[str, ...]()
@@ -152,6 +153,8 @@ def read_table(
         and bool(np.isfinite(values).all()),
     )
     table = _with_text_roles(table, body, replace(dialect, gaps=signal.label_is_value))
+    if is_code_page:
+        table = _with_code_page_remark(table)
     # Divide a log into takes, drop its odd rows, and repair its form.
     if log and (takes := number_takes(lines, line_numbers, marks, damage)) is not None:
         table = replace(table, takes=takes)
@@ -354,6 +357,13 @@ def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
     return replace(table, words=words, unlabelled=reason)
 
 
+def _with_code_page_remark(table: Table) -> Table:
+    """Tell of labels beyond ASCII: the bytes do not show whether they are Czech or Italian."""
+    if table.words is None or all(str(word).isascii() for word in np.unique(table.words)):
+        return table
+    return replace(table, remarks=(*table.remarks, CODE_PAGE_NOTE))
+
+
 def read_cells(data: bytes, is_value: Callable[[str], bool]) -> tuple[list[Row], str]:
     """Return the rows of a table whose cells may be text and may be missing, and its separator.
 
@@ -363,7 +373,8 @@ def read_cells(data: bytes, is_value: Callable[[str], bool]) -> tuple[list[Row],
     Raises:
         NotText: it is not text.
     """
-    lines = split_lines(read_text(ExcerptReader(Excerpt.whole(data)), None))
+    text, _ = read_text(ExcerptReader(Excerpt.whole(data)), None)
+    lines = split_lines(text)
     declared = find_declared_separator(lines)
     numbered = list(enumerate(lines, 1))[bool(declared) :]
     content_lines = [

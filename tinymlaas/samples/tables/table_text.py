@@ -6,7 +6,7 @@ import itertools
 import re
 import unicodedata
 
-from tinymlaas.contract.text import ZEROS_CAUSE, cut_between_characters, decode_text
+from tinymlaas.contract.text import ZEROS_CAUSE, cut_between_characters, decode_text, is_code_page
 from tinymlaas.user_files.excerpts import ExcerptReader
 
 MAX_TEXT_BYTES = 256 << 20
@@ -19,6 +19,7 @@ _CONTROL = re.compile(r"[\x00-\x08\x0e-\x1b\x7f]")
 _COLOUR = re.compile(r"\x1b\[[0-9;]{0,12}m")
 _NOISE_BYTE = re.compile(rb"[\x00-\x08\x0e-\x1a\x7f]")  # not the escape that begins a colour
 _MIN_CLEAN_LINES = 20
+CODE_PAGE_NOTE = 'labels were read as Windows-1252: if letters are wrong, save it as "CSV UTF-8"'
 NOISE = "\ufffd"
 """Replaces a control character in a log."""
 
@@ -39,9 +40,10 @@ class UnclearNumber(NotATable):
     """A number such as 1,250 is ambiguous, and no other number in the table settles it."""
 
 
-def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> str:
+def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> tuple[str, bool]:
     """Decode a text file in any usual encoding, and normalise its line ends and characters.
 
+    Also returns whether it had to be read as Windows-1252.
     With `lines`, reading may stop once it has that many. A `log` may have a terminal's colours,
     and noise from a serial line.
 
@@ -66,7 +68,10 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
     data = b"".join(parts)
     if not at_end:
         data = cut_between_characters(data)
-    text = decode_text(_cut_noise_bytes(data) if log else data, any_bytes=True)
+    if log:
+        data = _cut_noise_bytes(data)
+    text = decode_text(data, any_bytes=True)
+    is_guessed = is_code_page(data, text)
     text = text.replace("\r\n", "\n").replace("\r", "\n")
     may_have_noise = not log or _CONTROL.search(text)
     if log and may_have_noise:
@@ -80,7 +85,7 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> s
         )
     if not text.isascii():  # full-width digits, special spaces, typographic minus signs
         text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
-    return text if at_end else text[: text.rfind("\n") + 1]
+    return (text if at_end else text[: text.rfind("\n") + 1]), is_guessed
 
 
 def _cut_noise_bytes(data: bytes) -> bytes:

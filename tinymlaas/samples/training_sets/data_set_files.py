@@ -161,6 +161,7 @@ def read_index_rows(
         UsageError: a row is wrong, or none is used.
     """
     parsed = parse_index(index)
+    notes += parsed.notes
     rows = defaultdict[str, list[IndexRow]](list)
     for row in parsed.rows:
         matches = finder.find(row.file)
