@@ -24,7 +24,7 @@ def detect(
         typer.Argument(
             metavar="RECORDING...",
             readable=False,
-            help="WAV files or sensor logs, or folders of clips that are named after their class.",
+            help="Sound files or logs, or folders of clips that are named after their class.",
         ),
     ],
     options: Options,

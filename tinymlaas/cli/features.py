@@ -41,7 +41,7 @@ def features() -> None:
 def check(
     features_file: _Features,
     clip: Annotated[
-        Path, typer.Argument(metavar="CLIP", readable=False, help="A WAV file or a sensor's log.")
+        Path, typer.Argument(metavar="CLIP", readable=False, help="A sound file or sensor log.")
     ],
     expected: Annotated[
         Path,
@@ -81,7 +81,7 @@ def write(
     folder: Annotated[
         Path,
         typer.Argument(
-            metavar="FOLDER", readable=False, help="WAV files or logs, labelled as for --data."
+            metavar="FOLDER", readable=False, help="Sound files or logs, labelled as for --data."
         ),
     ],
     options: Options,

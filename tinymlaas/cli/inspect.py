@@ -24,7 +24,7 @@ def inspect(
         typer.Argument(
             metavar="MODEL|DATA",
             parser=model_path,
-            help="A model, module or image; or a folder, ZIP file, table, WAV or NumPy file.",
+            help="A model, module or image; or a folder, ZIP file, table, sound or NumPy file.",
         ),
     ],
     options: Options,

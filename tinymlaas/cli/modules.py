@@ -64,7 +64,7 @@ def run(
         typer.Argument(
             metavar="DATA",
             readable=False,
-            help="Samples, with or without labels: .npz, .npy, CSV, WAV, PNG, JPEG or a folder.",
+            help="Samples, with or without labels: .npz, .npy, CSV, sound, PNG, JPEG or a folder.",
         ),
     ],
     options: Options,

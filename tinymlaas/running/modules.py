@@ -475,7 +475,7 @@ def run_samples(
     number from 1; the default is what the module was compiled with, or else found by the headings.
     `label_column`, `group_column`, `file_pattern`, `index`, `leave_out_classes` and
     `average_channels` are as for `compile`.
-    A folder of WAV files or pictures is run piece by piece, which `progress` is told.
+    A folder of sound files or pictures is run piece by piece, which `progress` is told.
 
     The result has an evaluation if the samples have labels. With the file of the `original` model,
     which is run in the sandbox, it compares the two, also without labels. `meanings` say what the

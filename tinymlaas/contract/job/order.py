@@ -230,7 +230,7 @@ class CompileOrder(OrderOptions):
       limit on the loss.
     - `prepared` has facts about the files for the module's record.
     - `training` says that `model` holds recordings to train on.
-      They may be a ZIP file, a table, a WAV or a NumPy file; `rate` is then that of their readings.
+      They may be a ZIP file, a table, a sound or NumPy file; `rate` is then that of their readings.
     - `index` is the table that describes those recordings, or those in `data`.
     """
 

@@ -244,7 +244,7 @@ class Options:
         label="Compiler option",
     )
     calibration: Samples | None = _option(
-        None, "Samples to quantise with: .npz, .npy, CSV, WAV or pictures.",
+        None, "Samples to quantise with: .npz, .npy, CSV, sound or pictures.",
         SAMPLES, INTEGERS, affects="model", label="Calibration samples",
     )
     activations: Activations | str = _option(
@@ -443,7 +443,7 @@ class Options:
         "", SAMPLE_FILES, on_off, affects="build", wire_type=bool,
     )
     average_channels: bool = _option(
-        False, "Average the channels of WAV files that have more than two.",
+        False, "Average the channels of sound files that have more than two.",
         "", SAMPLE_FILES, on_off, affects="build", wire_type=bool,
     )
     heads: HeadKeys | None = _option(

@@ -240,7 +240,7 @@ def _copy_windows(
 
 
 def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
-    """Read all splits of a folder or ZIP file of recordings, or one table, WAV or NumPy file.
+    """Read all splits of a folder or ZIP file of recordings, or one table, sound or NumPy file.
 
     Raises:
         UsageError: it cannot be read, is ambiguous, holds pictures, or is too large.

@@ -41,7 +41,7 @@ _SECTION_OF_OPTION = {
 }
 # Where the command line's help would not say what to put into the field.
 _HELP = {
-    "calibration": "Inputs to quantise the model with: NumPy, CSV or WAV files, or pictures.",
+    "calibration": "Inputs to quantise the model with: NumPy, CSV or sound files, or pictures.",
     "data": "Samples to verify the module on. With labels, they give its accuracy.",
     "classes": "A text or JSON file with the name of each class.",
     "features": "A TOML file with the features to compute from a sensor or a camera.",
