@@ -246,6 +246,16 @@ def test_an_anomaly_detector_says_so_and_is_tested_by_its_false_alarms(page, tmp
     assert "100.0%\nfalse alarms on 8 samples" in run_test(page, drifted)
 
 
+def test_a_dropped_class_folder_without_files_stops_a_training(page, logs, tmp_path):
+    friday = write_logs(tmp_path / "friday", ("pump",), 5, takes=12)
+    (friday / "broken").mkdir()
+    fill_in_training(page, logs, group_column="activity")
+    drop_on(page, "#model", friday)
+    until(lambda: "friday, 12 files" in shown(page, "model-chosen"))
+    send_job(page)
+    assert "no usable recording or sample of 'broken'" in shown(page, "reasons")
+
+
 def test_a_regression_is_tested_by_its_r2(page, logs, tmp_path):
     fill_in_training(page, logs, group_column="activity", **{"training-regression": "level"})
     send_job(page)

@@ -8,7 +8,7 @@ const MAX_BYTES = Number($("order").dataset.maxFileBytes);
 const MAX_FILES = Number($("order").dataset.maxFiles);
 const MAX_FOLDER_BYTES = Number($("order").dataset.maxFolderBytes);
 const MODEL_FILE = /\.(onnx|tflite|keras|h5|cc|cpp|c)$/i;
-// By the field's name: { name, entries } of the user's files, or { name, job } of a file on the farm.
+// By the field's name: { name, entries, emptyFolders } of the user's files, or { name, job } of a file on the farm.
 const choices = new Map();
 
 const pickers = [...document.querySelectorAll(".picker")];
@@ -40,17 +40,20 @@ function nameOf(field, entries) {
 }
 
 function choose(field, found) {
-  const entries = found.filter((each) => !each.path.includes("/.")); // such as .git and .DS_Store
+  const visible = found.filter((each) => !each.path.includes("/.")); // such as .git and .DS_Store
+  const isFolder = (each) => each.path.endsWith("/");
+  const entries = visible.filter((each) => !isFolder(each));
   if (!entries.length) throw new Error(`${field}: the folder has no files`);
-  if (entries.length > MAX_FILES) throw new Error(`${field}: choose at most ${MAX_FILES.toLocaleString("en")} files`);
+  if (visible.length > MAX_FILES) throw new Error(`${field}: choose at most ${MAX_FILES.toLocaleString("en")} files`);
   if (entries.length > 1 && totalBytes(entries) > MAX_FOLDER_BYTES) throw new Error(`${field}: choose at most ${MAX_FOLDER_BYTES >> 20} MiB of files`);
-  setChoice(field, { name: nameOf(field, entries), entries });
+  setChoice(field, { name: nameOf(field, entries), entries, emptyFolders: visible.filter(isFolder) });
   $(field).dispatchEvent(new Event("choice"));
 }
 
 // Returns the field's one file, or a ZIP archive of its files.
 export async function packChoice(field) {
-  const { name, entries } = choices.get(field);
+  const { name, entries, emptyFolders = [] } = choices.get(field);
+  const contents = [...entries, ...emptyFolders];
   const [{ path, file }] = entries;
   const isSingle = entries.length === 1 && !path.includes("/");
   // A ZIP file of loose .npy files would be read as an .npz file.
@@ -59,7 +62,7 @@ export async function packChoice(field) {
   let content;
   try {
     await file.slice(0, 1).arrayBuffer(); // an upload of a changed file would fail without a cause
-    content = isSingle ? file : await zip(entries.map(intoFolder), MAX_BYTES);
+    content = isSingle ? file : await zip(contents.map(intoFolder), MAX_BYTES);
   } catch {
     throw new Error(`${field}: ${name} has changed or cannot be read, so choose it again`);
   }
@@ -67,7 +70,7 @@ export async function packChoice(field) {
     throw new Error(`${field}: a farm takes at most ${MAX_BYTES >> 20} MiB, and ${name} has more${isSingle ? "" : " even when it is compressed"}`);
   }
   // The `members` tell a changed folder from the same one: moving a file keeps all sizes and dates.
-  const members = Object.fromEntries(entries.map((each) => [each.path, each.file]).sort(([a], [b]) => (a < b ? -1 : 1)));
+  const members = Object.fromEntries(contents.map((each) => [each.path, each.file]).sort(([a], [b]) => (a < b ? -1 : 1)));
   return isSingle ? file : Object.assign(new File([content], `${name}.zip`), { members });
 }
 
@@ -79,10 +82,13 @@ async function collect(entry, found) {
     return;
   }
   const reader = entry.createReader();
+  const countBefore = found.length;
   // Chromium lists 100 entries at a time.
   for (let batch; (batch = await new Promise((resolve, reject) => reader.readEntries(resolve, reject))).length; ) {
     for (const each of batch) if (!each.name.startsWith(".")) await collect(each, found);
   }
+  // An empty folder may be a class without recordings, which the farm must see to refuse it.
+  if (found.length === countBefore) found.push({ path: `${entry.fullPath.slice(1)}/`, file: new File([], entry.name, { lastModified: 0 }) });
 }
 
 async function readDropped(transfer) {
