@@ -46,6 +46,7 @@ def test_widened_int4_model_matches_litert() -> None:
     assert not inspect(INT8, "int8.tflite").packable
 
 
+@pytest.mark.skipif(not hasattr(schema.TensorType, "INT2"), reason="this LiteRT has no int2")
 def test_int2_weights_are_widened_from_the_lowest_bits_of_each_byte() -> None:
     model = Model()
     weights = model.add(T((1, 4), "int8", 1.0, data=np.zeros((1, 4))))
