@@ -44,6 +44,8 @@ def box_figures(
         # Which of an object's boxes wins is chance, and no loss; so the original's choice holds.
         survivors, left_out = objects.decode_with_duplicates(original, layout)
         expected = survivors.best(objects.CONFIDENT)
+        if layout.class_numbers is not None:
+            left_out = objects.move_duplicates(left_out, original, module, layout)
     else:
         return None
     class_count = max(class_count, layout.first_class + layout.scores.count)
@@ -65,6 +67,30 @@ def box_figures(
         samples_per_class,
         original is not None,
     )
+
+
+def align_lists(
+    original: Sequence[Array], module: Sequence[Array], layout: BoxLayout
+) -> tuple[Array, Array, Array]:
+    """Return both models' lists of objects in the original's order, and which rows they share.
+
+    The lists have the shape (samples, rows, all channels of the output with the coordinates).
+    Only confident objects are shared: the rest of a list is filled by chance.
+    """
+    assert layout.coordinates is not None  # noqa: S101 - for the type checker
+    position = layout.main_output
+    width = original[position][0].size // layout.candidates
+    channels = layout.coordinates.model_copy(update={"first": 0, "count": width})
+    expected, actual = (
+        objects.read_channels(outputs[position], channels, layout.candidates)
+        for outputs in (original, module)
+    )
+    samples, rows, partners = objects.pair_candidates(original, module, layout, objects.CONFIDENT)
+    aligned = actual.copy()
+    aligned[samples, rows] = actual[samples, partners]
+    is_shared = np.zeros(expected.shape[:2], bool)
+    is_shared[samples, rows] = True
+    return expected, aligned, is_shared
 
 
 def with_order_of_truth(layout: BoxLayout, outputs: Sequence[Array], truth: Truth) -> BoxLayout:

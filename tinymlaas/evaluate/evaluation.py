@@ -51,7 +51,7 @@ from tinymlaas.evaluate.meanings import (
 )
 from tinymlaas.evaluate.objects import read_maps
 from tinymlaas.evaluate.truth import TruthKind
-from tinymlaas.evaluate.values import error_metrics
+from tinymlaas.evaluate.values import error_metrics, list_error_metrics
 
 _MAX_PARTS = 32
 """An evaluation travels in messages, so of more parts than this only the worst are kept."""
@@ -344,8 +344,9 @@ def _measure_boxes(case: _Case) -> Iterator[Metric]:
         )
         precisions = list(case.metrics(figures))
         yield from precisions
-        # A model's own list of objects is ranked, and two close scores swap whole rows of it.
-        if precisions and layout.class_numbers is not None:
+        if precisions and layout.class_numbers is not None and original is not None:
+            lists = detections.align_lists(original, case.module_outputs, layout)
+            yield from list_error_metrics(case.output.output, *lists, case.context.dependence)
             return
     yield from case.errors()
 

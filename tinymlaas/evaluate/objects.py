@@ -174,6 +174,46 @@ def decode_with_duplicates(outputs: Sequence[Array], layout: BoxLayout) -> tuple
     return survivors, dropped
 
 
+def pair_candidates(
+    original: Sequence[Array], module: Sequence[Array], layout: BoxLayout, least: float
+) -> tuple[Array, Array, Array]:
+    """Find the original's candidates with a score of `least` or more among the module's.
+
+    A model that lists its own objects ranks them, and two close scores swap whole rows of the list.
+    Returns the sample, the original's row and the module's row of each candidate that is found.
+    """
+    expected = read_candidates(original, layout).best(least, _MAX_CANDIDATES)
+    actual = read_candidates(module, layout).best(_MIN_SCORE, _MAX_CANDIDATES)
+    assert expected.candidate_indices is not None  # noqa: S101 - for the type checker
+    assert actual.candidate_indices is not None  # noqa: S101 - for the type checker
+    partners = np.full(expected.scores.shape, -1)
+    for rank in range(expected.scores.shape[1]):
+        samples = np.flatnonzero(expected.scores[:, rank])
+        overlap = box_iou(expected.boxes[samples, rank], actual.boxes[samples])
+        is_same = (overlap > _SAME_OBJECT_IOU) & (actual.scores[samples] > 0)
+        is_same &= actual.classes[samples] == expected.classes[samples, rank, None]
+        # The score tells a box from its duplicates.
+        likeness = overlap - np.abs(actual.scores[samples] - expected.scores[samples, rank, None])
+        closest = np.where(is_same, likeness, -np.inf).argmax(axis=1)
+        partners[samples, rank] = np.where(
+            is_same.any(axis=1), actual.candidate_indices[samples, closest], -1
+        )
+    is_found = partners >= 0
+    return np.nonzero(is_found)[0], expected.candidate_indices[is_found], partners[is_found]
+
+
+def move_duplicates(
+    duplicates: Array, original: Sequence[Array], module: Sequence[Array], layout: BoxLayout
+) -> Array:
+    """Return the marks of the original's `duplicates` in the rows where the module lists them."""
+    samples, rows, partners = pair_candidates(original, module, layout, _MIN_SCORE)
+    is_survivor = ~duplicates[samples, rows]
+    marks = duplicates.copy()
+    marks[samples, partners] = True
+    marks[samples[is_survivor], partners[is_survivor]] = False
+    return marks
+
+
 def true_boxes(truth: Truth, layout: BoxLayout) -> Objects:
     """Return the true boxes in the unit of a detector: pixels, or shares of the frame."""
     in_pixels = truth.frame and not layout.in_shares

@@ -66,6 +66,26 @@ def error_metrics(
                 yield _rms_error(output.output, str(channel), expected, actual, dependence)
 
 
+def list_error_metrics(
+    output: str, original: Array, module: Array, is_shared: Array, dependence: Dependence
+) -> Iterator[Metric]:
+    """Yield the errors in the shared rows of two lists of objects; see `detections.align_lists`.
+
+    They cover what mAP does not see, such as key points.
+    """
+    is_counted = np.broadcast_to(is_shared[..., None], original.shape)
+    yield _rms_error(output, None, original, module, dependence, is_counted)
+    if score_layout := score_channels(original):
+        axis, is_score = score_layout
+        for part, channels in (("boxes", ~is_score), ("scores", is_score)):
+            expected, actual, mask = (
+                np.compress(channels, values, axis) for values in (original, module, is_counted)
+            )
+            yield _rms_error(
+                output, part, expected, actual, dependence, mask, sparse=part == "scores"
+            )
+
+
 def _never_fires(scores: Array) -> bool:
     """Return whether these look like the scores of a detector that never fires on the samples.
 
@@ -86,7 +106,7 @@ def _score_error(
     floor = _ACTIVE * max(float(np.nanmax(expected, initial=0)), _ACTIVE)
     active = (expected >= floor) | ~(actual < floor)  # negated, so that a module's NaN counts
     if active.any():
-        yield _rms_error(output, "scores", expected, actual, dependence, active)
+        yield _rms_error(output, "scores", expected, actual, dependence, active, sparse=True)
 
 
 def mixed_unit_axis(values: Array) -> int | None:
@@ -148,6 +168,7 @@ def _rms_error(
     is_counted: Array | None = None,
     *,
     unit: float | None = None,
+    sparse: bool = False,
 ) -> Metric:
     """Return the module's RMS error against the original model, where `is_counted` is true.
 
@@ -191,6 +212,6 @@ def _rms_error(
         largest=largest / value_range,
         # Sparse scores hardly vary, so their standard deviation is no yardstick.
         noise=intervals.rms_interval(
-            squares, dependence, deviation if is_counted is None else value_range / 2, unseen
+            squares, dependence, value_range / 2 if sparse else deviation, unseen
         ),
     )

@@ -123,10 +123,40 @@ def test_a_ranked_list_of_objects_is_not_compared_row_by_row(rng):
     original = np.concatenate([corners, scores, rng.integers(3, size=scores.shape)], axis=3)
     context = Context(["y"], {"y": Meaning.BOXES}, box_words="xyxy,numbered")
     swapped = evaluate([original], [original[:, :, ::-1]], context)
-    assert {(figure.name, figure.module.value) for figure in swapped.all_metrics} == {("map", 1)}
+    figures = {(figure.name, figure.module.value) for figure in swapped.all_metrics}
+    assert figures == {("map", 1), ("error", 0)}
     assert not limits.check_default_limits(swapped).broken
     moved = evaluate([original], [original + np.array([15, 0, 15, 0, 0, 0])], context)
     assert limits.check_default_limits(moved).broken
+
+
+def make_pose_list(rng):
+    """Return lists of 100 rows with three key points, of which two rows are objects."""
+    corners = rng.uniform(0, 20, (50, 1, 100, 1)) + np.array([0, 0, 30, 30])
+    corners[:, :, 1] += 60
+    scores = np.full((50, 1, 100, 1), 0.01)
+    scores[:, :, :2, 0] = 0.9, 0.89
+    points = rng.uniform(0, 100, (50, 1, 100, 6))
+    return np.concatenate([corners, scores, np.zeros_like(scores), points], axis=3)
+
+
+def test_damaged_key_points_show_in_a_ranked_list(rng):
+    original = make_pose_list(rng)
+    context = Context(["y"], {"y": Meaning.BOXES}, box_words="xyxy,numbered")
+    module = original[:, :, ::-1].copy()
+    module[:, :, :-2, 6:] = 0  # rows without an object do not count
+    assert not limits.check_default_limits(evaluate([original], [module], context)).broken
+    module[:, :, -2:, 6:] += 20
+    assert limits.check_default_limits(evaluate([original], [module], context)).broken
+
+
+def test_an_object_that_takes_the_row_of_a_duplicate_is_not_lost(rng):
+    original = make_pose_list(rng)
+    original[:, :, 2] = original[:, :, 0]
+    original[:, :, 2, 4] = 0.88
+    module = original[:, :, [0, 2, 1, *range(3, 100)]]
+    context = Context(["y"], {"y": Meaning.BOXES}, box_words="xyxy,numbered")
+    assert limits.overall_loss(evaluate([original], [module], context)).module.value == 1
 
 
 def test_lost_detections_show_although_most_scores_are_zero(rng):
