@@ -19,7 +19,7 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.from_tensorflow import ConvertedModel, convert_and_inspect
 from tinymlaas.graph import Graph, Operator, Tensor, dequantise, float_run, from_tflite, to_tflite
-from tinymlaas.graph.detector_facts import read_facts_of_detector
+from tinymlaas.graph.detector_facts import GraphReader
 from tinymlaas.graph.operators import ACTIVATION, FUSED, WEIGHTED
 from tinymlaas.models import class_names, user_names
 from tinymlaas.models.arrays import Array
@@ -278,7 +278,7 @@ class _DequantisedModel:
             None,
             names,
             readings=read_trained_readings(data),
-            graph_facts=read_facts_of_detector(summary, data, None),
+            graph_reader=GraphReader(summary, data),
         )
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:

@@ -18,7 +18,7 @@ from tinymlaas.frameworks.from_saved_model import SavedModel, is_saved_model
 from tinymlaas.frameworks.tensorflow_comparison import ComparedConversion, TensorFlowModel
 from tinymlaas.graph import Graph, from_tflite
 from tinymlaas.graph.dequantise import to_float
-from tinymlaas.graph.detector_facts import read_facts_of_detector
+from tinymlaas.graph.detector_facts import GraphReader
 from tinymlaas.graph.expand_recurrent import fused_lstm_to_loop
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import add_mark, find_mark
@@ -95,9 +95,9 @@ class ConvertedModel:
         mark = find_mark(add_mark(self._converted.model, self.reference, compared_count))
         self.file = self._converted.model
         head = find_head(self._converted.summary)
-        facts = read_facts_of_detector(self._converted.summary, self.file, None)
+        graph_reader = GraphReader(self._converted.summary, self.file)
         self.boundary = replace(
-            self._model.boundary, export_mark=mark, head=head, graph_facts=facts
+            self._model.boundary, export_mark=mark, head=head, graph_reader=graph_reader
         )
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:

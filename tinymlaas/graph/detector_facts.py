@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import dataclass, field
+from functools import cached_property
 from itertools import groupby, islice
 
 from tinymlaas.contract.errors import Rejection
@@ -49,12 +51,24 @@ def read_graph_facts(summary: ModelSummary, static: bytes, source: bytes | None)
     )
 
 
-def read_facts_of_detector(
-    summary: ModelSummary, static: bytes, source: bytes | None
-) -> GraphFacts | None:
-    """Return what `read_graph_facts` does, or None if the model has no detector's shapes."""
-    has_shapes = looks_like_detector(summary) or list_grid_strides(summary)
-    return read_graph_facts(summary, static, source) if has_shapes else None
+@dataclass(frozen=True)
+class GraphReader:
+    """Calls `read_graph_facts` with these arguments once, and only if the facts are needed."""
+
+    summary: ModelSummary
+    static: bytes = field(repr=False)
+    source: bytes | None = field(default=None, repr=False)
+
+    @cached_property
+    def facts(self) -> GraphFacts:
+        """The facts, whatever the model's shapes are."""
+        return read_graph_facts(self.summary, self.static, self.source)
+
+    @property
+    def facts_of_detector(self) -> GraphFacts | None:
+        """The facts, or None if the model has no detector's shapes."""
+        has_shapes = looks_like_detector(self.summary) or list_grid_strides(self.summary)
+        return self.facts if has_shapes else None
 
 
 def _read_graph(data: bytes, model_format: ModelFormat) -> Graph:

@@ -15,7 +15,7 @@ from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.contract.wire import format_error
 from tinymlaas.system.inputs import read_input
 
-MAX_BYTES = 2 << 20  # as for the text of an HTTP request
+MAX_BYTES = 4 << 20  # Python prints the longest table of anchors in up to 3.3 MB
 
 
 def read_head_description(

@@ -24,7 +24,7 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.graph import Graph
-from tinymlaas.graph.detector_facts import read_facts_of_detector
+from tinymlaas.graph.detector_facts import GraphReader
 from tinymlaas.models import class_names, input_columns, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import find_mark
@@ -52,7 +52,7 @@ class ModelInterface:
         readings: The sensor readings that a model of `train` was trained on.
         is_onnx: Whether the file's format is ONNX.
         has_variables: Whether it is a TFLite model that keeps its state in variables.
-        graph_facts: What the file says of its outputs, if it may be a detector.
+        graph_reader: Reads what the file says of a detector's outputs.
     """
 
     inputs: tuple[TensorSpec, ...]
@@ -67,13 +67,20 @@ class ModelInterface:
     readings: Readings | None = None
     is_onnx: bool = False
     has_variables: bool = False
-    graph_facts: GraphFacts | None = None
+    graph_reader: GraphReader | None = None
+
+    @property
+    def graph_facts(self) -> GraphFacts | None:
+        """What the file says of its outputs, if it may be a detector."""
+        return self.graph_reader.facts_of_detector if self.graph_reader else None
 
     def fit_heads(self, description: HeadDescription | None) -> BoxLayout | None:
         """Return the layout of a detector's described heads. Raises UsageError for a misfit."""
         if description is None:
             return None
-        return fit_heads(description, self.outputs, self.graph_facts or GraphFacts(), self.classes)
+        # The description says that this is a detector, even if its shapes do not.
+        facts = self.graph_reader.facts if self.graph_reader else GraphFacts()
+        return fit_heads(description, self.outputs, facts, self.classes)
 
     @property
     def marks(self) -> str:
@@ -144,7 +151,7 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
         read_trained_readings(data),
         is_onnx=summary.format is ModelFormat.ONNX,
         has_variables=summary.stateful,
-        graph_facts=read_facts_of_detector(summary, inspected.model, data),
+        graph_reader=GraphReader(summary, inspected.model, data),
     )
 
 

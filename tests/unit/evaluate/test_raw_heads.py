@@ -2,6 +2,7 @@
 
 import numpy as np
 import pytest
+from onnx import TensorProto, helper
 
 from tests.support.detectors import (
     HEIGHT,
@@ -14,7 +15,7 @@ from tests.support.detectors import (
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import MetricName
 from tinymlaas.contract.models.graph_facts import GraphFacts
-from tinymlaas.contract.models.head_description import MAX_ANCHORS, unpack_anchors
+from tinymlaas.contract.models.head_description import MAX_ANCHORS, Activation, unpack_anchors
 from tinymlaas.contract.models.head_layouts import fit_heads
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
@@ -23,6 +24,7 @@ from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.meanings import Context
 from tinymlaas.evaluate.truth import Truth, TruthKind
 from tinymlaas.inputs.head_files import read_head_description
+from tinymlaas.quantise.source_model import read_float_model
 
 V8 = {"kind": "yolov8", "activation": "sigmoid"}
 V5 = {"kind": "yolov5", "activation": "sigmoid", "anchors": [[8, 8, 9, 9, 10, 10]]}
@@ -64,6 +66,39 @@ def fit(keys, *shapes, names="abc", image=(WIDTH, HEIGHT)):
 def test_a_malformed_description_is_refused_with_its_cause(source, cause):
     with pytest.raises(UsageError, match=cause):
         read_head_description(source)
+
+
+def test_the_longest_table_can_be_printed_with_all_its_digits(tmp_path):
+    centres = (np.indices((128, 256)).reshape(2, -1).T + 0.5) / 331
+    table = np.hstack([centres, np.full_like(centres, 16 / 331)]).astype(np.float32)
+    text = f'kind = "ssd"\norder = "yxhw"\nvariances = {[0.1] * 4}\nanchors = {table.tolist()}'
+    assert (tmp_path / "heads.toml").write_text(text) > 2 << 20
+    description = read_head_description(tmp_path / "heads.toml")
+    assert len(unpack_anchors(description.packed_anchors)) == MAX_ANCHORS
+
+
+def test_the_quantiser_reads_the_graph_of_a_described_model_without_a_detectors_shapes():
+    shapes = {"x": [1, 30, 4], "boxes": [1, 30, 4], "scores": [1, 30, 2]}
+    source, *outputs = (
+        helper.make_tensor_value_info(name, TensorProto.FLOAT, shape)
+        for name, shape in shapes.items()
+    )
+    nodes = [
+        helper.make_node("MatMul", ["x", "box_weights"], ["boxes"]),
+        helper.make_node("MatMul", ["x", "score_weights"], ["logits"]),
+        helper.make_node("Softmax", ["logits"], ["scores"]),
+    ]
+    weights = [
+        helper.make_tensor(name, TensorProto.FLOAT, [4, width], range(4 * width))
+        for name, width in (("box_weights", 4), ("score_weights", 2))
+    ]
+    graph = helper.make_graph(nodes, "ssd", [source], outputs, weights)
+    model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 13)], ir_version=8)
+    _, boundary = read_float_model(model.SerializeToString(), "ssd.onnx", {})
+    keys = {key: value for key, value in SSD.items() if key != "activation"} | {"classes": 1}
+    layout = boundary.fit_heads(read_head_description(keys))
+    assert boundary.graph_facts is None
+    assert (layout.heads.activation, layout.has_background) == (Activation.NONE, True)
 
 
 def test_a_table_keeps_its_numbers_in_a_file_with_a_byte_order_mark(tmp_path):
