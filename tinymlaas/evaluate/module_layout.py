@@ -284,7 +284,7 @@ class DetectorFacts:
         kinds = [_YOLO_LINES] * (has_cells or not has_offsets or len(set(lengths)) > 1)
         kinds += [_SSD_LINES] * (has_offsets or not (has_cells or list_grid_strides(self.summary)))
         return (
-            "if its outputs are a detector's raw heads, their boxes still need anchors or cells: "
+            "if its outputs are a detector's raw heads, which are relative to anchors or cells, "
             f"give --heads with a TOML file that has these lines: {'; '.join(kinds)}"
         )
 

@@ -90,7 +90,8 @@ def test_offsets_from_anchors_get_no_decoder(random):
         layout, note, _ = export.decide(meanings=BOXES)
         assert layout is None
         assert Code.NO_BOXES.matches(note)
-        assert "still need anchors" in note
+        assert "give --heads" in note
+        assert note.count("still need anchors") <= 1
 
 
 def open_exports(random):
@@ -363,7 +364,7 @@ def test_fomo_and_raw_heads_get_a_note_on_their_next_step(random):
     lists = [random.normal(size=(SAMPLES, 200, count)) for count in (16, 2)]
     for outputs in (grids, lists):
         assert (
-            "need anchors" in DetectorOutputs(outputs, ("linear:2",) * len(outputs)).decide().note
+            "give --heads" in DetectorOutputs(outputs, ("linear:2",) * len(outputs)).decide().note
         )
     segmentation = DetectorOutputs(grids[:1], ("linear:6",))
     assert segmentation.decide().note is None
