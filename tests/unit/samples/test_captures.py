@@ -210,3 +210,12 @@ def test_a_folder_of_unreadable_files_is_told_their_kind_and_number(suffix, advi
         UsageError, match=f"only 6 .{suffix} files, 1 file without a suffix: {advice}"
     ):
         read(tmp_path)
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "cp1252"])
+@pytest.mark.parametrize("names", [("x (m/s²)", "Field µT"), ("x (m/s2)", "field µt")])
+def test_columns_are_found_by_headings_with_special_characters(encoding, names):
+    lines = ["Field µT;other;x (m/s²)", *(f"{row};7;{-row}" for row in range(20))]
+    selection = ColumnSelection(2, columns=names)
+    readings, _ = read_log("\n".join(lines).encode(encoding), "log.csv", selection)
+    assert readings.tolist() == [[-row, row] for row in range(20)]

@@ -7,6 +7,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 from functools import lru_cache
 
+from tinymlaas.samples.tables.table_text import normalise_cell
+
 SECONDS_IN = {"s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9, "min": 60.0}
 _SPELLINGS = {
     "s": "s sec secs second seconds",
@@ -164,11 +166,15 @@ def is_subject(heading: str) -> bool:
 
 
 def find_heading(headings: Sequence[str], name: str) -> list[int]:
-    """Return the columns headed `name`; if there are none, its case and unit may differ."""
+    """Return the columns headed `name`; if there are none, its case and unit may differ.
+
+    A text file's headings are normalised, so that ``m/s²`` must also find ``m/s2``.
+    """
     for plain in (str, str.casefold, without_unit):
-        key = name if plain is str else name.casefold()
-        if columns := [column for column, heading in enumerate(headings) if plain(heading) == key]:
-            return columns
+        for spelling in dict.fromkeys((name, normalise_cell(name))):
+            key = spelling if plain is str else spelling.casefold()
+            if columns := [column for column, x in enumerate(headings) if plain(x) == key]:
+                return columns
     return []
 
 

@@ -26,6 +26,7 @@ from tinymlaas.samples.tables.sensor_turns import (
     is_sensor_name,
     join_sensors,
 )
+from tinymlaas.samples.tables.table_text import normalise_cell
 from tinymlaas.samples.tables.time_stamps import find_packets, spread_backlogs
 
 ReadCells = Callable[[str, int], Array | None]
@@ -65,7 +66,7 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
         cells = read_cells(name, rows) if first is not None and first[0] in _MARKS else None
         if cells is not None and np.isin(cells, _MARKS).all():
             marks[name] = cells != ""
-    inputs = (*(signal.columns or ()), *signal.known_headings)
+    inputs = {*map(normalise_cell, (*(signal.columns or ()), *signal.known_headings))}
     for column, name in enumerate(table.columns):
         is_candidate = _CLASS_PREFIX.match(name) and name not in inputs
         if is_candidate and np.isin(table.values[:, column], (0, 1)).all():

@@ -30,7 +30,7 @@ from tinymlaas.samples.tables.table_dialect import (
     is_message,
     split_line,
 )
-from tinymlaas.samples.tables.table_text import HEAD_LINES
+from tinymlaas.samples.tables.table_text import HEAD_LINES, normalise_cell
 
 _MAX_LINES_PER_ROW = 24
 _MAX_LINE_CHARS = 2000
@@ -129,7 +129,8 @@ def rewrite_printed_rows(
     filled_indices = [index for index, line in enumerate(printed) if line.strip(EMPTY)]
     beginnings = _list_first_readings(style.shapes, shapes, printed, filled_indices)
     names = (_name_values(_list_texts(parts, reading)) for reading in beginnings)
-    fitting = compress(beginnings, (set(wanted_names) <= set(x) for x in names))
+    plain_names = set(map(normalise_cell, wanted_names))
+    fitting = compress(beginnings, (plain_names <= set(x) for x in names))
     cycle = [shapes[index] for index in next(chain(fitting, beginnings), ())] or style.shapes
     rows = _find_rows(cycle, shapes, filled_indices)
     if not rows or (len(cycle) == 1 and _begin_with_label([printed[row[0]] for row in rows])):

@@ -35,6 +35,7 @@ from tinymlaas.samples.tables.table_text import (
     HEAD_LINES,
     NoNumbers,
     NotATable,
+    normalise_cell,
 )
 
 SEPARATORS = ("\t", ";", "|", ",")
@@ -306,7 +307,7 @@ def _are_late_headings(cells: Sequence[str], selection: ColumnSelection) -> bool
     if not all(cell[:1].isalpha() and not is_number(cell) for cell in cells):
         return False
     expected = selection.columns or selection.known_headings
-    is_expected = bool(expected) and set(expected) <= set(cells)
+    is_expected = bool(expected) and set(map(normalise_cell, expected)) <= set(cells)
     return len(set(cells)) == len(cells) and (is_expected or has_usual_headings(cells))
 
 

@@ -84,8 +84,17 @@ def read_text(file: ExcerptReader, lines: int | None, *, log: bool = False) -> t
             f"line {line} has the control character {control[0]!a}: save it as plain text"
         )
     if not text.isascii():  # full-width digits, special spaces, typographic minus signs
-        text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
+        text = _to_plain_characters(text)
     return (text if at_end else text[: text.rfind("\n") + 1]), is_guessed
+
+
+def normalise_cell(text: str) -> str:
+    """Return `text` as it would be read from a cell: on one line, NFKC-normalised and stripped."""
+    return _to_plain_characters(" ".join(text.splitlines())).strip()
+
+
+def _to_plain_characters(text: str) -> str:
+    return unicodedata.normalize("NFKC", text).replace("\u2212", "-")
 
 
 def _cut_noise_bytes(data: bytes) -> bytes:

@@ -6,7 +6,6 @@ model's input columns.
 
 from __future__ import annotations
 
-import unicodedata
 from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ from itertools import islice
 from tinymlaas.contract.module.input_columns import UNKNOWN_CATEGORY, InputColumn
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.naming import name_list
+from tinymlaas.samples.tables.table_text import normalise_cell
 
 _MAX_HEADER_LINES = 60
 _MISSING = ("", "nan", "na", "n/a", "#n/a", "null", "<na>")
@@ -132,7 +132,7 @@ class _Coder:
     def __init__(self, column: InputColumn, *, gaps: bool) -> None:
         self._column = column
         self._gaps = gaps
-        texts = [_normalise(category) for category in column.categories]
+        texts = [normalise_cell(category) for category in column.categories]
         # Categories that a cell cannot tell apart, since they are equal once normalised.
         self._alike = {text for text, count in Counter(texts).items() if count > 1}
         self._codes = {text: str(code) for code, text in enumerate(texts)}
@@ -168,17 +168,11 @@ class _Coder:
 
 
 def _find_heading(row: Sequence[str], heading: str) -> int | None:
-    heading = " ".join(_normalise(heading).split())
+    heading = " ".join(normalise_cell(heading).split())
     if heading in row:
         return row.index(heading)
     matches = [position for position, cell in enumerate(row) if to_key(cell) == to_key(heading)]
     return matches[0] if len(matches) == 1 else None
-
-
-def _normalise(text: str) -> str:
-    """Return `text` as it would be read from a cell: on one line, NFKC-normalised and stripped."""
-    plain = unicodedata.normalize("NFKC", " ".join(text.splitlines()))
-    return plain.replace("\u2212", "-").strip()
 
 
 def _is_number(cell: str) -> bool:
