@@ -81,12 +81,22 @@ def test_near_copies_give_a_module_only_without_a_figure(cli: Cli, tmp_path: Pat
     assert "add --untested" in cli(*command).err
     limited = cli(*command, "--untested", "--min-accuracy", "50%")
     assert (limited.status, "cannot be met" in limited.err) == (2, True)
-    done = cli(*command, "--untested", "--details", "--report", "page.html", "--plot", "plot.png")
+    done = cli(
+        *command,
+        "--untested",
+        "--ignore-split",
+        "--details",
+        "--report",
+        "page.html",
+        "--plot",
+        "plot.png",
+    )
     assert done.status == 0, done.err
     assert find_line(done.out, "accuracy").startswith("accuracy not measured")
     assert not re.search(r"\d\.\d%|recall", done.out)
     training = read_training(cli)
     assert (training.untested, training.accuracy, training.confusion) == (True, None, ())
+    assert training.ignored_split
     assert [candidate.score for candidate in training.candidates] == [None]
 
 

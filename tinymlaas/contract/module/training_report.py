@@ -28,6 +28,7 @@ _NAMED_GROUPS_DOUBT = re.compile(r"may be too good: .* are in both training and 
 _ABOUT_MODEL = (
     *("training_windows", "training_groups", "classes", "design", "rate", "resolution", "columns"),
     *("normal", "rms", "padding", "regression", "whole_takes", "left_out", "trained_on", "preview"),
+    "ignored_split",
 )
 _NO_STREAM_FIGURES = {"classes": (), "found": None, "false_alarms_per_hour": None, "repeats": 0}
 _NO_STREAM_FIGURES |= {"delay": None, "delay_after_end": None}
