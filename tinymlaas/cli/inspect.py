@@ -11,7 +11,7 @@ from tinymlaas.cli.arguments import JsonOption, model_path
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.requests.options import READING, Options, flag
+from tinymlaas.contract.requests.options import OPTIONS, READING, Options, flag
 
 if TYPE_CHECKING:
     from tinymlaas.contract.results.data_set_summary import DataSetSummary
@@ -56,6 +56,7 @@ def inspect(
 ) -> None:
     """Show a model's operators and size, or what a data set holds."""
     from tinymlaas.contract.python_interface import with_cli_flags
+    from tinymlaas.frameworks.model_folders import find_kind
     from tinymlaas.inputs.data_set_summary import inspect_data, is_data_set, is_new_index
 
     output = Output(as_json)
@@ -65,9 +66,14 @@ def inspect(
     reading = {name: options[name] for name in READING} | {"rate": rate, "axes": axes}
     reading |= {"classes": options.classes, "classes_encoding": options.classes_encoding}
     reading |= {"table": is_table, "regression": regression, "index": index}
-    if not any(reading.values()) and not is_data_set(model):
-        _inspect_model(model, options, output)
-        return
+    if not is_data_set(model):
+        data_options = [name for name, value in reading.items() if value]
+        if not data_options:
+            _inspect_model(model, options, output)
+            return
+        if model.is_file() and find_kind(model.name):
+            flags = ", ".join(flag(x) if x in OPTIONS else f"--{x}" for x in data_options)
+            raise UsageError(f"{model.name} is a model, and not a data set: leave out {flags}")
     writes_index = index is not None and is_new_index(index)
     with output.progress():
         data_set = with_cli_flags(inspect_data)(model, **reading)

@@ -161,3 +161,9 @@ def test_far_too_large_model_is_rejected_before_compiling(cli: Cli, tmp_path: Pa
         r"the model misses \S+ by 30\d,\d+ B of RAM .* and has 16,384 B\)", headline
     )
     assert reason == "needs 313 kB RAM of 16 kB (estimated)"
+
+
+def test_inspect_refuses_the_options_of_a_data_set_for_a_model(cli: Cli, tmp_path: Path) -> None:
+    ran = cli("inspect", write(tmp_path, "net.onnx", b"\x08\x08"), "--labels", "a,b", "--table")
+    assert ran.status == 2
+    assert "not a data set: leave out --labels, --table" in " ".join(ran.err.split())

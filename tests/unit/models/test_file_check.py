@@ -60,6 +60,8 @@ def test_a_truncated_model_gets_a_next_step(model):
     [
         (b"\x89PNG\r\n\x1a\n", "PNG image"),
         (b"\xff\xd8\xff\xe0", "JPEG image"),
+        (b"fLaC\0\0\0\x22", "FLAC file"),
+        (b"OggS\0\x02", "Ogg file"),
         (b"PK\x03\x04", "ZIP archive"),
         (b"\x89HDF\r\n\x1a\n", "HDF5"),
         (b"\x80\x02}q", "pickle"),
