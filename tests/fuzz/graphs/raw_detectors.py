@@ -117,6 +117,12 @@ class _Heads:
         outputs = self._arrange(scores, self.class_count)
         for columns in filter(len, (boxes, extras)):
             outputs += self._arrange([self._layer(x, [columns]) for x in _STRIDES], len(columns))
+        if len(extras) == 4 + self.class_count:  # they could be boxes of one bin with their scores
+            self.keys["bins"] = bins
+            if bins == 1:
+                count = len(outputs) // 3
+                self.keys["score_outputs"] = range(count)
+                self.keys["box_outputs"] = range(count, 2 * count)
         return outputs
 
     def yolov5(self) -> list[str]:
@@ -181,7 +187,7 @@ class _Heads:
             self.keys["activation"] = activation
         (boxes,) = self._arrange(box_grids, 4)
         if self.class_count + has_background == 4 and "activation" in self.keys:
-            self.keys["box_outputs"] = 0  # `draw_raw_detector` finds its name
+            self.keys["box_outputs"] = [0]
         return [boxes, scores]
 
 
@@ -195,8 +201,9 @@ def draw_raw_detector(seed: int) -> RawDetector:
     outputs = getattr(heads, kind)()
     order = rng.permutation(len(outputs)).tolist()
     file = operators.finish([outputs[n] for n in order])
-    if "box_outputs" in heads.keys:
-        heads.keys["box_outputs"] = [inspect(file, "model").summary.outputs[order.index(0)].name]
+    for key in sorted(heads.keys.keys() & {"box_outputs", "score_outputs"}):  # numbers so far
+        specs = inspect(file, "model").summary.outputs
+        heads.keys[key] = [specs[order.index(number)].name for number in heads.keys[key]]
     places = rng.permutation([(x, y) for x in range(0, WIDTH, 32) for y in (16, 48)])[:3]
     squares = tuple(Square(n % heads.class_count, *x) for n, x in enumerate(places.tolist()))
     return RawDetector(

@@ -34,7 +34,10 @@ def test_drawn_detectors_get_their_true_boxes_or_a_question(seeds):
 
 @pytest.mark.parametrize(
     "seeds",
-    [(0, 4, 8, 9), pytest.param(range(4 * raw_detectors.CYCLE), marks=pytest.mark.slow)],
+    [
+        (0, 4, 8, 9),
+        pytest.param([*range(4 * raw_detectors.CYCLE), 60, 4896], marks=pytest.mark.slow),
+    ],
     ids=["each kind", "each format and type"],
 )
 def test_raw_heads_get_their_true_boxes_from_a_description_and_none_without(seeds):
