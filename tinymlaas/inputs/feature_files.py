@@ -222,8 +222,9 @@ def read_recording(
 def read_wav(
     path: str | PathLike[str], sample_rate: float | None = None, *, resample: bool = False
 ) -> tuple[Array, int]:
-    """Return the samples of a WAV, FLAC or Ogg file, as float32 from −1 to 1, and their rate.
+    """Return the samples of a WAV, FLAC or Ogg file, as float32, and their rate.
 
+    Full scale is −1 to 1, but Ogg, a WAV file of floats and resampling can give larger values.
     Channels are averaged.
     With `resample`, a file at another rate than `sample_rate` is converted as `tinymlaas run` does.
 
