@@ -94,6 +94,7 @@ def cpu_operators(
         or _is_inexact_mul_on_npu(operator)
         or _is_inexact_resize(operator, u85="u85" in accelerator)
         or ("u85" not in accelerator and _resizes_batch(operator))
+        or ("u85" in accelerator and _shifts_transposed_convolution(graph, operator))
         or _must_stay_on_cpu(operator, u85="u85" in accelerator)
     }
     npu_operators = (
@@ -187,6 +188,26 @@ def has_narrow_sums(layer: Operator) -> bool:
     """
     types = {x.element_type for x in layer.inputs}
     return DType.INT16 in types and DType.INT64 not in types
+
+
+def _shifts_transposed_convolution(graph: Graph, operator: Operator) -> bool:
+    """Return whether `operator` puts a strided transposed convolution's result at other pixels.
+
+    For a U85, Vela lets that layer write into the larger tensor, and forgets the offset.
+    """
+    if operator.name not in ("CONCATENATION", "PACK", "PAD", "PADV2"):
+        return False
+    if operator.inputs[0].shape[:-1] == operator.outputs[0].shape[:-1]:
+        return False  # an offset in the channels is right
+    for part in operator.inputs:
+        writer = graph.writers.get(part)
+        while writer and writer.name in ("EXPAND_DIMS", "RESHAPE", "SQUEEZE"):
+            writer = graph.writers.get(writer.inputs[0])
+        if writer is None or writer.name != "TRANSPOSE_CONV":
+            continue
+        if writer.option("stride_h") > 1 or writer.option("stride_w") > 1:
+            return True
+    return False
 
 
 def _resizes_batch(operator: Operator) -> bool:

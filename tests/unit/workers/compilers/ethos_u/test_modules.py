@@ -14,12 +14,14 @@ from tests.support.compiler.operators import random_state as state
 from tests.support.compiler.operators import random_weighted_operators as weighted
 from tests.support.compiler.operators.litert_cases import litert
 from tests.support.compiler.operators.mlperf_files import MODELS, content, samples
-from tests.support.compiler.operators.networks import KIND, conv, weights_of
+from tests.support.compiler.operators.networks import KIND, conv, filter_of, int32, weights_of
 from tests.support.compiler.operators.options import (
+    ConcatenationOptions,
     Conv2DOptions,
     DepthwiseConv2DOptions,
     FullyConnectedOptions,
     MulOptions,
+    TransposeConvOptions,
 )
 from tests.support.compiler.operators.random_cases import Case, draw, merged, values
 from tests.support.compiler.operators.running import Oracle, assert_equal
@@ -270,3 +272,26 @@ def test_mlperf_tiny_runs_wholly_on_the_npu(name: str, npu: str, form: str, tmp_
         : None if form == "whole" else 5
     ]:
         assert_equal(module.run([sample]), oracle.run([sample], 1))
+
+
+@pytest.mark.parametrize("reader", ["PAD", "CONCATENATION"])
+@pytest.mark.parametrize("strides", [(2, 1), (2, 2)])
+def test_a_transposed_convolution_can_be_a_part_of_a_larger_tensor(
+    strides: tuple[int, int], reader: str, tmp_path: Path
+) -> None:
+    model = Model()
+    height, width = 4 * strides[0], 2 * strides[1]
+    source = model.input(T((1, 4, 2, 8), *KIND))
+    weights, biases = filter_of(model, weights_of((3, 3, 3, 8)), 0)
+    shape = (1, height, width, 3)
+    operands = (int32(model, list(shape)), weights, source, biases)
+    options = TransposeConvOptions(0, *strides[::-1], 0)
+    part = model.op("TRANSPOSE_CONV", operands, T(shape, *KIND), options)
+    whole = T((1, 2 * height, width, 3), *KIND)
+    if reader == "PAD":
+        margins = int32(model, [[0, 0], [height, 0], [0, 0], [0, 0]])
+        model.outputs.append(model.op(reader, [part, margins], whole))
+    else:
+        parts = [model.input(T(shape, *KIND)), part]
+        model.outputs.append(model.op(reader, parts, whole, ConcatenationOptions(1, 0)))
+    assert origins(equals_tflm(model, "ethos-u85-256", tmp_path)) == ["DRIVER", reader]
