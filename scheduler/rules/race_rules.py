@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import exp, inf, log
@@ -21,6 +22,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
     error_against_original,
+    name_of,
 )
 from tinymlaas.evaluate.limits import check_part_losses, check_user_limits, largest_error
 from tinymlaas.scheduler.rules.real_time import real_time_violations
@@ -569,6 +571,9 @@ def _explain_no_winner(candidates: Sequence[CandidateReport], failed: bool) -> t
     relevant = sorted((r for r in candidates if _is_cause(r, failed)), key=_closest_to_working_key)
     applicable = [r for r in relevant if r.applicable]
     several = len({report.compiler for report in applicable or relevant}) > 1
+    # A compiler's name is not enough if its variants break the limits by different amounts.
+    breaches = {(report.compiler, report.lost) for report in relevant if report.lost}
+    breach_counts = Counter(compiler for compiler, _ in breaches)
     # The variants of a compiler have many reasons in common. Of its estimates for one memory,
     # keep the smallest.
     reasons: dict[object, tuple[int, str]] = {}
@@ -577,6 +582,8 @@ def _explain_no_winner(candidates: Sequence[CandidateReport], failed: bool) -> t
             text = with_text(reason, f"{report.compiler}: {reason}") if several else reason
             fields = fields_of(reason) if Code.ESTIMATED_TOO_LARGE.matches(reason) else {}
             kind = (report.compiler, fields.get("memory")) if fields else text
+            if report.lost and breach_counts[report.compiler] > 1:
+                text = with_text(reason, f"{name_of(report)}: {reason}")
             needed = fields.get("needed_bytes")
             entry = needed if isinstance(needed, int) else 0, text
             reasons[kind] = min(entry, reasons.get(kind, entry))

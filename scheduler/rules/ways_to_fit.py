@@ -75,12 +75,15 @@ def make_ways_task(
         searches.append(WaySearch(trials=tuple(trials.on_boards(boards)), count=_OTHER_BOARDS))
     if not any(search.trials for search in searches):
         return None
+    limits = order.race.limits
+    hop_seconds = 1 / miss.row.hops_per_second if miss.row.hops_per_second else None
     return PlanWaysTask(
         model=ModelFile(digest=job.static_digest),
         stream=summary.stream.asked if summary.stream else None,
         features=order.features,
         least_ram_bytes=miss.ram_bytes if lacks_ram else 0,
-        max_seconds=order.race.limits.seconds,
+        max_seconds=min(filter(None, (limits.seconds, hop_seconds)), default=None),
+        max_instructions=limits.instructions,
         searches=tuple(searches),
     )
 
@@ -165,7 +168,8 @@ class _Trials:
                 megabytes *= 2
             names = external_memory.list_additions(board, kind) if is_lacking else []
             additions |= dict.fromkeys(names[:1], f"{megabytes}M")
-        name = board.name + "".join(f"+{memory}={size}" for memory, size in additions.items())
+        all_additions = {**external_memory.find_additions(board), **additions}
+        name = external_memory.join_additions(board.name, all_additions)
         with suppress(UnknownBoard):
             if len(additions) == flash + ram:
                 larger = external_memory.add_memories(name, Derived(board, {}), additions).profile

@@ -16,7 +16,8 @@ from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.timing import NATIVE_MACHINES
 from tinymlaas.contract.progress import PrefixedProgress
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.contract.results.report import CandidateStatus, CompileResult
+from tinymlaas.contract.results.report import CandidateStatus, CompileResult, ResultStatus
+from tinymlaas.reports.hints import next_steps
 from tinymlaas.reports.summary import notes_to_show
 from tinymlaas.settings import from_environment
 from tinymlaas.targets import catalog
@@ -47,6 +48,7 @@ class BoardComparisonRow:
 
     board: DeviceProfile
     result: CompileResult
+    board_argument: str  # as the user has typed it
 
 
 def compile_for_boards(
@@ -89,12 +91,25 @@ def compile_for_boards(
                 errors.append(error)
                 failure = explain(error).report
                 result = CompileResult(status=failure.status, reasons=failure.reasons)
-            rows.append(BoardComparisonRow(board, result))
+            rows.append(BoardComparisonRow(board, result, board_argument))
     # The same error for every board is reported once, in place of a table.
     if len(errors) == len(rows) and len({error.reasons for error in errors}) == 1:
         raise errors[0]
     output.notices(notes_to_show(dict.fromkeys(remarks), details=details or output.as_json))
     return rows
+
+
+def list_next_steps(
+    rows: Sequence[BoardComparisonRow], model: Path, options: Options, arguments: Sequence[str] = ()
+) -> list[str]:
+    """Return what to try for the boards that have no module; see `next_steps`."""
+    hints = (
+        hint
+        for row in rows
+        if row.result.status is ResultStatus.REJECTED
+        for hint in next_steps(row.result, model, options, row.board_argument, arguments)
+    )
+    return list(dict.fromkeys(hints))
 
 
 def _with_timing(result: CompileResult, board: DeviceProfile) -> CompileResult:

@@ -141,6 +141,7 @@ def compile(
             flash_range=flash_range,
             firmware=firmware,
         )
+        arguments = _write_output_arguments(directory, farm_url, export or ())
         if (boards := parse_boards(board)) != [board]:
             if attached is not None:
                 raise UsageError("--probe and --gdb take one board, but --board lists several")
@@ -149,7 +150,9 @@ def compile(
                     "--plot, --report, --export and --profile take one board, not several"
                 )
             raise typer.Exit(
-                _compare_boards(farm, model, boards, directory, options, output, details=details)
+                _compare_boards(
+                    farm, model, boards, directory, options, arguments, output, details=details
+                )
             )
         check_plot_path(plot, options.list_files())
         check_report_file(report_file, with_data=report_data)
@@ -181,7 +184,6 @@ def compile(
             output.notices([*notes, *_ota_warnings(result), *_slot_warnings(result, device)])
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
-        arguments = _write_output_arguments(directory, farm_url, export or ())
         hints = [*next_steps(result, model, typed_options, board, arguments)]
         hints += _compression_hints(outcome.remarks, options)
         exports = export_compiled(result, systems, model)
@@ -243,12 +245,16 @@ def _compare_boards(
     boards: list[str],
     directory: Path,
     options: Options,
+    arguments: Sequence[str],
     output: Output,
     *,
     details: bool,
 ) -> int:
-    """Compile for several boards and show one table; return the worst exit status."""
-    from tinymlaas.cli.comparison import compile_for_boards
+    """Compile for several boards and show one table; return the worst exit status.
+
+    The commands that are suggested for a rejected board end in the `arguments`.
+    """
+    from tinymlaas.cli.comparison import compile_for_boards, list_next_steps
     from tinymlaas.contract.results.report import Comparison, ResultStatus
     from tinymlaas.reports.render.comparison import render_board_comparison
 
@@ -262,6 +268,7 @@ def _compare_boards(
         output.show(*render_board_comparison(results))
         for module in filter(None, (result.module for result in results.values())):
             output.line(f"module      {module}")
+        output.notices(list_next_steps(rows, model, options, arguments))
     statuses = {result.status for result in results.values()}
     if ResultStatus.FAILED in statuses:
         return 1

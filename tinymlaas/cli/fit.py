@@ -106,7 +106,7 @@ def fit(
 
 def _compare_boards(model: Path, options: Options, boards: str | None, output: Output) -> None:
     """Compile for the listed `boards`, or one of each class, and print a comparison."""
-    from tinymlaas.cli.comparison import CLASSES, compile_for_boards
+    from tinymlaas.cli.comparison import CLASSES, compile_for_boards, list_next_steps
     from tinymlaas.contract.results.fit import FitReport
     from tinymlaas.model_preparation.this_machine import LocalMachine
     from tinymlaas.reports.render.comparison import render_board_comparison
@@ -121,3 +121,4 @@ def _compare_boards(model: Path, options: Options, boards: str | None, output: O
         output.json(FitReport(model=model.name, boards=fits))
     else:
         output.show(*render_board_comparison({row.board.name: row.result for row in rows}))
+        output.notices([] if boards is None else list_next_steps(rows, model, options))

@@ -9,6 +9,7 @@ them to traced modules; run it again after a change to a kernel's speed.
     total = (Σ cycles + Σ waits + waits for code) × the board's correction
 
 The waits for weights count only if these outgrow the board's cache, and likewise those for code.
+Code is read once, unless its cache is too small for a kernel's loops.
 
 A *tier* is a group of kernels that are about equally fast. Layers that run in *strips* are called
 for a few rows at a time, to save RAM. A *small* core has 8 or 16 bits.
@@ -101,6 +102,10 @@ _STRIP_COPY = 0.5  # cycles for each byte that enters a cascade of strips
 _STRIP_OVERLAP = 8  # cycles for each input of a depthwise layer, whose strips overlap
 _STRIP_OVERLAP_WITH_DUAL_ISSUE = 2
 _KERNEL_BYTES = 1024  # of the loops that stay in a cache while a layer runs
+# The bytes of code that kernels execute in a cycle, with 16-bit instructions only and otherwise.
+_THUMB1_BYTES_PER_CYCLE = 1.4
+_CODE_BYTES_PER_CYCLE = 3.0
+_WINOGRAD_GROWTH = 32 / 9  # of the weights: nine of int8 become sixteen of int16
 _UNPACKING = 13  # cycles for each packed weight
 _UNPACKING_ON_SMALL_CORES = 70
 _CONVOLUTIONS = (layers.Convolution, layers.ConvolutionS16)
@@ -135,7 +140,8 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     target = choose_kernel_target(target, built.switches)
     for priced in list_priced_layers(built):
         counts = priced.counts
-        prices = find_prices(target, priced.kind, priced.tier)
+        is_winograd = priced.tier is Tier.WINOGRAD  # which has no prices of its own
+        prices = find_prices(target, priced.kind, Tier.FAST if is_winograd else priced.tier)
         if isinstance(priced.layer, FrontEndLayer):
             cycles += estimate_front_end_cycles(priced.layer.front_end, target, built.switches)
             continue
@@ -152,7 +158,12 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
             # The first set of prices is in cycles, and the second in bytes read from flash.
             layer_cycles = _dot(prices[0], counts)
             flash_bytes_read = _dot(prices[1], counts)
-        missed = _estimate_missed_bytes(counts.weights / counts.calls, flash_bytes_read, timing)
+        weight_bytes = counts.weights / counts.calls
+        if is_winograd:
+            layer_cycles *= WINOGRAD_SHARE
+            weight_bytes *= _WINOGRAD_GROWTH
+            flash_bytes_read = max(flash_bytes_read, counts.calls * weight_bytes)
+        missed = _estimate_missed_bytes(weight_bytes, flash_bytes_read, timing)
         wait_per_line = line_wait_cycles(
             timing, layer_cycles * timing.line_bytes / max(flash_bytes_read, 1)
         )
@@ -161,6 +172,7 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     for _, step, _ in built.module.live_steps():
         if isinstance(step.layer, StripsLayer):
             cycles += _STRIP_COPY * built.program.values[step.inputs[0]].nbytes
+    cycles += _estimate_loop_waits(cycles, target, timing)
     constant_bytes = built.weight_bytes
     code_bytes = sizes(built, target).flash_bytes - constant_bytes if timing.wait_states else 0
     # With `shared_cache`, code and constants compete for one cache, so each counts for both.
@@ -171,6 +183,19 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     ):  # it is read once
         cycles += code_bytes / timing.line_bytes * timing.wait_states
     return round(cycles * timing.correction)
+
+
+def _estimate_loop_waits(cycles: float, target: CapabilityClass, timing: Timing) -> float:
+    """Estimate the waits of kernels that take `cycles`, for loops that outgrow the code's cache."""
+    core = record_of(target.core)
+    if core.small:  # the timing model has no waits for these either
+        return 0
+    bytes_per_cycle = _THUMB1_BYTES_PER_CYCLE if core.thumb == 1 else _CODE_BYTES_PER_CYCLE
+    cycles_per_line = timing.line_bytes / bytes_per_cycle
+    # As in the timing model, prefetching reads a line while the one before is executed.
+    hidden_cycles = max(cycles_per_line - 1, 0) if timing.prefetch else 0
+    missed_share = max(1 - timing.code_cache_bytes / _KERNEL_BYTES, 0)
+    return missed_share * cycles / cycles_per_line * max(timing.wait_states - hidden_cycles, 0)
 
 
 def estimate_ram_waits(built: BuiltModule, timing: Timing | None) -> int:

@@ -100,8 +100,10 @@ def _for_board_as_typed(ways: Iterable[WayToFit], board: str) -> Iterator[WayToF
             yield way
         elif not profile_files.file_of(board):  # nothing can be added to a file
             _, additions = external_memory.split_additions(way.board or "")
-            suffix = "".join(f"+{memory}={size}" for memory, size in additions.items())
-            yield way.model_copy(update={"board": board + suffix})
+            name, typed_additions = external_memory.split_additions(board)
+            new_additions = {x: size for x, size in additions.items() if x not in typed_additions}
+            larger_board = external_memory.join_additions(name, typed_additions | new_additions)
+            yield way.model_copy(update={"board": larger_board})
 
 
 def _describe_way(way: WayToFit, advice: str) -> str:

@@ -55,6 +55,22 @@ def split_additions(text: str) -> tuple[str, dict[str, str | None]]:
     return text, additions
 
 
+def join_additions(name: str, additions: Mapping[str, str | None]) -> str:
+    """Return a board's `name` with the memories that are added to it; see `split_additions`."""
+    suffixes = (f"+{memory}={size}" if size else f"+{memory}" for memory, size in additions.items())
+    return name + "".join(suffixes)
+
+
+def find_additions(profile: DeviceProfile) -> dict[str, str]:
+    """Return the external memories that `profile` has, which its name does not show."""
+    return {
+        name: str(region.length) if region.length % _MIB else f"{region.length // _MIB}M"
+        for name, window in _windows_of(profile).items()
+        for region in profile.memory
+        if region.name == _region_name(window.kind)
+    }
+
+
 def psram_bytes(part_number: str) -> int | None:
     """Return the PSRAM in a part number of Espressif's: ESP32-S3-WROOM-1-N16R8 has 8 MiB."""
     match = _PSRAM_IN_PART_NUMBER.fullmatch(part_number)

@@ -20,7 +20,7 @@ from tinymlaas.training.windows import WindowPool
 
 
 @pytest.mark.wide("wake_word-flash-nucleo-l4r5zi")
-@pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico", "nucleo-h743zi"])
+@pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico", "nucleo-h743zi", "lpc55s69-evk"])
 @pytest.mark.parametrize("objective", ["latency", "flash"])
 @pytest.mark.parametrize("family", ["wake_word", "activity"])
 def test_estimated_cycles_are_within_a_quarter_of_the_traced(

@@ -107,13 +107,13 @@ def test_fit_agrees_with_compile_near_a_boards_limit(
     assert ending != fitting.WRONG, line
 
 
-def reject_for_one_region(cli: Cli) -> dict:
+def reject_for_one_region(cli: Cli, board: str = "nucleo-h743zi") -> dict:
     """Return the result for a model whose two tensors of 270 kB no region of the H743 holds."""
     net = Net(1, 260, 4)
     products = [net("MatMul", "x", net.weights(4, 260)) for _ in range(2)]
     maximum = net("ReduceMax", net("Mul", *products), axes=[2], keepdims=0)
     (cli.home / "net.onnx").write_bytes(net.model(maximum))
-    ran = cli("compile", "net.onnx", "--board", "nucleo-h743zi", "--json")
+    ran = cli("compile", "net.onnx", "--board", board, "--json")
     assert ran.status == 2, ran.err
     return ran.json
 
@@ -139,6 +139,36 @@ def test_the_commands_of_a_rejection_give_modules_of_the_stated_size(cli: Cli) -
         assert ran.status == 0, ran.err
         winner = ran.json["candidates"][ran.json["chosen"]]
         assert winner["ram_bytes"] == pytest.approx(way["ram_bytes"], rel=0.02)
+
+
+@pytest.mark.slow
+def test_a_way_adds_external_ram_to_the_users_external_flash(cli: Cli) -> None:
+    ways = reject_for_one_region(cli, "STM32H750VB+flash=8M")["ways"]
+    (board,) = (way["board"] for way in ways if way["kind"] == "external-memory")
+    assert board == "stm32h750vb+flash=8M+sdram=8M"
+
+
+@pytest.mark.slow
+def test_a_way_has_the_figures_of_its_command_on_a_board_with_slow_flash(cli: Cli) -> None:
+    net = Net(1, 32, 24, 24)  # the input alone outgrows the first board's RAM
+    x = net("Relu", net.conv("x", 32, 32, 3, 3, pads=[1] * 4))
+    (cli.home / "net.tflite").write_bytes(quantise_for_sizes(net.model(x), ModelFormat.ONNX))
+    job = ("net.tflite", "--board", "frdm-kl25z", "--compiler", "native")
+    result = cli("compile", *job, "--json").json
+    way = result["ways"][0]
+    assert way["board"] == "lpc55s69-evk"
+    command = result["hints"][0].partition("(estimated): ")[2]
+    assert command in cli("fit", *job).err
+    built = cli(*shlex.split(command)[1:], "--json").json
+    winner = built["candidates"][built["chosen"]]
+    assert winner["flash_bytes"] == pytest.approx(way["flash_bytes"], rel=0.15)
+    assert winner["milliseconds"] == pytest.approx(way["milliseconds"], rel=0.25)
+    for limit in (
+        ("--max-time", f"{0.9 * winner['milliseconds']:.0f}ms"),
+        ("--max-instructions", str(winner["instructions"] * 9 // 10)),
+    ):
+        ways = cli("compile", *job, *limit, "--json").json.get("ways", [])
+        assert way["board"] not in [other["board"] for other in ways]
 
 
 @pytest.mark.slow

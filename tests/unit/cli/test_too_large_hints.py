@@ -14,7 +14,7 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.reports import hints as compile_hints
-from tinymlaas.targets import profile_files
+from tinymlaas.targets import catalog, external_memory, profile_files
 
 
 @pytest.mark.parametrize(
@@ -68,6 +68,15 @@ def test_a_way_repeats_the_jobs_options_with_its_own_changes() -> None:
         f"{start} STM32H743ZI --option fma=off --calibration SAMPLES.npz --int8 {limit} "
         "--clock 80MHz",
     ]
+
+
+@pytest.mark.parametrize("size", ["8M", "1500000"])
+def test_a_way_keeps_the_memory_that_the_user_has_added(size: str) -> None:
+    board = f"STM32H750VB+flash={size}"
+    assert external_memory.find_additions(catalog.get(board)) == {"flash": size}
+    way = make_way("external-memory", board=f"{board.lower()}+sdram=8M")
+    (command,) = list_commands(board, Options(), way)
+    assert command.endswith(f"--board {board}+sdram=8M")
 
 
 def test_no_memory_is_added_to_a_profile_in_a_file() -> None:

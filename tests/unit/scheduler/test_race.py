@@ -200,6 +200,16 @@ def test_if_all_break_limits_the_job_is_rejected_with_each_reason() -> None:
     )
 
 
+def test_variants_that_break_a_limit_by_different_amounts_are_named() -> None:
+    candidates = [
+        report(VERIFIED, 7, size, 90, "a").model_copy(update={"options": {"objective": objective}})
+        for size, objective in ((900, "latency"), (800, "flash"))
+    ]
+    result = make_compile_result(candidates, LATENCY, Race(limits=Limits(flash_bytes=500)))
+    names = [reason.partition(": ")[0] for reason in result.reasons]
+    assert [name.split()[-1] for name in names] == ["latency", "flash"]
+
+
 def off(error: float | None, quantisation: float | None = None, accuracy: float | None = None):
     changes = {"max_rel_error": error, "bit_exact": error == 0.0, "accuracy": accuracy}
     more = {"quantised": quantisation is not None, "quantisation_error": quantisation}

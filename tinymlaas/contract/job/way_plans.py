@@ -43,7 +43,7 @@ class PlanWaysTask(Model):
     """Plan the `searches` for a `model` with static shapes, and its stream and features.
 
     `least_ram_bytes` is what the rejected job has shown that the model needs in any schedule, or 0.
-    A way that takes more than `max_seconds` does not count.
+    A way that may take more than `max_seconds` or `max_instructions` does not count.
     """
 
     model: ModelFile
@@ -51,4 +51,5 @@ class PlanWaysTask(Model):
     features: GivenFeatures | None
     least_ram_bytes: int
     max_seconds: float | None
+    max_instructions: int | None
     searches: tuple[WaySearch, ...]

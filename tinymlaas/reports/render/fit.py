@@ -46,6 +46,8 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
     for board in (*(board for board in able if board.reasons), *unable):
         reasons = "; ".join(board.reasons[:_LISTED_REASONS])
         yield Text(f"{board.board}: {board.verdict}: {reasons}")
+    if any(board.level is Level.ESTIMATED for board in able):
+        yield Text("estimated: where there is room, compile may take more memory to be faster")
     counts = Counter(board.verdict for board in report.boards)
     if counts[Verdict.TIGHT]:
         yield Text(

@@ -16,14 +16,20 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.job.way_plans import PlanWaysTask, WayTrial
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import ESTIMATE_ERROR, Estimate
 from tinymlaas.contract.module.planned_sizes import max_flash_bytes, stack_reserve
 from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.models.summary import inspect
+from tinymlaas.targets.cores import record_of
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native.compile_model import build, reuse_programs
+from tinymlaas.workers.compilers.native.plugin import WINOGRAD
 
 # Another core's kernels may need this share of the RAM and constants that one plan has shown.
 _OTHER_CORE_SHARE = 0.9
+_CONVOLUTION = "convolution"
+_DUAL_ISSUE_INSTRUCTIONS = 2  # the most that such a core executes in a cycle
 
 
 @dataclass
@@ -34,6 +40,15 @@ class _Form:
     inspection: Inspection
     least_ram_bytes: int = 0
     constant_bytes: int = 0
+
+
+@dataclass(frozen=True)
+class _PlannedModule:
+    """A module that is planned for a trial, with its sizes and its cycles on the trial's board."""
+
+    built: BuiltModule
+    estimate: Estimate
+    cycles: int
 
 
 def plan_ways(task: PlanWaysTask, model: bytes) -> tuple[WayToFit, ...]:
@@ -77,7 +92,7 @@ def _load_form(task: PlanWaysTask, model: bytes, *, int8: bool) -> _Form:
 
 
 def _plan_way(task: PlanWaysTask, form: _Form, trial: WayTrial) -> WayToFit | None:
-    """Return the trial's way if it fits. As in a job, small code is tried if flash is short."""
+    """Return the trial's way with its figures, if it fits and is fast enough."""
     room = trial.room
     if (
         _OTHER_CORE_SHARE * form.least_ram_bytes > room.ram_bytes
@@ -85,33 +100,82 @@ def _plan_way(task: PlanWaysTask, form: _Form, trial: WayTrial) -> WayToFit | No
     ):
         return None
     summary = form.inspection.with_features(task.features, trial.target).summary
-    reserve = stack_reserve(trial.target.core)
+    if (module := _plan_fitting_module(form, summary, trial)) is None:
+        return None
+    options = trial.way.options
+    # Winograd's convolution may win the job's race with several times the flash. So the way names
+    # the convolution that its figures are for.
+    if _races_winograd(summary, trial):
+        rival = _plan_module(form, summary, trial, trial.options | WINOGRAD.options)
+        if rival.built.code_digest() != module.built.code_digest():
+            has_room = _has_flash(rival, trial) and _has_ram(rival, trial)
+            is_better = has_room and rival.cycles < module.cycles
+            module = rival if is_better else module
+            options = options | {_CONVOLUTION: "winograd" if is_better else "direct"}
+    milliseconds = 1e3 * module.cycles / trial.clock_hz if trial.clock_hz else None
+    if _may_be_too_slow(task, trial, module.built, milliseconds):
+        return None
+    figures = {"flash_bytes": module.estimate.flash_bytes, "ram_bytes": module.estimate.ram_bytes}
+    return trial.way.model_copy(
+        update={**figures, "milliseconds": milliseconds, "options": options}
+    )
+
+
+def _plan_fitting_module(
+    form: _Form, summary: ModelSummary, trial: WayTrial
+) -> _PlannedModule | None:
+    """Return a module that has room, or None. As in a job, small code is tried if flash lacks."""
     for options in (trial.options, trial.options | {"objective": "flash"}):
-        switches = parse(options)
-        built = build(
-            form.model, "model_run", trial.target, switches, fmt=summary.format, summary=summary
-        )
-        estimate = sizes(built, trial.target)
+        module = _plan_module(form, summary, trial, options)
+        estimate = module.estimate
         form.constant_bytes = estimate.flash_at_least
-        ram_bytes = estimate.ram_at_least + reserve
-        if ram_bytes > room.ram_bytes:  # the planner has then taken its smallest schedule
-            form.least_ram_bytes = estimate.ram_at_least
+        if estimate.ram_at_least + stack_reserve(trial.target.core) > trial.room.ram_bytes:
+            form.least_ram_bytes = estimate.ram_at_least  # this is the planner's smallest schedule
+        if not _has_ram(module, trial):
             return None
-        if ram_bytes - len(built.layout.fast) > room.arena_bytes:
-            return None
-        if max_flash_bytes(estimate) <= room.flash_bytes:
-            milliseconds = _estimate_milliseconds(built, trial)
-            if task.max_seconds and (milliseconds is None or milliseconds > 1e3 * task.max_seconds):
-                return None
-            figures = {"flash_bytes": estimate.flash_bytes, "ram_bytes": estimate.ram_bytes}
-            return trial.way.model_copy(update={**figures, "milliseconds": milliseconds})
-        if estimate.flash_at_least > room.flash_bytes or switches.objective == "flash":
+        if _has_flash(module, trial):
+            return module
+        if estimate.flash_at_least > trial.room.flash_bytes or options["objective"] == "flash":
             break
     return None
 
 
-def _estimate_milliseconds(built: BuiltModule, trial: WayTrial) -> float | None:
-    if not trial.clock_hz:
-        return None
-    cycles = estimate_cycles(built, trial.target, trial.timing)
-    return 1e3 * (cycles + estimate_ram_waits(built, trial.timing)) / trial.clock_hz
+def _plan_module(
+    form: _Form, summary: ModelSummary, trial: WayTrial, options: dict[str, str]
+) -> _PlannedModule:
+    target = trial.target
+    switches = parse(options)
+    built = build(form.model, "model_run", target, switches, fmt=summary.format, summary=summary)
+    cycles = estimate_cycles(built, target, trial.timing) + estimate_ram_waits(built, trial.timing)
+    return _PlannedModule(built, sizes(built, target), cycles)
+
+
+def _races_winograd(summary: ModelSummary, trial: WayTrial) -> bool:
+    is_open = _CONVOLUTION not in trial.options and trial.options["objective"] == "latency"
+    return is_open and WINOGRAD.suits(summary, trial.target)
+
+
+def _has_flash(module: _PlannedModule, trial: WayTrial) -> bool:
+    return max_flash_bytes(module.estimate) <= trial.room.flash_bytes
+
+
+def _has_ram(module: _PlannedModule, trial: WayTrial) -> bool:
+    ram_bytes = module.estimate.ram_at_least + stack_reserve(trial.target.core)
+    arena_bytes = ram_bytes - len(module.built.layout.fast)
+    return ram_bytes <= trial.room.ram_bytes and arena_bytes <= trial.room.arena_bytes
+
+
+def _may_be_too_slow(
+    task: PlanWaysTask, trial: WayTrial, built: BuiltModule, milliseconds: float | None
+) -> bool:
+    """Return whether a module may break a limit on time or instructions, given the usual error."""
+    margin = 1 + ESTIMATE_ERROR
+    if task.max_seconds and (
+        milliseconds is None or margin * milliseconds > 1e3 * task.max_seconds
+    ):
+        return True
+    if task.max_instructions is None:
+        return False
+    # Instructions have no estimate of their own. The cycles without waits stand in for them.
+    per_cycle = _DUAL_ISSUE_INSTRUCTIONS if record_of(trial.target.core).dual_issue else 1
+    return margin * per_cycle * estimate_cycles(built, trial.target, None) > task.max_instructions

@@ -77,7 +77,7 @@ _WITHOUT_BULKY = ConditionalVariant(
 )
 # Winograd's convolution is tried for large models, on cores that may have the DSP extension and
 # have no Helium. `record.dsp` lists the values that the core's `dsp` flag can take.
-_WINOGRAD = ConditionalVariant(
+WINOGRAD = ConditionalVariant(
     options={"objective": "latency", "convolution": "winograd"},
     cores=tuple(record.name for record in RECORDS if True in record.dsp and not record.mve),
     extensions=("dsp",),
@@ -126,7 +126,7 @@ def describe() -> CompilerDescription:
             WEIGHTS_BLOCK: ("none", "on"),  # a candidate's name shows every option that is "off"
         },
         variants=({"objective": "latency"}, {"objective": "flash"}),
-        conditional_variants=(_GENERIC, _WITHOUT_BULKY, _WINOGRAD, *[_UNDECOMPOSED] * has_tvm),
+        conditional_variants=(_GENERIC, _WITHOUT_BULKY, WINOGRAD, *[_UNDECOMPOSED] * has_tvm),
         estimates=True,
         taps=True,
         abilities=Abilities(
