@@ -376,8 +376,9 @@ def print_and_write_result(
 def _point_to_details(result: CompileResult) -> str:
     """Return the last note of a refusal, which also explains any names before its reasons."""
     advice = "--details shows the result of each build that was tried"
-    prefixes = tuple(f"{candidate.compiler}: " for candidate in result.candidates)
-    if any(reason.startswith(prefixes) for reason in result.reasons):
+    has_several_compilers = len({candidate.compiler for candidate in result.candidates}) > 1
+    # A rejection for memory has the reasons of only one candidate.
+    if has_several_compilers and not any(map(Code.MISSES_BOARD.matches, result.reasons)):
         return f"a name before a reason is that of a compiler (native is our own); {advice}"
     return advice
 

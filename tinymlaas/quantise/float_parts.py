@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.results.quantisation import NO_INTEGER_FORM, Activations
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import FLOAT, Graph, Operator, Tensor
 from tinymlaas.graph.loops import LOOP
@@ -18,7 +18,7 @@ from tinymlaas.graph.spectra import find_spectrum_operators
 from tinymlaas.graph.substitutes import IN_FLOATS
 from tinymlaas.models.tflite.detections import DETECTION
 
-_SPECTRUM_REASON = f"it is part of a spectrum, whose FFT {NO_INTEGER_FORM}"
+_SPECTRUM_REASON = "it is part of a spectrum, whose FFT has no integer form"
 
 
 def find_float_parts(graph: Graph, activations: Activations) -> dict[Operator, str]:
@@ -50,7 +50,7 @@ def find_float_end(graph: Graph, activations: Activations) -> dict[Operator, str
     decoding = [operator for operator in graph.subgraph(joined).operators if operator not in body]
     end = _with_followers(graph, {*end, *decoding})
     cause = causes[0].origin.label or causes[0].name
-    return dict.fromkeys(end, f"it is part of the model's end, whose {cause} {NO_INTEGER_FORM}")
+    return dict.fromkeys(end, f"it is part of the model's end, whose {cause} has no integer form")
 
 
 def reject_float_only_operators(operators: Sequence[Operator], activations: Activations) -> None:
@@ -75,7 +75,7 @@ def _explain_float_only(operator: Operator, activations: Activations) -> str | N
     in_floats = traits(name).function or (name in IN_FLOATS and has_constant_operands)
     types = tuple(DType) if in_floats else traits(name).types
     if not types or float_types != {FLOAT}:
-        return f"{name} {NO_INTEGER_FORM}"
+        return f"{name} has no integer form"
     if activations is Activations.INT16X8 and types == (DType.INT8,):
         return f"{name} has no int16 form; use --activations int8"
     if name in WEIGHTED and any(x.data is None for x in operator.inputs[WEIGHTED[name].bias :]):

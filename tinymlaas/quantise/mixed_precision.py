@@ -25,7 +25,7 @@ together are found too, and the model is healthy whenever the search has to stop
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass, replace
 from math import prod
 
@@ -106,7 +106,9 @@ def search_mixed_precision(
     computing = {search.types[layer] for layer in layers if not traits(layer.name).moves}
     if computing <= {DType.FLOAT32} or all(search.types[layer] is narrow for layer in layers):
         return None
-    return _build_and_describe(graph, ranges, search.types, narrow, search.explain_skipped)
+    return _build_and_describe(
+        graph, ranges, search.types, narrow, search.explain_skipped, search.float_parts
+    )
 
 
 def quantise_around_float_parts(
@@ -119,7 +121,9 @@ def quantise_around_float_parts(
     narrow = _narrowest_type(activations)
     reasons = find_float_parts(graph, activations)
     types = dict.fromkeys(graph.operators, narrow) | dict.fromkeys(reasons, DType.FLOAT32)
-    return _build_and_describe(graph, ranges, types, narrow, lambda operator, _: reasons[operator])
+    return _build_and_describe(
+        graph, ranges, types, narrow, lambda operator, _: reasons[operator], reasons
+    )
 
 
 def _narrowest_type(activations: Activations) -> DType:
@@ -132,6 +136,7 @@ def _build_and_describe(
     types: Types,
     narrow: DType,
     explain: Callable[[Operator, DType], str],
+    float_parts: Container[Operator],
 ) -> MixedPrecisionGraph:
     """Build the graph with these `types`; `explain` says why a layer is not of type `narrow`."""
     precisions = (
@@ -140,6 +145,7 @@ def _build_and_describe(
             origin=str(operator.origin),
             dtype=types[operator],
             reason="" if types[operator] is narrow else explain(operator, narrow),
+            always_float=operator in float_parts,
         )
         for operator in filter(_has_float_tensor, graph.operators)
     )
@@ -194,7 +200,7 @@ class _Search:
         self._harms: dict[tuple[Operator, DType], str] = {}
         # The largest noise of the model as it is quantised so far.
         self._noise = 0.0
-        self._float_parts = find_float_parts(graph, activations)
+        self.float_parts = find_float_parts(graph, activations)
         self.types = dict.fromkeys(graph.operators, DType.FLOAT32)
 
     def lower_precision(
@@ -208,8 +214,7 @@ class _Search:
         evaluations.
         """
         blocks = [
-            [operator for operator in block if operator not in self._float_parts]
-            for block in blocks
+            [operator for operator in block if operator not in self.float_parts] for block in blocks
         ]
         for _ in range(runs):
             blocks = sorted(filter(worthwhile, blocks), key=self._block_macs)
@@ -225,8 +230,8 @@ class _Search:
 
     def explain_skipped(self, operator: Operator, dtype: DType) -> str:
         """Explain to the user why `operator` was not quantised to `dtype`."""
-        if operator in self._float_parts:
-            return self._float_parts[operator]
+        if operator in self.float_parts:
+            return self.float_parts[operator]
         untried = (
             f"it is in a block of layers that {dtype} harms, and the search ended before testing "
             "it alone"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tinymlaas.contract.models.evaluation import Evaluation, MetricName
-from tinymlaas.contract.results.quantisation import NO_INTEGER_FORM, QuantisationReport
+from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import MIXED
 from tinymlaas.evaluate import text
 from tinymlaas.evaluate.limits import overall_loss
@@ -68,7 +68,7 @@ def mixed_rows(report: QuantisationReport) -> Iterator[tuple[str, str]]:
     ellipsis = ", …" if len(wider) > _MAX_LISTED_LAYERS else ""
     count = f"{len(wider):,} of {len(report.layers or ()):,} layers"
     # Layers without an integer form stay wide without a trial, so no damage was measured for them.
-    untried = next((layer for layer in wider if layer.reason.endswith(NO_INTEGER_FORM)), None)
+    untried = next((layer for layer in wider if layer.always_float), None)
     verdict = "does not suit" if untried else "would damage"
     cause = f"; {untried.operator} stays in float since {untried.reason}" if untried else ""
     yield "mixed", f"{report.activations} {verdict} {count}: {names}{ellipsis}{cause}"

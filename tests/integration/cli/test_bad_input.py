@@ -4,7 +4,9 @@ import re
 from pathlib import Path
 
 import jsonschema
+import numpy as np
 import pytest
+from onnx import numpy_helper
 
 from tests.support.cli.models import BAD, small_onnx, write
 from tests.support.cli.runner import Cli
@@ -22,9 +24,10 @@ def test_bad_model_is_rejected_in_one_line(cli: Cli, tmp_path: Path, name: str) 
     assert ran.status == 2, ran.err
     jsonschema.validate(ran.json, CompileResult.model_json_schema())
     assert ran.json["status"] == "rejected"
-    assert len(ran.lines) == 1, ran.err
-    assert reason in ran.lines[0]
-    assert ran.json["reasons"] == [ran.lines[0].partition(": ")[2]]
+    # A rejection for memory first says by how much the model misses the board.
+    assert len(ran.lines) == (2 if name == "large.onnx" else 1), ran.err
+    assert all(reason in line for line in ran.lines)
+    assert ran.json["reasons"] == [line.partition(": ")[2] for line in ran.lines]
     assert not list(out.glob("*")) if out.exists() else True
 
 
@@ -132,10 +135,11 @@ def test_output_works_on_an_ascii_only_terminal(cli: Cli, tmp_path: Path) -> Non
 def test_oversized_module_report_shows_sections_against_memory_regions(
     cli: Cli, tmp_path: Path
 ) -> None:
-    """So little too large that no estimate could have said so: the link decides."""
-    model = write(
-        tmp_path, "m.onnx", small_onnx(shape=(205, 16), operator="LogSoftmax").SerializeToString()
-    )
+    """The arena alone just fits the RAM, so no plan can tell: the link decides."""
+    weights = numpy_helper.from_array(np.linspace(-1, 1, 48, dtype=np.float32).reshape(12, 4), "w")
+    network = small_onnx(shape=(256, 12), operator="LogSoftmax")
+    network.graph.initializer[0].CopyFrom(weights)
+    model = write(tmp_path, "m.onnx", network.SerializeToString())
     tight = ("--option", "separate-io=off")  # else input and output alone are known to be too large
     one = ("--compiler", "native", "--option", "decompose=off")  # TVM's estimates are the roughest
     ran = cli("compile", model, "--board", BOARD, *one, *tight, "--json")
@@ -144,7 +148,7 @@ def test_oversized_module_report_shows_sections_against_memory_regions(
     assert candidate["status"] == "rejected"
     assert candidate["level"] == "linked"
     arena = next(use for use in candidate["sections"] if use["section"] == ".arena")
-    assert arena["bytes"] >= 205 * (16 + 4) * 4
+    assert arena["bytes"] >= 256 * (12 + 4) * 4
     ram = next(use for use in candidate["regions"] if use["region"] == arena["region"])
     assert ram["used"] > ram["length"]
     assert 0.85 < candidate["estimated_ram_bytes"] / candidate["ram_bytes"] < 1.15

@@ -12,9 +12,6 @@ from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.requests.activations import Activations as Activations  # noqa: PLC0414 - known here
 from tinymlaas.contract.tensors import DType, TensorSpec
 
-NO_INTEGER_FORM = "has no integer form"
-"""The last words of the reason for a layer that stays in float whatever the samples show."""
-
 
 class FloatFormat(StrEnum):
     """Formats a float model may come in."""
@@ -45,12 +42,14 @@ class LayerPrecision(Model):
 
     `operator` is TFLite's name for the layer, and `origin` names the operator of the user's file
     that it comes from. If `dtype` is wider than was asked for, `reason` says why.
+    `always_float` is true if the layer belongs to a part of the model that has no integer form.
     """
 
     operator: str
     origin: str
     dtype: DType
     reason: str = ""
+    always_float: bool = omittable(False)
 
 
 class QuantisationReport(CodedModel):
