@@ -208,7 +208,7 @@ def test_silent_or_garbled_board_gives_a_one_line_error(arm: Archive, tmp_path: 
         (str(tmp_path / "ttyNONE"), UsageError),
         (str(tmp_path), UsageError),
         ("/dev/null", UsageError),
-        ("/dev/ttyS0:12345", UsageError),
+        (f"{tmp_path}/tty:99000000", UsageError),
         ("tcp://nowhere", UsageError),
     ):
         with pytest.raises(error) as said:
