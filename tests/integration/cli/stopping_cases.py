@@ -50,7 +50,7 @@ TESTED_ELSEWHERE = {
     ),
     Code.NEEDS_UNPACKING: ("unit/scheduler/test_unpacking.py", "test_a_file_is_unpacked_only_once"),
     Code.TEST_ON_KNOWN_RECORDINGS: (
-        "integration/web/test_page_trainings.py",
+        "integration/web/test_page_new_recordings.py",
         "test_the_files_of_the_training_are_no_test",
     ),
     Code.FAR_BEYOND_KEPT_RANGE: (
