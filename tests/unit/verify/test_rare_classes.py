@@ -14,6 +14,7 @@ from tests.support.models.builders import onnx_model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.coverage import Coverage, SampleCheck, UnseenClass
 from tinymlaas.models.summary import inspect
+from tinymlaas.samples import ModelTensors
 from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.verify.reference import budget, jobs
 from tinymlaas.verify.reference.decisions import find_decision_output, find_unseen_classes
@@ -110,7 +111,9 @@ def test_a_note_says_why_fewer_samples_are_compared_than_usual(
     files, remarks = classifier("Sigmoid", [-32]), list[str]()
     samples = [[np.full((1, 64), n / 1000, "f4")] for n in range(given)]
     monkeypatch.setattr(sample_check, "count_user_samples", lambda _: most)
-    monkeypatch.setattr(sample_check, "get_io_tensors", Mock())
+    monkeypatch.setattr(
+        sample_check, "get_io_tensors", lambda _: ModelTensors(files.summary.inputs)
+    )
     monkeypatch.setattr(sample_check, "read_samples", lambda *_: Mock(samples=samples))
     file, job = UserFile.of(b"", "x.npy"), Mock(task=Mock(summary=files.summary))
     with without_sandbox():
