@@ -181,10 +181,11 @@ def test_an_index_gives_the_classes_and_new_recordings_test_the_module(page, tmp
     takes = write_unsorted_takes(tmp_path)
     tinymlaas.inspect_data(takes, index=tmp_path / "corrected.csv")
     correct_index(tmp_path / "corrected.csv")
+    new_takes = write_unsorted_takes(tmp_path / "new", seed=1)
     for take in range(20):  # on the next day, 14 of 20 takes have the other class
         path = tmp_path / "tuesday" / ("slow", "fast")[(take + (take < 14)) % 2] / f"{take}.csv"
-        write(path, *(takes / path.name).read_text().splitlines())
-    write(tmp_path / "tuesday/fsat/21.csv", *(takes / "21.csv").read_text().splitlines())
+        write(path, *(new_takes / path.name).read_text().splitlines())
+    write(tmp_path / "tuesday/fsat/21.csv", *(new_takes / "21.csv").read_text().splitlines())
 
     type_into(page, "task-compile", Keys.ARROW_RIGHT)
     choose(page, "Choose a folder", takes)

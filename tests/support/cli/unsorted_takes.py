@@ -10,10 +10,10 @@ import numpy as np
 CLASSES = ["fast", "slow"]
 
 
-def write_unsorted_takes(folder: Path) -> Path:
+def write_unsorted_takes(folder: Path, seed: int = 0) -> Path:
     """Write 24 takes whose names say nothing. The odd ones are fast, and the last is useless."""
-    random = np.random.default_rng(0)
-    (takes := folder / "takes").mkdir()
+    random = np.random.default_rng(seed)
+    (takes := folder / "takes").mkdir(parents=True)
     for take in range(24):
         tone = np.sin((0.3 + 0.6 * (take % 2)) * np.arange(60)[:, None] + random.uniform(0, 7, 2))
         readings = random.normal(tone, 0.2)
