@@ -38,7 +38,8 @@ def test_the_example_goes_from_a_forest_to_sources_without_system_tools(cli: Cli
         notebook, timeout=SECONDS, resources={"metadata": {"path": str(cli.home)}}
     )
     tools = {"PATH": str(empty), "TINYMLAAS_TOOLCHAIN": "zig", "TINYMLAAS_SIMULATOR": "unicorn"}
-    client.execute(env=cli.environment | tools)
+    # Without programs there is no bubblewrap either, as in a hosted notebook.
+    client.execute(env=cli.environment | tools | {"TINYMLAAS_NO_SANDBOX": "1"})
     fitted, compiled, predicted, exported = (c.outputs for c in notebook.cells if "outputs" in c)
 
     progress, module = compiled
