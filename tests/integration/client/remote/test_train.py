@@ -162,7 +162,8 @@ def test_a_test_on_new_recordings_takes_an_index(user: Cli, url: str) -> None:
     farm = HttpClient(url, TOKEN)
     (training,) = farm.jobs(labels=label).ended
     index = "file,class\n" + "\n".join(f"{take}.csv,slow" for take in range(6))
-    files = {"data": (takes.name, takes.read_bytes()), "index": ("takes.csv", index.encode())}
+    later = write_noisy_logs(user.home / "later", ("slow", "fast"), noise=0.2, length=49)
+    files = {"data": (later.name, later.read_bytes()), "index": ("takes.csv", index.encode())}
     sent = Http(url, TOKEN)("POST", f"/v1/jobs/{training.job_id}/test", 202, files=files)
     test = farm.result(sent.json()["job_id"], 300)
     assert test.chosen is not None, test.reasons
