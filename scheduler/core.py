@@ -88,6 +88,8 @@ from tinymlaas.scheduler.rules.plan import Phase
 from tinymlaas.system.silent_processes import SilentProcesses
 
 _REDELIVERY_SECONDS = 1.0  # enough for most unacknowledged messages to be delivered again
+# Requests have a connection of their own, which may need one more try after a node was lost.
+_TAKEOVER_SECONDS = _REDELIVERY_SECONDS + 1.0
 _BACKLOG_SETTLE_TIMES = 3  # times `settle_seconds`, in which the heartbeats that waited are read
 # The phases that neither `PlanningQueue` nor `Actions` counts.
 _BEFORE_BUILDS = (Phase.STORING_FILES, Phase.WAITING_FOR_POOL)
@@ -561,16 +563,14 @@ class Core:
 
     def _all_planned(self) -> bool:
         """Return whether all jobs that can be planned now have asked for their builds."""
+        expects_redeliveries = self._clock.seconds() < self._term.began_at + _REDELIVERY_SECONDS
         if (
-            self._expects_redeliveries()
+            expects_redeliveries
             or self._term.planning_queue.has_pending_store_reads()
             or self.actions.has_work(PREPARE_POOL)
         ):
             return False
         return not any(job.phase in _BEFORE_BUILDS for job in self._term.jobs.values())
-
-    def _expects_redeliveries(self) -> bool:
-        return self._clock.seconds() < self._term.began_at + _REDELIVERY_SECONDS
 
     def answer_status_query(self, name: JobName, reply: Reply | None) -> None:
         """Answer a status query, if it says where to.
@@ -582,7 +582,8 @@ class Core:
         key = name.tenant, name.job_id
         job = self._term.jobs.get(key)
         reasons = self._term.intake.find_busy_reasons(key)
-        if job is None and not reasons and self._policy.patient and self._expects_redeliveries():
+        is_taking_over = self._clock.seconds() < self._term.began_at + _TAKEOVER_SECONDS
+        if job is None and not reasons and self._policy.patient and is_taking_over:
             self._term.early_queries.append((name, reply))  # its request may be on its way back
         elif job is None or job.is_end_stored:
             self._status.answer_unknown_job(name, reply, reasons)

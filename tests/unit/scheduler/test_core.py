@@ -346,7 +346,7 @@ def test_a_new_leader_waits_for_redeliveries_before_it_calls_a_job_unknown() -> 
         world.core.answer_status_query(JobName(tenant="a", job_id=job_id), Reply("reply.me"))
     world.submit(request("a", "delivered-again"))
     world.settle()
-    world.now += 1
+    world.now += 2
     world.core.tick()
     world.settle()
     states = [event.data.state for reply, event in world.replies if reply == "reply.me"]

@@ -29,7 +29,7 @@ def message(kind: str, reply: str | None = None) -> Event:
 def deliver(kind: str, body: bytes, reply_to: str | None = None, **more: Any) -> World:
     """Return a farm that has dealt with one message of the tenant `a`."""
     world, is_request = World(), kind == "compile"
-    world.now += 1  # in its first second, a leader holds back the answer for an unknown job
+    world.now += 2  # in its first seconds, a leader holds back the answer for an unknown job
     key = "compile.a" if is_request else "status.a"
     token = AckToken("any", world.epoch, 0)
     delivery = world.unacked[0] = Delivery(token, body, reply_to, key, **more)
