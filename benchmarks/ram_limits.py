@@ -34,14 +34,14 @@ LIMITS = 8
 LEAST_RAM = {"objective": "ram", "specialise": "off"}
 
 
-class Costs(NamedTuple):
+class CyclesAndRam(NamedTuple):
     """The cycles and the bytes of RAM of a module."""
 
     cycles: int
     ram_bytes: int
 
 
-def compile_best(model: Path, board: str, limit: int | None, *, least: bool) -> Costs | None:
+def compile_best(model: Path, board: str, limit: int | None, *, least: bool) -> CyclesAndRam | None:
     """Return the costs of a job's winner within `limit`, or of the module with the `least` RAM."""
     asked: dict[str, Any] = {"objective": "ram", "options": LEAST_RAM} if least else {}
     options = Options(compiler="native", max_ram=limit, **asked)
@@ -50,10 +50,10 @@ def compile_best(model: Path, board: str, limit: int | None, *, least: bool) -> 
     if result.chosen is None:
         return None
     winner = result.candidates[result.chosen]
-    return Costs(winner.cycles or 0, winner.ram_bytes or 0)
+    return CyclesAndRam(winner.cycles or 0, winner.ram_bytes or 0)
 
 
-def plan_best(model: Path, board: str, limit: int | None, *, least: bool) -> Costs | None:
+def plan_best(model: Path, board: str, limit: int | None, *, least: bool) -> CyclesAndRam | None:
     """Return what `compile_best` does, but from the estimates of the variants that would race."""
     device = catalog.get(board)
     target = device.capability_class()
@@ -67,7 +67,7 @@ def plan_best(model: Path, board: str, limit: int | None, *, least: bool) -> Cos
         switches = parse(board_options(device, {}) | variant)
         built = build(inspected.model, "model", target, switches, fmt=inspected.format)
         cycles = estimate_cycles(built, target, device.timing)
-        plans.append(Costs(cycles, sizes(built, target).ram_bytes))
+        plans.append(CyclesAndRam(cycles, sizes(built, target).ram_bytes))
     return min((plan for plan in plans if plan.ram_bytes <= (limit or sys.maxsize)), default=None)
 
 

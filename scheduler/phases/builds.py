@@ -32,7 +32,10 @@ from tinymlaas.scheduler.rules.fallback_candidates import (
     activate_fallbacks,
     activate_reserve_compilers,
 )
-from tinymlaas.scheduler.rules.limited_builds import list_stored_names, match_stored_outcomes
+from tinymlaas.scheduler.rules.limited_builds import (
+    map_outcome_digests_to_pools,
+    match_stored_outcomes,
+)
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.quality import check_own_arithmetic
 from tinymlaas.scheduler.rules.race_history import core_kind_digest, rank_by_history
@@ -123,7 +126,7 @@ class BuildCandidates(BudgetedPhase):
         """
         plan = self.plan
         pending = plan.pending_builds()
-        actions = list_stored_names(_all_builds(plan) if held_back else pending)
+        actions = map_outcome_digests_to_pools(_all_builds(plan) if held_back else pending)
         self.looked_up += tuple(actions)
         if self.job.repairs:  # only a worker reads the module that a stored result names
             actions = {}

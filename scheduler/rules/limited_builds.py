@@ -29,7 +29,7 @@ def add_size_limits(build: WorkItem, order: CompileOrder) -> WorkItem:
     return WorkItem.of(work, build.pool, build.service, build.abilities)
 
 
-def list_stored_names(builds: Iterable[WorkItem]) -> dict[str, str]:
+def map_outcome_digests_to_pools(builds: Iterable[WorkItem]) -> dict[str, str]:
     """Return the pool of each digest under which the outcome of one of `builds` may be stored."""
     return {
         digest: build.pool

@@ -79,7 +79,7 @@ def cut_between_characters(start: bytes) -> bytes:
     return next((start[:end] for end in ends if start[end - 2 : end].isascii()), start)
 
 
-def ascii_signature(start: bytes) -> bytes:
+def extract_ascii(start: bytes) -> bytes:
     """Return the `start` of a file without marks and zeros, to know a format in any encoding."""
     return start.replace(b"\0", b"").lstrip(codecs.BOM_UTF8 + codecs.BOM_UTF16)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from tinymlaas.contract.errors import InvalidModel
-from tinymlaas.contract.text import ascii_signature, decode_text
+from tinymlaas.contract.text import decode_text, extract_ascii
 
 # A directive, comment or word, and no control character that a binary file would have.
 _SOURCE_START = re.compile(rb"\s*+[#/A-Za-z_][^\x01-\x08\x0e-\x1a]{63}")
@@ -20,7 +20,7 @@ _HEADER_BYTES = 8
 
 def may_hold_c_array(data: bytes) -> bool:
     """Return whether `data` looks like C source with an array, without parsing it."""
-    return bool(_SOURCE_START.match(ascii_signature(data[:_SIGNATURE_BYTES]))) and b"{" in data
+    return bool(_SOURCE_START.match(extract_ascii(data[:_SIGNATURE_BYTES]))) and b"{" in data
 
 
 def extract_tflite(data: bytes, name: str) -> bytes | None:

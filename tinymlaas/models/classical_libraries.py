@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import ascii_signature, decode_text
+from tinymlaas.contract.text import decode_text, extract_ascii
 from tinymlaas.models.zip_formats import is_skops_file
 from tinymlaas.system import extras
 
@@ -49,7 +49,7 @@ def is_model(model: object) -> bool:
 
 def library_of_file(data: bytes) -> str | None:
     """Return the package in whose own format `data` is; None for pickles and other files."""
-    start = ascii_signature(data[:_TEXT_BEGINNING_BYTES])
+    start = extract_ascii(data[:_TEXT_BEGINNING_BYTES])
     return next((name for name, pattern in _BEGINNINGS.items() if pattern.match(start)), None)
 
 

@@ -50,7 +50,7 @@ def _larger_board_hint(reports: Sequence[CandidateReport], model: Path, options:
         del values["features"]
     # Calibration samples are no sign: a forest takes them too, and has no int8 form.
     int8 = ["--int8"] if any(x.quantised and not x.int8_weights for x in reports) else []
-    words = ["tinymlaas", "fit", _name_file(model), *_write_options(values), *int8]
+    words = ["tinymlaas", "fit", _format_file_argument(model), *_write_options(values), *int8]
     return Code.TRY_OTHER_BOARDS(command=command_line(words))
 
 
@@ -140,16 +140,16 @@ def _write_command(
     values["options"] = {**(options["options"] or {}), **way.options}
     if way.int8:
         values |= {"quantised_only": True, "calibration": _SAMPLES}
-    words = ["tinymlaas", "compile", _name_file(model), "--board", way.board or board]
+    words = ["tinymlaas", "compile", _format_file_argument(model), "--board", way.board or board]
     return command_line([*words, *_write_options(values), *arguments])
 
 
 def _write_options(values: Mapping[str, Any]) -> Iterator[str]:
     return to_arguments(
-        {name: _name_file(x) if isinstance(x, Path) else x for name, x in values.items()}
+        {name: _format_file_argument(x) if isinstance(x, Path) else x for name, x in values.items()}
     )
 
 
-def _name_file(file: Path) -> str:
+def _format_file_argument(file: Path) -> str:
     name = find_address(file) or path_text(file)
     return f"./{name}" if name.startswith("-") else name

@@ -17,7 +17,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.text import ascii_signature, decode_text
+from tinymlaas.contract.text import decode_text, extract_ascii
 
 # The most bytes and files that are unpacked from a zip file.
 _MAX_BYTES = 64 << 20
@@ -74,7 +74,7 @@ def unpack_container(data: bytes) -> Container | None:
         VerificationError: the container is incomplete or damaged.
         UsageError: it exceeds a size limit, or uses an unsupported zip compression.
     """
-    signature = ascii_signature(data[:_SIGNATURE_BYTES])
+    signature = extract_ascii(data[:_SIGNATURE_BYTES])
     if data.startswith(b"\x7fELF"):  # signing comes after linking, so none holds a signed image
         return Container("ELF file", {}, _BINARY)
     if data.startswith((b"PK\3\4", b"PK\5\6")):

@@ -16,7 +16,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import ascii_signature, decode_text, fold_name
+from tinymlaas.contract.text import decode_text, extract_ascii, fold_name
 from tinymlaas.evaluate.truth import NO_BOX
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.formats import edge_impulse
@@ -152,7 +152,7 @@ def _open_coco(path: Path) -> Any:
         UsageError: it is damaged.
     """
     data = read_input(path, "annotations", _MAX_JSON_BYTES) if _has_content(path) else b""
-    plain = ascii_signature(data)
+    plain = extract_ascii(data)
     key_count = sum(f'"{key}"'.encode() in plain for key in _COCO_KEYS)
     is_named = _COCO_NAME.search(path.name) is not None
     if not key_count and not is_named:

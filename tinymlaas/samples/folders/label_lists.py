@@ -16,9 +16,9 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import (
-    ascii_signature,
     cut_between_characters,
     decode_text,
+    extract_ascii,
     fold_name,
     path_text,
 )
@@ -180,7 +180,7 @@ def _may_be_list(name: str, path: Path, *, is_audio: bool) -> bool:
     try:
         with path.open("rb", buffering=0) as file:
             start = file.read(_PEEKED_BYTES)
-            is_likely = is_audio or has_list_name or _FILE_HEADING.search(ascii_signature(start))
+            is_likely = is_audio or has_list_name or _FILE_HEADING.search(extract_ascii(start))
             return bool(is_likely) and 0 < os.fstat(file.fileno()).st_size <= MAX_INDEX_BYTES
     except OSError:  # reading it as a log says why
         return False

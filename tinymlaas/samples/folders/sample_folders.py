@@ -41,7 +41,7 @@ from tinymlaas.samples.folders.file_labels import (
 )
 from tinymlaas.samples.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.folders.merged_classes import restore_merged_classes
-from tinymlaas.samples.folders.unread_kinds import describe_unread_kinds
+from tinymlaas.samples.folders.unread_kinds import describe_unreadable_files
 from tinymlaas.samples.formats import edge_impulse
 from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES
 from tinymlaas.samples.formats.pictures import MAX_FILES
@@ -141,7 +141,7 @@ class PictureFolder:
         With `spread` and `max_files`, fewer pictures are taken if together they are too large.
         """
         if not every:
-            raise UsageError(f"the {purpose} {path} {describe_unread_kinds(path)}")
+            raise UsageError(f"the {purpose} {path} {describe_unreadable_files(path)}")
         unsupported_files = list_sample_files(path, file_types.OTHER_PICTURE.suffixes)
         files = select_files(every, max_files, spread=spread)
         if (requested_count := len(files)) > MAX_FILES:

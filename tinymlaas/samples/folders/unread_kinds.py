@@ -19,7 +19,7 @@ _ADVICE = {
 _OTHER_ADVICE = "convert files such as {} to CSV, NumPy, WAV, PNG or JPEG"
 
 
-def describe_unread_kinds(folder: Path) -> str:
+def describe_unreadable_files(folder: Path) -> str:
     """Return what completes "the folder …": its commonest kinds of files, and what to do."""
     by_suffix = defaultdict[str, list[Path]](list)
     for file in walk(folder):

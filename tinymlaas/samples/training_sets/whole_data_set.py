@@ -19,7 +19,7 @@ from tinymlaas.samples.folders.data_sets import is_for_testing as is_for_testing
 from tinymlaas.samples.folders.data_sets import walk
 from tinymlaas.samples.folders.index_files import IndexRow
 from tinymlaas.samples.folders.label_lists import FileFinder
-from tinymlaas.samples.folders.unread_kinds import describe_unread_kinds
+from tinymlaas.samples.folders.unread_kinds import describe_unreadable_files
 from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.formats.file_formats import MAX_SAMPLES_BYTES
 from tinymlaas.samples.groups import choose_file_groups, find_respellings
@@ -263,7 +263,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
             recordings.clear()
             reader, recordings = _read_files(grouped_files, options, path)
         if not recordings and len(files.files) < sum(1 for _ in walk(unpacked)) / 2:
-            raise UsageError(f"{path} {describe_unread_kinds(unpacked)}")
+            raise UsageError(f"{path} {describe_unreadable_files(unpacked)}")
     if not recordings:
         raise UsageError(
             f"{path}: has no row of numbers: write each reading as a line such as 0.1,0.2,9.8",

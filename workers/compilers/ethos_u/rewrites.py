@@ -87,7 +87,7 @@ def _split_groups(graph: Graph, layer: Operator) -> list[Tensor] | None:
     for first in range(0, groups, joined_count):
         count = min(joined_count, groups - first)
         channels = slice(first * filters, (first + count) * filters)
-        part_weights = _block_diagonal(weight_values[channels], count)
+        part_weights = _ungroup_weights(weight_values[channels], count)
         operands = [
             _slice_axis(graph, source, 3, first * depth, count * depth),
             _with_data(weights, part_weights, channels),
@@ -97,7 +97,7 @@ def _split_groups(graph: Graph, layer: Operator) -> list[Tensor] | None:
     return parts if len(parts) == 1 else [_concatenate(graph, parts, 3)]
 
 
-def _block_diagonal(weights: Array, groups: int) -> Array:
+def _ungroup_weights(weights: Array, groups: int) -> Array:
     """Return the weights of the plain convolution that equals one with `groups`."""
     filters, height, width, depth = weights.shape
     blocks = np.zeros((groups, filters // groups, height, width, groups, depth), weights.dtype)

@@ -165,7 +165,7 @@ class _Placeholders:
         result_affine = require_affine(result, DType.INT8)
         key = table, source_affine.zero_point, result_affine.zero_point
         if key not in self._ramps:
-            self._ramps[key] = self._choose_ramp(*key)
+            self._ramps[key] = self._choose_marker(*key)
         if (ramp := self._ramps[key]) is None:
             return []
         middle_zero, slope = ramp
@@ -185,7 +185,7 @@ class _Placeholders:
         self.operators.update(operator for operator in operators if operator.name == "MUL")
         return operators
 
-    def _choose_ramp(
+    def _choose_marker(
         self, table: bytes, source_zero: int, result_zero: int
     ) -> tuple[int, int] | None:
         """Return the zero point between the multiplications and the slope of a new marker."""
