@@ -14,9 +14,10 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from tests.integration.deploy.node.node import network_of, wait_for
+from tests.integration.deploy.node.node import wait_for
 from tests.integration.deploy.node.registry import CACHE
 from tests.integration.deploy.pods import cgroup
+from tests.support.deploy.namespaces import network_of
 from tests.support.project.project import ROOT
 
 TOOLS = ROOT / ".cache" / "container-engines"
@@ -84,7 +85,7 @@ class EngineHost:
         assert holder.stdout is not None
         assert holder.stdout.readline() == b"started\n"
         self._holder = holder.pid
-        self._power.enter_context(network_of(holder.pid))
+        self._power.enter_context(network_of(Path(f"/proc/{holder.pid}/ns/net")))
         if self.name == "docker":
             wait_for("Docker", lambda: self.run("docker info").returncode == 0, 120)
         else:

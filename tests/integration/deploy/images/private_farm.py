@@ -64,7 +64,7 @@ def started(image: Image, volume: Path, namespace: str, name: str) -> Iterator[s
 def check(image: Image, cli: Cli) -> None:
     """Compile on it with nothing but what it prints; again after a restart."""
     network = Network()
-    try:
+    with network.enter_node():
         url = f"http://{network.add('farm')}:{dict(options())['-p'].rpartition(':')[2]}"
         with guardian.scratch_folder("private-farm") as folder:
             # A new volume gets owner and mode of the image's folder.
@@ -87,5 +87,3 @@ def check(image: Image, cli: Cli) -> None:
                 again = cli("compile", DIGITS / "digits.onnx", *asked)
                 assert again.json["candidates"][again.json["chosen"]]["cached"], again.err
                 assert "first connection to the farm" not in again.err
-    finally:
-        network.remove()

@@ -8,7 +8,6 @@ memory or processor time, and its network plugin does not enforce NetworkPolicie
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import json
 import os
 import shutil
@@ -21,12 +20,12 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from tests.integration.deploy.node import registry
+from tests.support.deploy.namespaces import network_of
 from tests.support.project.project import ROOT
 
 TOOLS = ROOT / ".cache" / "node-tools"
 SECONDS = 900.0  # for one job on the node
 _FIRST_ID = 300_000  # the user and group of this machine that is the node's root
-_CLONE_NEWNET = 0x40000000
 # The tools are mounted into the node's folder first, since its users may not be able to enter the
 # checkout. That mount is in a namespace of its own as well.
 _START = """
@@ -122,7 +121,7 @@ def opened(folder: Path, pause_image: str) -> Iterator[Node]:
         )
         assert started.stdout is not None
         assert started.stdout.readline() == b"started\n", (folder / "node.log").read_text()
-        stack.enter_context(network_of(started.pid))
+        stack.enter_context(network_of(Path(f"/proc/{started.pid}/ns/net")))
         stack.enter_context(registry.serving())
         node = Node(folder)
         node.shell("kubectl wait node/node --for create --timeout 5m")
@@ -140,15 +139,3 @@ def _user_namespace() -> Iterator[int]:
         for name in ("uid_map", "gid_map"):
             Path(f"/proc/{holder.pid}/{name}").write_text(f"0 {_FIRST_ID} 65536")
         yield holder.pid
-
-
-@contextlib.contextmanager
-def network_of(pid: int) -> Iterator[None]:
-    """Put this thread, and the threads and processes that it starts, into a process's network."""
-    libc = ctypes.CDLL(None, use_errno=True)
-    with open("/proc/thread-self/ns/net") as ours, open(f"/proc/{pid}/ns/net") as theirs:
-        assert libc.setns(theirs.fileno(), _CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())
-        try:
-            yield
-        finally:
-            assert libc.setns(ours.fileno(), _CLONE_NEWNET) == 0, os.strerror(ctypes.get_errno())

@@ -131,20 +131,20 @@ def opened(
     network = network or Network()
     node = Node(folder, network, commands=COMMANDS, in_image=in_image)
     farm = Farm(cluster, node, {})
-    try:
-        pods = [pod for pod in cluster.pods() if only is None or pod.name in only]
+    pods = [pod for pod in cluster.pods() if only is None or pod.name in only]
+    with network.enter_node():
         farm.pods |= {pod.name: RunningPod(pod, node) for pod in pods}
         for source, target in flows(pods, cluster):
             network.link(source, target)
         node.hosts |= _services(farm)
         stateful = [each for each in farm.pods.values() if each.pod.owner["kind"] == "StatefulSet"]
-        _start(stateful)
-        _start([each for each in farm.pods.values() if each not in stateful])
-        yield farm
-    finally:
-        for running in farm.pods.values():
-            running.kill()
-        network.remove()
+        try:
+            _start(stateful)
+            _start([each for each in farm.pods.values() if each not in stateful])
+            yield farm
+        finally:
+            for running in farm.pods.values():
+                running.kill()
 
 
 def _start(pods: Sequence[RunningPod]) -> None:
