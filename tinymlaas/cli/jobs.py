@@ -68,7 +68,7 @@ def submit(
 ) -> None:
     """Submit a model to a farm; print the job's id without waiting."""
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.samples import is_folder_or_zipped
+    from tinymlaas.user_files.zipped_folders import is_folder_or_zipped
 
     options = options.checked(flag)
     if options.data is not None and not (options.index or is_folder_or_zipped(options.data)):

@@ -349,7 +349,7 @@ def _add_user_files(prepared: Prepared | None, options: Options) -> Prepared | N
     if not paths:
         return prepared
     from tinymlaas.inputs.user_digests import digest_user_files
-    from tinymlaas.samples import is_folder_or_zipped
+    from tinymlaas.user_files.zipped_folders import is_folder_or_zipped
 
     digest_once = functools.cache(digest_user_files)  # one folder may serve twice
     digests = {
@@ -440,7 +440,8 @@ def _pack_samples_for_farm(
     if isinstance(source, bytes | bytearray | memoryview):
         return _load_input_file(bytes(source), file_role)
     from tinymlaas.models.input_columns import read_embedded
-    from tinymlaas.samples import check_file, is_folder_or_zipped
+    from tinymlaas.samples import check_file
+    from tinymlaas.user_files.zipped_folders import is_folder_or_zipped
 
     is_indexed = file_role == DATA and options.index is not None
     if isinstance(source, str | Path) and (is_indexed or is_folder_or_zipped(Path(source))):

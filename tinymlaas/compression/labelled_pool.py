@@ -23,7 +23,7 @@ from tinymlaas.compression.time_axis import TimeLayout
 from tinymlaas.compression.variation import Augmentation
 from tinymlaas.graph import FLOAT, float_run
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import RawSignals
+from tinymlaas.quantise.network_inputs import RawSignals
 
 MAX_POOL_BYTES = 3 << 27  # 384 MiB
 _MIN_POOL_SAMPLES = 512

@@ -8,8 +8,8 @@ from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.compression.source import list_samples
 from tinymlaas.compression.task import CompressionTask
 from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.models.arrays import Run
 from tinymlaas.quantise import deviation
-from tinymlaas.samples import Run
 
 
 def play_with_own_state(

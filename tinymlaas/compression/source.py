@@ -22,10 +22,10 @@ from tinymlaas.graph import Graph, Operator, Tensor, dequantise, float_run, from
 from tinymlaas.graph.detector_facts import GraphReader
 from tinymlaas.graph.operators import ACTIVATION, FUSED, WEIGHTED
 from tinymlaas.models import class_names, user_names
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, Run
 from tinymlaas.models.export_mark import find_mark
 from tinymlaas.models.float_origin import MARK, was_quantised_from_float
-from tinymlaas.models.quantising import to_real_values
+from tinymlaas.models.quantising import real_values, to_real_values
 from tinymlaas.models.readings import read_trained_readings
 from tinymlaas.models.reference import OnnxReference, Reference, TfliteReference
 from tinymlaas.models.summary import InspectedModel, inspect
@@ -34,6 +34,7 @@ from tinymlaas.quantise import deviation
 from tinymlaas.quantise.from_onnx import FloatOnnxModel
 from tinymlaas.quantise.from_tflite import FloatTfliteModel
 from tinymlaas.quantise.integer_model import prepare_and_calibrate
+from tinymlaas.quantise.network_inputs import CollectedInputs, collect_inputs
 from tinymlaas.quantise.precheck import choose_signature, detect_format
 from tinymlaas.quantise.source_model import (
     FloatModel,
@@ -41,15 +42,7 @@ from tinymlaas.quantise.source_model import (
     is_quantised,
     reject_non_finite_outputs,
 )
-from tinymlaas.samples import (
-    CollectedInputs,
-    LoadResult,
-    ModelTensors,
-    Run,
-    collect_inputs,
-    load_as_features,
-    real_values,
-)
+from tinymlaas.samples import LoadResult, ModelTensors, load_as_features
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 Span = tuple[float, float]
@@ -132,7 +125,7 @@ class SourceModel:
         State is computed by `run`, or else by this model.
 
         Raises:
-            UsageError: see `samples.network_inputs.collect_inputs`.
+            UsageError: see `quantise.network_inputs.collect_inputs`.
         """
         return collect_inputs(
             _as_excerpt(file),

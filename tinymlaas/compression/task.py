@@ -36,11 +36,12 @@ from tinymlaas.evaluate.runs import UNKNOWN, predicted_class_indices
 from tinymlaas.evaluate.scales import warn_of_other_scale
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.graph import Graph
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, take_rows
 from tinymlaas.models.class_names import index_by_output
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.models.static_shapes import ShapesInOrder
-from tinymlaas.samples import CollectedInputs, LoadResult, RawSignals, take_groups
+from tinymlaas.quantise.network_inputs import CollectedInputs, RawSignals
+from tinymlaas.samples import LoadResult
 
 _MAX_TRAINING_SAMPLE_BYTES = 1 << 28  # bytes of samples
 # Labels are ignored if the accuracy is below this multiple of that of guessing.
@@ -194,7 +195,7 @@ class _ModelAndSamples:
             head=source_model.model.boundary.head,
             box_layout=source_model.model.boundary.fit_heads(request.criteria.heads),
             graph_facts=source_model.model.boundary.graph_facts,
-            groups=take_groups(evaluation_samples.groups, parts.checking),
+            groups=take_rows(evaluation_samples.groups, parts.checking),
         )
         checking = HeldOutSet(
             of_data=data is not None,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from enum import StrEnum
 from math import prod
 from typing import Annotated
@@ -9,6 +10,9 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import Model
+
+InputShapes = Sequence[Sequence[int | None] | None]
+"""The shape of each of a model's inputs, with its batch axis, as far as it is known."""
 
 
 class DType(StrEnum):
@@ -65,3 +69,8 @@ class TensorSpec(Model):
     def nbytes(self) -> int:
         """Bytes of the whole tensor."""
         return self.size * self.dtype.itemsize
+
+
+def format_shape(shape: Sequence[int]) -> str:
+    """Format a tensor shape for a message, such as "28×28"."""
+    return "×".join(map(str, shape)) or "one number"

@@ -7,8 +7,9 @@ import contextlib
 import math
 import re
 import unicodedata
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
+_MAX_LISTED_NAMES = 8
 # In the order of preference. UTF-16 and UTF-32 need a byte order mark, and Latin-1 fits any bytes.
 _DETECTED_ENCODINGS = ["utf_8", "utf_32", "utf_16", "cp1252", "latin_1"]
 _WIDE_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
@@ -112,3 +113,10 @@ def respell(name: str, names: Iterable[str]) -> str:
 def path_text(name: object) -> str:
     """Return a file's name or path for messages and JSON; bytes that are not UTF-8 are escaped."""
     return str(name).encode(errors="backslashreplace").decode()
+
+
+def join_names(names: Sequence[str]) -> str:
+    """Join the first few `names` with commas, for a message."""
+    unlisted_count = len(names) - _MAX_LISTED_NAMES
+    remainder = f" and {unlisted_count} more" if unlisted_count > 0 else ""
+    return (", ".join(names[:_MAX_LISTED_NAMES]) or "nothing") + remainder

@@ -23,7 +23,7 @@ from tinymlaas.system.host import is_linux
 from tinymlaas.system.sandbox_choice import use_sandbox
 
 if TYPE_CHECKING:
-    from tinymlaas.samples import InputShapes
+    from tinymlaas.contract.tensors import InputShapes
 
 
 @dataclass(frozen=True)

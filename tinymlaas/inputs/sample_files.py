@@ -14,7 +14,7 @@ from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.user_files.excerpts import UserFile
 
 if TYPE_CHECKING:
-    from tinymlaas.samples import InputShapes
+    from tinymlaas.contract.tensors import InputShapes
 
 DATA = "data"
 
@@ -35,7 +35,8 @@ def read_samples_each_way(
     Raises:
         UsageError: they cannot be read in any way.
     """
-    from tinymlaas.samples import is_folder_or_zipped, open_job_path
+    from tinymlaas.samples import open_job_path
+    from tinymlaas.user_files.zipped_folders import is_folder_or_zipped
 
     pattern = Options(file_pattern=pattern).checked().file_pattern
     # Each packing says whether all samples are taken, and has the class names.

@@ -28,3 +28,8 @@ def to_real_values(value: Array, spec: TensorSpec) -> Array:
         return value
     centred = value.astype(np.float64) - spec.quantization.zero_point
     return np.asarray(centred * spec.quantization.scale)
+
+
+def real_values(values: Array, spec: TensorSpec) -> Array:
+    """Return `values` of a tensor as they are, or as float32 if the tensor is quantised."""
+    return values if spec.quantization is None else to_real_values(values, spec).astype(np.float32)

@@ -23,6 +23,9 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.class_names import JSON_STRING
 
+REAL_READINGS = "readings_in_real_units"
+"""The input of the models of `train`, for which integers are multiplied by their resolution."""
+
 _MARK = "readings by tinymlaas: "
 _MARKED = re.compile(rb"%b(%b)" % (_MARK.encode(), JSON_STRING))
 _INPUT_TYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)

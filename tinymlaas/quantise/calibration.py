@@ -15,7 +15,8 @@ from tinymlaas.evaluate.classes import predicted_classes
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.meanings import Context, infer_meanings, squeeze_inner
 from tinymlaas.evaluate.truth import take_truth
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, Run, take_rows
+from tinymlaas.models.stratified_rows import stratified_rows
 from tinymlaas.quantise.deviation import Outputs
 from tinymlaas.quantise.glitches import find_outlier_samples
 from tinymlaas.quantise.playback import Playback
@@ -23,13 +24,10 @@ from tinymlaas.samples import (
     MAX_OUT_BYTES,
     LoadResult,
     ModelTensors,
-    Run,
     Samples,
     has_array,
     load_as_features,
     open_arrays,
-    stratified_rows,
-    take_groups,
 )
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
@@ -81,7 +79,7 @@ class CalibrationSet:
                 samples=samples,
                 labels=labels,
                 truth=take_truth(self.samples.truth, good_rows),
-                groups=take_groups(self.samples.groups, good_rows),
+                groups=take_rows(self.samples.groups, good_rows),
             ),
             (*self.warnings, warning),
             tuple(self.file_indices[row] for row in good_rows),

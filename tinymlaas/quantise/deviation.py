@@ -9,11 +9,10 @@ import numpy as np
 
 from tinymlaas.contract.results.quantisation import OutputError
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, Run
 from tinymlaas.models.numerics import value_range
 from tinymlaas.models.quantising import quantised, to_real_values
 from tinymlaas.models.reference import Reference
-from tinymlaas.samples import Run
 
 Outputs = list[list[Array]]
 """A list for each sample, with an array for each output."""

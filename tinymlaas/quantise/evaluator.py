@@ -31,19 +31,12 @@ from tinymlaas.evaluate.meanings import Context, infer_meanings, squeeze_inner
 from tinymlaas.evaluate.runs import with_estimated_overlap
 from tinymlaas.evaluate.tasks import TASKS
 from tinymlaas.evaluate.truth import take_truth
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, Run, take_rows
 from tinymlaas.models.quantising import quantised, to_real_values
 from tinymlaas.quantise.deviation import run_each
 from tinymlaas.quantise.playback import Playback
 from tinymlaas.quantise.source_model import FloatModel, ModelInterface
-from tinymlaas.samples import (
-    MAX_OUT_BYTES,
-    ModelTensors,
-    Run,
-    Samples,
-    load_as_features,
-    take_groups,
-)
+from tinymlaas.samples import MAX_OUT_BYTES, ModelTensors, Samples, load_as_features
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 100_000
@@ -142,7 +135,7 @@ class Evaluator:
             head=boundary.head,
             box_layout=boundary.fit_heads(criteria.heads),
             graph_facts=boundary.graph_facts,
-            groups=take_groups(dataset.groups, rows),
+            groups=take_rows(dataset.groups, rows),
         )
         meanings = infer_meanings(original, context)
         context = with_estimated_overlap(context, samples)

@@ -42,12 +42,12 @@ from tinymlaas.graph.float_run import Ranges
 from tinymlaas.graph.loops import LOOP
 from tinymlaas.graph.operators import WEIGHTED, traits
 from tinymlaas.graph.spectra import find_spectrum_operators
+from tinymlaas.models.stratified_rows import stratified_rows
 from tinymlaas.quantise.evaluator import Evaluator
 from tinymlaas.quantise.float_parts import find_float_parts
 from tinymlaas.quantise.mixed_graph import Types, build_graph
 from tinymlaas.quantise.scales import reroll_with_ranges
 from tinymlaas.quantise.trial_runs import TrialRunner, has_weights
-from tinymlaas.samples import stratified_rows
 
 INT8_RUNS = 48
 INT16_RUNS = 16

@@ -25,10 +25,11 @@ from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.truth import take_truth
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, Run, take_rows
 from tinymlaas.quantise.deviation import Outputs
+from tinymlaas.quantise.network_inputs import compute_hops, play_hops
 from tinymlaas.quantise.source_model import RunWithVariables
-from tinymlaas.samples import Run, Samples, compute_hops, play_hops, read_calls, take_groups
+from tinymlaas.samples import Samples, read_calls
 from tinymlaas.user_files.excerpts import Excerpt
 
 MIN_CALLS = 2_000
@@ -254,5 +255,5 @@ def _select_samples(dataset: Samples, rows: Array) -> Samples:
         overlap=max(dataset.overlap * len(rows) / len(dataset.samples), 1.0),
         truth=take_truth(dataset.truth, rows),
         columns=dataset.columns,
-        groups=take_groups(dataset.groups, rows),
+        groups=take_rows(dataset.groups, rows),
     )

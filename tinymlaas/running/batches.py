@@ -20,11 +20,10 @@ from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.truth import join_truths
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, Call
 from tinymlaas.samples import (
     AT_ONCE,
     ArrayFolder,
-    Call,
     Folder,
     FolderChoice,
     IndexFile,
@@ -32,7 +31,6 @@ from tinymlaas.samples import (
     ModelTensors,
     PictureFolder,
     Samples,
-    StreamSamples,
     cut_settings,
     load_class_labels,
     load_in_parts,
@@ -44,9 +42,9 @@ from tinymlaas.samples import (
     pack_folder,
     split_pictures,
     split_sounds,
-    unpack_if_zipped,
 )
 from tinymlaas.user_files.excerpts import UserFile
+from tinymlaas.user_files.zipped_folders import unpack_if_zipped
 from tinymlaas.verify.replay.archive_run import merge_runs
 from tinymlaas.verify.replay.evaluating import may_be_autoencoder
 from tinymlaas.verify.replay.long_runs import PieceRunner
@@ -232,12 +230,11 @@ class BatchRunner:
         offset = 0
         for batch_outcome in outcomes:
             starts += [offset + number for number in batch_outcome.loaded.starts]
-            if isinstance(batch_outcome.loaded, StreamSamples):
-                ends += [offset + number for number in batch_outcome.loaded.ends or ()]
+            ends += [offset + number for number in batch_outcome.loaded.ends or ()]
             offset += len(batch_outcome.ran.outputs)
         remarks = [f"{folder.path.resolve().name}: {note}" for note in folder.notes]
         remarks += [remark for outcome in outcomes for remark in outcome.loaded.remarks]
-        loaded = StreamSamples(
+        loaded = Samples(
             [sample for outcome in outcomes for sample in outcome.loaded.samples],
             classes.labels,
             tuple(dict.fromkeys([*remarks, *classes.remarks])),
@@ -288,7 +285,7 @@ class BatchRunner:
             *file_samples.remarks,
             about_file(piece.path.resolve().name, Code.JUDGED_AT_END()),
         )
-        loaded = StreamSamples(file_samples.samples, None, remarks, starts=(0,), ends=[last])
+        loaded = Samples(file_samples.samples, None, remarks, starts=(0,), ends=[last])
         return replace(outcome, loaded=loaded)
 
 

@@ -35,7 +35,7 @@ from tinymlaas.evaluate.sample_verdict import (
 )
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.quantising import quantised, to_real_values
+from tinymlaas.models.quantising import quantised, real_values, to_real_values
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
@@ -51,7 +51,6 @@ from tinymlaas.samples import (
     load_module_samples,
     open_samples,
     pack_samples,
-    real_values,
 )
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox

@@ -33,6 +33,7 @@ from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
 from tinymlaas.inputs.data_set_summary import load_index
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.predicted_classes import UNJUDGED, class_warning, predictions
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.boxes import find_decoder, require_decoder
@@ -45,13 +46,10 @@ from tinymlaas.running.batches import BatchRunner, RunOutcome
 from tinymlaas.running.magnitudes import MagnitudeMeter
 from tinymlaas.running.profiles import board_of
 from tinymlaas.samples import (
-    UNJUDGED,
     ModelTensors,
-    class_warning,
     describe_use_by_position,
     list_lost_headings,
     pack_samples,
-    predictions,
 )
 from tinymlaas.settings import KEYRING_VARIABLE, Settings, from_environment
 from tinymlaas.settings.sandbox import configure_sandbox

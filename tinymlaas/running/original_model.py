@@ -10,12 +10,12 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.progress import Silent
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.tensors import TensorSpec, format_shape
 from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.quantising import quantised
+from tinymlaas.models.quantising import quantised, real_values
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.samples import ModelTensors, Samples, format_shape, real_values
+from tinymlaas.samples import ModelTensors, Samples
 from tinymlaas.signing.provenance import ExternalParameters
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore

@@ -16,10 +16,12 @@ from tinymlaas.contract.models.evaluation import TaskName
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import join_names
 from tinymlaas.evaluate.box_decoder import BoxLimits
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantising import real_values
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.boxes import require_decoder
 from tinymlaas.running.batches import BatchRunner
@@ -31,9 +33,7 @@ from tinymlaas.samples import (
     is_iterable_source,
     list_lost_headings,
     name_inputs,
-    name_list,
     pack_samples,
-    real_values,
     to_array,
     to_text_rows,
 )
@@ -142,7 +142,7 @@ def _find_output(outputs: Sequence[TensorSpec], name_or_number: str | int) -> in
         return name_or_number
     raise UsageError(
         f"the module has no output {str(name_or_number)[:80]!r}: give its number from 0, or one of "
-        f"{name_list([name[:80] for name in names])}"
+        f"{join_names([name[:80] for name in names])}"
     )
 
 

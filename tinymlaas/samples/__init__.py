@@ -29,8 +29,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from tinymlaas.samples.array_layout import format_shape
-    from tinymlaas.samples.events.playback import Player, seconds_to_hops
+    from tinymlaas.samples.events.playback import Player
     from tinymlaas.samples.events.sources import find_recordings
     from tinymlaas.samples.feature_samples import load_as_features
     from tinymlaas.samples.file_types import DATA_SUFFIXES, SAMPLE_SUFFIXES
@@ -54,10 +53,9 @@ if TYPE_CHECKING:
         LogFolder,
         PictureFolder,
     )
-    from tinymlaas.samples.folders.zipped_folders import is_folder_or_zipped, unpack_if_zipped
     from tinymlaas.samples.formats.clips import CutSettings
     from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES, open_arrays
-    from tinymlaas.samples.formats.iterables import InputShapes, collect_samples, is_iterable_source
+    from tinymlaas.samples.formats.iterables import collect_samples, is_iterable_source
     from tinymlaas.samples.formats.picture_files import FrameConverter
     from tinymlaas.samples.formats.python_objects import (
         add_groups,
@@ -74,15 +72,7 @@ if TYPE_CHECKING:
         to_text_rows,
     )
     from tinymlaas.samples.formats.sound import is_sound, is_sound_file, open_sound, resampled_note
-    from tinymlaas.samples.formats.subsampling import stratified_rows
-    from tinymlaas.samples.groups import number_groups, take_groups
-    from tinymlaas.samples.labels.class_labels import (
-        accuracy,
-        class_warning,
-        confusion_counts,
-        predictions,
-    )
-    from tinymlaas.samples.labels.foreign_labels import UNJUDGED
+    from tinymlaas.samples.groups import number_groups
     from tinymlaas.samples.loading import (
         LoadResult,
         Samples,
@@ -92,24 +82,17 @@ if TYPE_CHECKING:
         require_labels,
     )
     from tinymlaas.samples.model_tensors import ModelTensors
-    from tinymlaas.samples.module_samples import cut_settings, load_in_parts, load_module_samples
-    from tinymlaas.samples.naming import REAL_READINGS, has_array, name_by_position, name_list
-    from tinymlaas.samples.network_inputs import (
-        CollectedInputs,
-        RawSignals,
-        Run,
-        collect_inputs,
-        compute_hops,
-        history_in_calls,
-        play_hops,
+    from tinymlaas.samples.module_samples import (
+        cut_settings,
+        load_in_parts,
+        load_module_samples,
         read_calls,
-        real_values,
     )
-    from tinymlaas.samples.recordings import Call, Hop, StreamSamples, read_log
+    from tinymlaas.samples.naming import has_array, name_by_position
+    from tinymlaas.samples.recordings import read_log
     from tinymlaas.samples.sandboxed import read_samples
     from tinymlaas.samples.tables.logs import describe_use_by_position
     from tinymlaas.samples.tables.parsed_table import ColumnSelection
-    from tinymlaas.samples.tables.row_tags import find_window_columns
     from tinymlaas.samples.tables.table_headings import HEAD_BYTES, may_be_table, read_headings
     from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
     from tinymlaas.samples.training_sets.copies import MIN_DISTINCT_SHARE, list_copied_test_rows
@@ -122,7 +105,6 @@ if TYPE_CHECKING:
         to_steps,
     )
     from tinymlaas.samples.training_sets.inspection import summarise_data_set
-    from tinymlaas.samples.training_sets.near_copies import find_copy_families
     from tinymlaas.samples.training_sets.recording_reader import ReadOptions, Recording
     from tinymlaas.samples.training_sets.summary import summarise_recordings
     from tinymlaas.samples.training_sets.training_split import open_training_split
@@ -131,14 +113,11 @@ if TYPE_CHECKING:
         UNLABELLED,
         DataSet,
         Windows,
-        class_of,
-        has_named_groups,
         number_classes_and_groups,
     )
 
 _NAMES_BY_MODULE = {
-    "array_layout": ("format_shape",),
-    "events.playback": ("Player", "seconds_to_hops"),
+    "events.playback": ("Player",),
     "events.sources": ("find_recordings",),
     "feature_samples": ("load_as_features",),
     "file_types": ("DATA_SUFFIXES", "SAMPLE_SUFFIXES"),
@@ -162,10 +141,9 @@ _NAMES_BY_MODULE = {
         "MAX_PICTURE_BYTES",
         "PictureFolder",
     ),
-    "folders.zipped_folders": ("is_folder_or_zipped", "unpack_if_zipped"),
     "formats.clips": ("CutSettings",),
     "formats.file_formats": ("MAX_OUT_BYTES", "open_arrays"),
-    "formats.iterables": ("InputShapes", "collect_samples", "is_iterable_source"),
+    "formats.iterables": ("collect_samples", "is_iterable_source"),
     "formats.picture_files": ("FrameConverter",),
     "formats.python_objects": (
         "add_groups",
@@ -182,10 +160,7 @@ _NAMES_BY_MODULE = {
         "to_text_rows",
     ),
     "formats.sound": ("is_sound", "is_sound_file", "open_sound", "resampled_note"),
-    "formats.subsampling": ("stratified_rows",),
-    "groups": ("number_groups", "take_groups"),
-    "labels.class_labels": ("accuracy", "class_warning", "confusion_counts", "predictions"),
-    "labels.foreign_labels": ("UNJUDGED",),
+    "groups": ("number_groups",),
     "loading": (
         "LoadResult",
         "Samples",
@@ -195,24 +170,12 @@ _NAMES_BY_MODULE = {
         "require_labels",
     ),
     "model_tensors": ("ModelTensors",),
-    "module_samples": ("cut_settings", "load_in_parts", "load_module_samples"),
-    "naming": ("REAL_READINGS", "has_array", "name_by_position", "name_list"),
-    "network_inputs": (
-        "CollectedInputs",
-        "RawSignals",
-        "Run",
-        "collect_inputs",
-        "compute_hops",
-        "history_in_calls",
-        "play_hops",
-        "read_calls",
-        "real_values",
-    ),
-    "recordings": ("Call", "Hop", "StreamSamples", "read_log"),
+    "module_samples": ("cut_settings", "load_in_parts", "load_module_samples", "read_calls"),
+    "naming": ("has_array", "name_by_position"),
+    "recordings": ("read_log",),
     "sandboxed": ("read_samples",),
     "tables.logs": ("describe_use_by_position",),
     "tables.parsed_table": ("ColumnSelection",),
-    "tables.row_tags": ("find_window_columns",),
     "tables.table_headings": ("HEAD_BYTES", "may_be_table", "read_headings"),
     "tables.table_text": ("MAX_TEXT_BYTES",),
     "training_sets.copies": ("MIN_DISTINCT_SHARE", "list_copied_test_rows"),
@@ -225,7 +188,6 @@ _NAMES_BY_MODULE = {
         "to_steps",
     ),
     "training_sets.inspection": ("summarise_data_set",),
-    "training_sets.near_copies": ("find_copy_families",),
     "training_sets.recording_reader": ("ReadOptions", "Recording"),
     "training_sets.summary": ("summarise_recordings",),
     "training_sets.training_split": ("open_training_split",),
@@ -234,8 +196,6 @@ _NAMES_BY_MODULE = {
         "MIN_READINGS",
         "UNLABELLED",
         "Windows",
-        "class_of",
-        "has_named_groups",
         "number_classes_and_groups",
     ),
 }

@@ -97,11 +97,6 @@ def _is_merged_shape(few: Sequence[int], many: Sequence[int]) -> bool:
     return not unmerged
 
 
-def format_shape(shape: Sequence[int]) -> str:
-    """Format a tensor shape for a message, such as "28×28"."""
-    return "×".join(map(str, shape)) or "one number"
-
-
 def reorder_code(order: Shape) -> str:
     """Return the NumPy expression that brings an array `x` of samples into this order."""
     return f"x.transpose({', '.join(map(str, (0, *(axis + 1 for axis in order))))})"

@@ -25,32 +25,17 @@ from tinymlaas.samples.folders.sample_folders import (
     PictureFolder,
     SoundEntry,
 )
-from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
-from tinymlaas.samples.formats.clips import (
-    LENGTHS,
-    RATE,
-    audio_to_int16,
-)
+from tinymlaas.samples.formats.clips import LENGTHS, RATE, audio_to_int16
 from tinymlaas.samples.formats.pictures import LEFT_OUT, NAMES, SIZES
 from tinymlaas.samples.formats.python_objects import encode_npz
 from tinymlaas.samples.formats.sound import STEREO, SoundFiles, open_sound
-from tinymlaas.samples.loading import (
-    MAX_OUT_BYTES,
-    MAX_SAMPLES_BYTES,
-)
-from tinymlaas.samples.naming import (
-    ANONYMOUS,
-    CHANNELS,
-    GROUPS,
-    LABELS,
-    NOTES,
-    OMISSIONS,
-    PICTURES,
-)
+from tinymlaas.samples.loading import MAX_OUT_BYTES, MAX_SAMPLES_BYTES
+from tinymlaas.samples.naming import ANONYMOUS, CHANNELS, GROUPS, LABELS, NOTES, OMISSIONS, PICTURES
 from tinymlaas.samples.training_sets.file_listing import open_folder
 from tinymlaas.samples.training_sets.packed_logs import pack_logs, pack_periods
 from tinymlaas.system.inputs import read_input
 from tinymlaas.user_files.excerpts import UserFile
+from tinymlaas.user_files.zipped_folders import unpack_if_zipped
 
 AT_ONCE = 1 << 22
 """The samples of audio in a piece that is read or run at once: over four minutes at 16 kHz."""

@@ -28,11 +28,6 @@ class Groups(NamedTuple):
     names: tuple[str, ...]
 
 
-def take_groups(groups: Array | None, rows: Array | slice | list[int]) -> Array | None:
-    """Return ``groups[rows]``, or None if `groups` is None."""
-    return None if groups is None else groups[rows]
-
-
 def is_constant(values: Array | None) -> bool:
     """Return whether `values` is None, or a single value that NumPy has broadcast to all rows."""
     return values is None or not values.strides[0]

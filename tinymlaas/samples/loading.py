@@ -18,18 +18,15 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.module.input_columns import InputColumn
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.tensors import TensorSpec, format_shape
+from tinymlaas.contract.text import join_names
 from tinymlaas.evaluate.truth import Truth, take_truth
 from tinymlaas.models import column_names
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, take_rows
+from tinymlaas.models.predicted_classes import UNJUDGED
+from tinymlaas.models.readings import REAL_READINGS
 from tinymlaas.samples import naming, numbers
-from tinymlaas.samples.array_layout import (
-    ArrayLayout,
-    LayoutMismatch,
-    format_shape,
-    layout_of,
-    reorder_code,
-)
+from tinymlaas.samples.array_layout import ArrayLayout, LayoutMismatch, layout_of, reorder_code
 from tinymlaas.samples.folders.omissions import refuse_empty_classes
 from tinymlaas.samples.formats.clips import Clips, CutSettings
 from tinymlaas.samples.formats.file_formats import (
@@ -49,18 +46,14 @@ from tinymlaas.samples.formats.file_formats import (
 from tinymlaas.samples.formats.pictures import Pictures, find_pictures
 from tinymlaas.samples.formats.sound import check_channels, is_sound
 from tinymlaas.samples.formats.subsampling import SubsampledArrays
-from tinymlaas.samples.groups import take_groups
 from tinymlaas.samples.labels.answers import (
     read_answers,
     read_class_labels,
     read_class_names,
     read_groups,
 )
-from tinymlaas.samples.labels.class_labels import (
-    Labels,
-    is_text,
-)
-from tinymlaas.samples.labels.foreign_labels import UNJUDGED, ForeignLabels
+from tinymlaas.samples.labels.class_labels import Labels, is_text
+from tinymlaas.samples.labels.foreign_labels import ForeignLabels
 from tinymlaas.samples.labels.truth_arrays import may_hold_truth
 from tinymlaas.samples.log_samples import LogPart, open_for_model, read_log_files
 from tinymlaas.samples.model_tensors import ModelTensors
@@ -98,6 +91,7 @@ class Samples:
         parts: For a folder of logs, the part of a log that begins at each of the `starts`.
         left_out: What the user gave, and is not among the samples.
         clock: How a log's time stamps differ from its playback; see `ModelTensors.needs_clock`.
+        ends: For clips that are cut into a stream's hops, the hop that each label is for.
     """
 
     samples: list[list[Array]]
@@ -115,6 +109,7 @@ class Samples:
     parts: tuple[LogPart, ...] = ()
     left_out: LeftOut = field(default_factory=LeftOut)
     clock: LogClock | None = None
+    ends: Sequence[int] | None = None
 
     @property
     def answers(self) -> Array | None:
@@ -128,7 +123,8 @@ class Samples:
 
     def labelled_outputs(self, outputs: Sequence[Sequence[Array]]) -> list[Array]:
         """Select from each sample's model `outputs` the output that the labels refer to."""
-        return [sample[self.output] for sample in outputs]
+        labelled = [outputs[hop] for hop in self.ends] if self.ends else outputs
+        return [sample[self.output] for sample in labelled]
 
 
 @dataclass(frozen=True)
@@ -374,9 +370,7 @@ def _read_resolution(arrays: Arrays, tensors: ModelTensors) -> float | None:
 
     Any other model may have been trained on the integers themselves.
     """
-    if tensors.front_end is None and [spec.name for spec in tensors.inputs] == [
-        naming.REAL_READINGS
-    ]:
+    if tensors.front_end is None and [spec.name for spec in tensors.inputs] == [REAL_READINGS]:
         return read_number(arrays, (naming.RESOLUTION,))
     return None
 
@@ -427,7 +421,7 @@ def _drop_foreign_samples(loaded: LoadResult, foreign: ForeignLabels) -> LoadRes
         left_out=left_out,
         inputs=[array[kept_rows] for array in loaded.inputs],
         labels=None if loaded.labels is None else loaded.labels[kept_rows],
-        groups=take_groups(loaded.groups, kept_rows),
+        groups=take_rows(loaded.groups, kept_rows),
         file_indices=kept_rows if loaded.file_indices is None else loaded.file_indices[kept_rows],
         starts=None if loaded.starts is None else np.searchsorted(kept_rows, loaded.starts),
     )
@@ -614,7 +608,7 @@ def _unread_array_remarks(
     rest = [name for name in roles.rest if name not in metadata_names]
     if read_class_names(arrays, roles) is not None:
         rest.remove(naming.CLASS_NAMES)
-    return [f"not read: {naming.name_list(rest)}"] if rest else []
+    return [f"not read: {join_names(rest)}"] if rest else []
 
 
 def _is_declared_quantised(arrays: Arrays, tensors: ModelTensors, name: str) -> bool | None:

@@ -20,7 +20,7 @@ from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.text import fold_name
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, take_rows
 from tinymlaas.samples import file_types, naming
 from tinymlaas.samples.folders.data_sets import FileNotes
 from tinymlaas.samples.folders.log_reading import Log, peek_table
@@ -37,7 +37,6 @@ from tinymlaas.samples.groups import (
     list_padded_windows,
     number_groups,
     number_recordings,
-    take_groups,
     to_names,
 )
 from tinymlaas.samples.labels.foreign_labels import find_foreign_labels, list_known_classes
@@ -338,7 +337,7 @@ def _cut_stream(
             other_sizes = [size for axis, size in enumerate(spec.shape) if axis != window.axis]
             hops = np.moveaxis(hops.reshape(-1, window.hop, *other_sizes), 1, 1 + window.axis)
         last_rows = rows[window.hop - 1 :: window.hop]
-        later_takes = find_stretches(take_groups(takes, last_rows), len(last_rows))[1:]
+        later_takes = find_stretches(take_rows(takes, last_rows), len(last_rows))[1:]
         part = replace(
             whole_log,
             first=first if log.positions is None else int(log.positions[first]),

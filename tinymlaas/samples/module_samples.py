@@ -6,24 +6,26 @@ A *hop* is the new readings that a streaming module takes in one call.
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
-from dataclasses import replace
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from pathlib import Path
+
+import numpy as np
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import window_of
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.models.arrays import Array, take_rows
 from tinymlaas.samples.folder_samples import AT_ONCE
 from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult, Samples
 from tinymlaas.samples.model_tensors import ModelTensors
-from tinymlaas.samples.recordings import (
-    load_recording_part,
-    split_into_calls,
-)
+from tinymlaas.samples.recordings import load_recording_part, split_into_calls
 from tinymlaas.system.host import is_linux
-from tinymlaas.user_files.excerpts import UserFile
+from tinymlaas.user_files.excerpts import Excerpt, UserFile
 
 
 def cut_settings(
@@ -101,3 +103,64 @@ def _load_sample_file(
             log=Path(os.devnull),
         )
     )[0]
+
+
+@dataclass(frozen=True)
+class RecordedCalls:
+    """A file, cut into a module's calls.
+
+    Attributes:
+        all_calls: The inputs of all calls, and the labels of those in `calls`.
+        calls: The numbers of the calls that are samples.
+        overlap: In how many of these samples each stretch of the recording is.
+    """
+
+    all_calls: Samples
+    calls: Array
+    overlap: int
+
+    @property
+    def first(self) -> int:
+        """The first sample to use: the windows before it are still partly empty."""
+        return self.overlap - 1 if len(self.calls) >= 2 * self.overlap else 0
+
+
+def read_calls(
+    file: Excerpt,
+    name: str,
+    module: ModelSummary,
+    classes: Sequence[str],
+    sensor: Sensor | None = None,
+    *,
+    every_call: bool = False,
+    is_test: bool = False,
+) -> RecordedCalls:
+    """Cut a recording into the calls of a module.
+
+    Of clips, only the call that ends each is a sample. With `every_call` all are, but without
+    the clips' labels.
+
+    Raises:
+        UsageError: the file does not go with the module's inputs.
+    """
+    tensors = ModelTensors.of(
+        module.inputs,
+        module.outputs,
+        classes,
+        front_end=module.front_end,
+        sensor=sensor,
+        is_test=is_test,
+    )
+    window = window_of(module.stream, module.front_end)
+    cut = CutSettings(window, stream=module.streams)
+    recording = split_into_calls(load_recording_part(file, name, tensors, cut), tensors, cut, name)
+    # `ends` are the calls that complete a labelled clip. `window.hops` calls fill one window.
+    clip_ends = recording.ends
+    if clip_ends and every_call:
+        call_groups = take_rows(
+            recording.groups, np.searchsorted(clip_ends, range(len(recording.samples)))
+        )
+        clip_ends = None
+        recording = replace(recording, labels=None, truth=None, groups=call_groups)
+    calls = np.array(clip_ends or range(len(recording.samples)))
+    return RecordedCalls(recording, calls, 1 if clip_ends or window is None else window.hops)

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import join_names
 
 LABELS = "labels"
 OF_OUTPUT = "labels:"
@@ -18,8 +19,6 @@ GROUPS = "groups"
 """The array with the person, machine or recording of each sample."""
 RESOLUTION = "resolution"
 """The array with the real value of an integer's step."""
-REAL_READINGS = "readings_in_real_units"
-"""The input of the models of `train`, for which integers are multiplied by their resolution."""
 FILES = "files"
 """The array with the file of each sample, which is only there for people."""
 BOXES = "boxes"
@@ -51,7 +50,6 @@ _CLASSES = (
     *("y", "y_test", "y_train", "y_val", "y_valid", "y_true"),
 )
 _QUANTISED = ("quantised", "quantized")
-_LISTED = 8  # the number of names that a message lists
 
 
 @dataclass(frozen=True)
@@ -112,19 +110,13 @@ def assign_roles(
     rest = tuple(name for name in non_inputs if name != labels)
     unused_names = [name for name in rest if name != FILES]
     if labels is None and unused_names and not reason:
-        reason = f"it has no array '{LABELS}' (but {name_list(unused_names)})"
+        reason = f"it has no array '{LABELS}' (but {join_names(unused_names)})"
     return ArrayRoles(inputs, labels, rest, reason, groups)
 
 
 def has_array(names: Sequence[str], spec: TensorSpec) -> bool:
     """Return whether one of the arrays `names` is named after the input `spec`."""
     return _stem(spec.name) in map(_stem, names)
-
-
-def name_list(names: Sequence[str]) -> str:
-    """Join the first few `names` with commas, for a message."""
-    remainder = f" and {len(names) - _LISTED} more" if len(names) > _LISTED else ""
-    return (", ".join(names[:_LISTED]) or "nothing") + remainder
 
 
 def _find_input_array(
@@ -160,10 +152,10 @@ def _find_input_array(
         return candidates[0]
     if candidates:
         raise UsageError(
-            f"{file}: {name_list(candidates)} may all be meant for input '{spec.name}': save one, "
+            f"{file}: {join_names(candidates)} may all be meant for input '{spec.name}': save one, "
             f'as in np.savez("samples.npz", x={candidates[-1]}, labels=…)'
         )
-    array_list = name_list(sorted(set(names) - {LABELS}))
+    array_list = join_names(sorted(set(names) - {LABELS}))
     raise UsageError(
         f"{file}: has no array '{spec.name}' (it has {array_list}); {savez_hint(specs)} makes one"
     )
@@ -193,5 +185,5 @@ def _find_label_array(
         part = inputs[0].casefold().removeprefix("x") if len(inputs) == 1 else ""
         candidates = [name for name in candidates if name.casefold() == f"y{part}"] or candidates
     if len(candidates) > 1:
-        return None, f"{name_list(candidates)} may all be the labels: save them as '{LABELS}'"
+        return None, f"{join_names(candidates)} may all be the labels: save them as '{LABELS}'"
     return (candidates[0], "") if candidates else (None, "")

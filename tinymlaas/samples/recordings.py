@@ -5,8 +5,7 @@ A piece is one row of the file as it was loaded: a single time step, a hop or a 
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import pairwise
 from math import prod
 
@@ -15,8 +14,10 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import join_names
 from tinymlaas.evaluate.truth import take_truth
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, take_rows
+from tinymlaas.models.stratified_rows import stratified_rows
 from tinymlaas.samples import naming
 from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.formats.file_formats import (
@@ -27,28 +28,11 @@ from tinymlaas.samples.formats.file_formats import (
     is_table,
     open_arrays,
 )
-from tinymlaas.samples.formats.subsampling import stratified_rows
-from tinymlaas.samples.groups import take_groups
 from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples, load
 from tinymlaas.samples.log_samples import read_single_log
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, UnfitLog
 from tinymlaas.samples.training_sets.recording_reader import ModelInput
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read
-
-Hop = Sequence[Array]
-Call = tuple[Hop, bool]
-"""The inputs of one call, and whether the module is reset before it."""
-
-
-@dataclass(frozen=True)
-class StreamSamples(Samples):
-    """A recording cut into a stream's consecutive hops. If set, `ends` are the labelled hops."""
-
-    ends: Sequence[int] | None = None
-
-    def labelled_outputs(self, outputs: Sequence[Sequence[Array]]) -> list[Array]:
-        """Select the model outputs to compare with the labels: those at the end of each clip."""
-        return super().labelled_outputs([outputs[n] for n in self.ends] if self.ends else outputs)
 
 
 def load_recording_part(
@@ -182,7 +166,7 @@ def _cut_recording(
     overlap = max(len(starts) * length / len(recording), 1.0)
     remarks = [*read.remarks, remark]
     truth = take_truth(read.truth, last_rows)
-    read = replace(read, groups=take_groups(read.groups, last_rows))
+    read = replace(read, groups=take_rows(read.groups, last_rows))
     return replace(
         read, inputs=inputs, labels=labels, remarks=remarks, overlap=overlap, truth=truth
     )
@@ -242,9 +226,7 @@ def _count_steps_per_row(arrays: Arrays, name: str, spec: TensorSpec, window: Wi
     if len(shape) == 2 and shape[0] == per_step and not is_window_or_hop:  # time is the last axis
         return row
     if not row or row % per_step:
-        names = (
-            f" ({naming.name_list(headings)[:200]})" if (headings := column_names(arrays)) else ""
-        )
+        names = f" ({join_names(headings)[:200]})" if (headings := column_names(arrays)) else ""
         advice = ", or choose with --columns" if row > per_step and is_table(arrays) else ""
         raise UsageError(
             f"{name}: a row has {row:,} values{names}, but a step of time has {per_step:,}: give a "
@@ -267,27 +249,28 @@ def split_into_calls(
     return part.to_samples() if several else replace(part.to_samples(), starts=())
 
 
-def _join_folder_files(pieces: LoadResult) -> StreamSamples:
+def _join_folder_files(pieces: LoadResult) -> Samples:
     """Return a folder's files, already cut into hops, as one recording with a label for each file.
 
     Each label applies to the last hop of its file, unless the rows of logs label every hop.
     """
     files = pieces.to_samples()
     if pieces.by_rows:
-        return StreamSamples(**vars(files))
+        return files
     edges = pairwise((*files.starts, len(files.samples)))
     last_hops = [end - 1 for first, end in edges if end > first]  # a file may have been left out
-    classes = None if files.labels is None else files.labels[last_hops]
-    files = replace(files, groups=take_groups(files.groups, last_hops))
-    return StreamSamples(
-        **vars(files) | {"labels": classes, "truth": take_truth(files.truth, last_hops)},
+    return replace(
+        files,
+        labels=take_rows(files.labels, last_hops),
+        truth=take_truth(files.truth, last_hops),
+        groups=take_rows(files.groups, last_hops),
         ends=last_hops,
     )
 
 
 def split_into_hops(
     pieces: LoadResult, tensors: ModelTensors, window: Window, name: str, limit: int | None = None
-) -> StreamSamples:
+) -> Samples:
     """Cut loaded recordings or clips into the hops that a streaming module takes.
 
     Single steps, hops and a lone piece continue each other. Other pieces are clips: each ends with
@@ -337,11 +320,11 @@ def split_into_hops(
         if leftover_steps:
             remarks.append(f"{name}: its last {leftover_steps:,} steps of time do not fill a hop")
     samples = [[array[n, ...] for array in inputs] for n in range(hops)]
-    recording = StreamSamples(
+    recording = Samples(
         samples, labels, tuple(remarks), pieces.unlabelled, pieces.output, ends=ends
     )
     truth = pieces.truth if are_clips else take_truth(pieces.truth, owners)
-    groups = pieces.groups if are_clips else take_groups(pieces.groups, owners)
+    groups = pieces.groups if are_clips else take_rows(pieces.groups, owners)
     recording = replace(recording, groups=groups, group_names=pieces.group_names)
     return replace(
         recording, words=pieces.words, truth=truth, left_out=pieces.left_out, clock=pieces.clock

@@ -1,7 +1,7 @@
 """Keeps a take and its near copies, such as augmented ones, on one side of every test.
 
 A take is one recording of one class. A group is a set of takes, such as one person's, that is held
-out as a whole. The argument `window` is the result of `find_row_window`.
+out as a whole. The argument `window` is the data set's `row_window`.
 """
 
 from __future__ import annotations
@@ -11,21 +11,14 @@ from collections.abc import Hashable, Sequence
 from dataclasses import replace
 from itertools import compress
 
-import numpy as np
-
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import DataSet, Recording, class_of, find_copy_families, find_window_columns
+from tinymlaas.samples import Recording
+from tinymlaas.training.near_copies import find_copy_families
 
 _MAJORITY_SHARE = 0.6  # of a class's takes; a test cannot keep so many together
-
-
-def find_row_window(data: DataSet) -> Array | None:
-    """Return the columns as [steps, axes] if each row of a table holds a window of several axes."""
-    axes = find_window_columns(data.axes) if data.is_table else []
-    return np.array(axes).T if axes[1:] and len({*map(len, axes)}) == 1 else None
 
 
 def _to_signal(take: Recording, window: Array | None) -> Array:
@@ -72,8 +65,8 @@ def drop_copies_of_test(
 
 
 def _would_halve_a_class(takes: Sequence[Recording], is_dropped: Sequence[bool]) -> bool:
-    sizes = Counter(map(class_of, takes))
-    losses = Counter(map(class_of, compress(takes, is_dropped)))
+    sizes = Counter(take.class_number for take in takes)
+    losses = Counter(take.class_number for take in compress(takes, is_dropped))
     return any(2 * loss > sizes[label] for label, loss in losses.items())
 
 
@@ -126,7 +119,7 @@ def group_near_copies(
 
 def _find_majorities(takes: Sequence[Recording], owners: Sequence[Hashable]) -> set[Hashable]:
     """Return those of the takes' `owners`, such as groups, that have most of some class."""
-    labels = [class_of(take) for take in takes]
+    labels = [take.class_number for take in takes]
     sizes = Counter(labels)
     counts = Counter(zip(owners, labels, strict=True))
     return {
@@ -150,7 +143,7 @@ def _sort_strays(
 
 
 def _name_classes(takes: Sequence[Recording], classes: Sequence[str]) -> str:
-    return name_list([classes[label] for label in sorted({*map(class_of, takes)})])
+    return name_list([classes[label] for label in sorted({take.class_number for take in takes})])
 
 
 def _warn_of_likeness(takes: Sequence[Recording], classes: Sequence[str]) -> str:

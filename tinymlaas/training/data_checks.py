@@ -31,12 +31,9 @@ from tinymlaas.samples import (
     UNLABELLED,
     DataSet,
     Recording,
-    class_of,
-    has_named_groups,
-    is_for_testing,
     list_copied_test_rows,
 )
-from tinymlaas.training.copy_families import drop_copies_of_test, find_row_window, group_near_copies
+from tinymlaas.training.copy_families import drop_copies_of_test, group_near_copies
 from tinymlaas.training.folds import make_folds
 from tinymlaas.training.levels import describe_telling_levels
 from tinymlaas.training.request import TrainingRequest
@@ -128,13 +125,13 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
     _check_task(request)
     _check_user_test(data)
     user_split = _clean_recordings(request, notes)
-    has_groups = has_groups and has_named_groups(replace(data, recordings=user_split.training))
+    has_groups = has_groups and replace(data, recordings=user_split.training).has_named_groups
     # The rows of a table, and a regression's files, are often sorted by their values.
     by_time = not (data.is_table or data.has_values or has_groups)
 
     # Use the user's test split, or else regroup the recordings and hold some groups out.
     pooled = list[Recording]()
-    window = find_row_window(data)
+    window = data.row_window
     if user_split.test:
         test = user_split.test
         training = drop_copies_of_test(user_split.training, test, user_split.classes, notes, window)
@@ -161,7 +158,9 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
     # The search cross-validates within the training set, so a class needs several groups there too.
     regrouped_training, _ = _divide_single_groups(training, data)
     learnt_from = pooled or regrouped_training
-    notes += describe_telling_levels(learnt_from, np.array([*map(class_of, learnt_from)]), data)
+    notes += describe_telling_levels(
+        learnt_from, np.array([take.class_number for take in learnt_from]), data
+    )
     relabelled = replace(data, classes=user_split.classes)
     return TrainTestSplit(
         training=_with_groups(relabelled, regrouped_training),
@@ -180,8 +179,8 @@ def _clean_recordings(request: TrainingRequest, notes: list[str]) -> _UserSplit:
     stretches = [part for recording in data.recordings for part in _split_by_label(recording, data)]
     if not data.is_table or _are_repeats_rare(stretches):
         stretches = _drop_duplicates(stretches, data.classes, notes)
-    for_training = [stretch for stretch in stretches if not is_for_testing(stretch.split)]
-    for_test = [stretch for stretch in stretches if is_for_testing(stretch.split)]
+    for_training = [stretch for stretch in stretches if not stretch.is_for_testing]
+    for_test = [stretch for stretch in stretches if stretch.is_for_testing]
     if not for_training:
         raise UsageError(
             f"there is nothing to train on: give recordings with {MIN_READINGS} or more "
@@ -199,7 +198,7 @@ def _clean_recordings(request: TrainingRequest, notes: list[str]) -> _UserSplit:
         training, training_anomalies = _separate_anomalies(training)
         test, test_anomalies = _separate_anomalies(test)
         anomalies = test_anomalies or training_anomalies
-    counts = Counter(map(class_of, training + test))
+    counts = Counter(take.class_number for take in training + test)
     if few := [classes[label] for label in sorted(counts) if counts[label] < _MIN_RECORDINGS]:
         notes.append(Code.FEW_RECORDINGS(classes=name_list(few), wanted=_MIN_RECORDINGS))
     return _UserSplit(training, test, anomalies, classes, is_detector)
@@ -207,16 +206,18 @@ def _clean_recordings(request: TrainingRequest, notes: list[str]) -> _UserSplit:
 
 def _renumber_classes(recordings: list[Recording], new_numbers: dict[int, int]) -> list[Recording]:
     """Give each recording its class's new number; drop those whose class has none."""
-    with_new_number = (recording for recording in recordings if class_of(recording) in new_numbers)
+    with_new_number = (
+        recording for recording in recordings if recording.class_number in new_numbers
+    )
     return [
-        _with_class(recording, new_numbers[class_of(recording)]) for recording in with_new_number
+        _with_class(recording, new_numbers[recording.class_number]) for recording in with_new_number
     ]
 
 
 def _separate_anomalies(recordings: list[Recording]) -> tuple[list[Recording], list[Recording]]:
     """Return a detector's normal recordings, and its anomalies."""
-    normal = [recording for recording in recordings if class_of(recording) == _NORMAL]
-    anomalies = [recording for recording in recordings if class_of(recording) != _NORMAL]
+    normal = [recording for recording in recordings if recording.class_number == _NORMAL]
+    anomalies = [recording for recording in recordings if recording.class_number != _NORMAL]
     return normal, anomalies
 
 
@@ -251,8 +252,8 @@ def _describe_untested_classes(
 ) -> Iterator[str]:
     # A fold can test a class only if another group of that class is left to train on.
     tested_in_folds = {label for label, count in _count_groups(pooled).items() if count > 1}
-    tested = tested_in_folds | set(map(class_of, test))
-    if untested := sorted(set(map(class_of, user_split.training)) - tested):
+    tested = tested_in_folds | {take.class_number for take in test}
+    if untested := sorted({take.class_number for take in user_split.training} - tested):
         yield Code.CLASS_NOT_TESTED(
             classes=name_list([user_split.classes[label] for label in untested])
         )
@@ -281,7 +282,7 @@ def _check_user_test(data: DataSet) -> None:
         raise UsageError(next(notes, Code.TEST_OVERLAPS_TRAINING(example="")))
     if not (copies := list_copied_test_rows(data)):
         return
-    training = [row for row in data.recordings if not is_for_testing(row.split)]
+    training = [row for row in data.recordings if not row.is_for_testing]
     # A large table loses the copied rows from its training. A small one keeps them, since a few may
     # be equal by chance.
     limit = len(training) if _are_repeats_rare(training) else len(data.recordings) - len(training)
@@ -306,7 +307,7 @@ def split_into_folds(
         tested = replace(everything, recordings=test)
         return replace(parts, training=_with_groups(everything, divided), test=tested, pooled=())
 
-    classes = np.array([class_of(recording) for recording in pooled])
+    classes = np.array([recording.class_number for recording in pooled])
     groups = _number_groups(recording.group for recording in pooled)
     folds = make_folds(classes, groups, _TEST_FOLDS, seed, by_time=parts.by_time)
     fold_splits = []
@@ -330,12 +331,12 @@ def add_test_to_training(parts: TrainTestSplit) -> TrainTestSplit:
 
 
 def _is_anomaly(recording: Recording, parts: TrainTestSplit) -> bool:
-    return parts.is_detector and class_of(recording) != _NORMAL
+    return parts.is_detector and recording.class_number != _NORMAL
 
 
 def _count_groups(recordings: Iterable[Recording]) -> Counter[int]:
     """Count, for each class, the groups (people, machines or files) in which it occurs."""
-    return Counter(number for number, _ in {(class_of(x), x.group) for x in recordings})
+    return Counter(number for number, _ in {(x.class_number, x.group) for x in recordings})
 
 
 def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
@@ -364,8 +365,8 @@ def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
 def _has_file_per_class(recordings: Sequence[Recording]) -> bool:
     """Return whether each class is exactly one top-level file, like ``walk.csv``, ``run.csv``."""
     files = {x.file for x in recordings}
-    classes = set(map(class_of, recordings))
-    pairs = {(recording.file, class_of(recording)) for recording in recordings}
+    classes = {take.class_number for take in recordings}
+    pairs = {(recording.file, recording.class_number) for recording in recordings}
     return len(pairs) == len(files) == len(classes) and not any("/" in file for file in files)
 
 
@@ -387,7 +388,7 @@ def _are_repeats_rare(rows: Sequence[Recording]) -> bool:
 
     Ratings and flags repeat often, and the model must learn how often each has which label.
     """
-    training = [row for row in rows if not is_for_testing(row.split)]
+    training = [row for row in rows if not row.is_for_testing]
     return _count_distinct(training) >= max(_MIN_DISTINCT_ROWS, MIN_DISTINCT_SHARE * len(training))
 
 
@@ -396,11 +397,11 @@ def _drop_duplicates(
 ) -> list[Recording]:
     """Remove duplicate recordings. If one copy is in the test split, that copy is kept."""
     digests = [hash_samples([recording.readings[None]])[0] for recording in recordings]
-    test_digests = {d for d, x in zip(digests, recordings, strict=True) if is_for_testing(x.split)}
+    test_digests = {d for d, x in zip(digests, recordings, strict=True) if x.is_for_testing}
     first_by_digest = dict[str, Recording]()
     copies_of_test = 0
     for digest, take in zip(digests, recordings, strict=True):
-        if digest in test_digests and not is_for_testing(take.split):
+        if digest in test_digests and not take.is_for_testing:
             copies_of_test += 1
         else:
             first_by_digest.setdefault(digest, take)
@@ -410,8 +411,8 @@ def _drop_duplicates(
         notes.append(Code.DUPLICATES_LEFT_OUT(count=repeats))
     conflicting = set[int]()
     for digest, take in zip(digests, recordings, strict=True):
-        if class_of(take) != class_of(first_by_digest[digest]):
-            conflicting |= {class_of(take), class_of(first_by_digest[digest])}
+        if take.class_number != first_by_digest[digest].class_number:
+            conflicting |= {take.class_number, first_by_digest[digest].class_number}
     if conflicting:
         names = name_list([classes[label] for label in sorted(conflicting)])
         notes.append(
@@ -434,7 +435,7 @@ def _choose_classes(
     if request.data.has_values:  # a regression is split like a single class
         return {0: 0}, ("the data",), False
     names = request.data.classes or ("normal",)
-    trained = sorted(set(map(class_of, training)))
+    trained = sorted({take.class_number for take in training})
     if request.normal is None and len(trained) > 1:
         if missing := [name for label, name in enumerate(names) if label not in trained]:
             notes.append(Code.CLASS_NOT_TRAINED(classes=name_list(missing)))
@@ -476,11 +477,11 @@ def _divide_single_groups(
     """
     by_class = defaultdict[int, list[Recording]](list)
     for recording in recordings:
-        by_class[class_of(recording)].append(recording)
+        by_class[recording.class_number].append(recording)
     of_one_group = sorted(
         class_number for class_number, count in _count_groups(recordings).items() if count == 1
     )
-    regrouped = [member for member in recordings if class_of(member) not in of_one_group]
+    regrouped = [member for member in recordings if member.class_number not in of_one_group]
     # If pre-cut windows all have one group, that is only their file: they may be of many people.
     are_groups_unknown = len({x.group for x in recordings}) == 1 and recordings[0].is_window
     are_equal_rows_copies = data.is_table and _count_distinct(recordings) >= _MIN_DISTINCT_ROWS
@@ -560,7 +561,7 @@ def _cut_into_pieces(recording: Recording, data: DataSet) -> list[Sequence[Recor
         pieces = [
             replace(x, values=piece_values) for x, piece_values in zip(pieces, values, strict=True)
         ]
-    return [[_with_class(piece, class_of(recording))] for piece in pieces]
+    return [[_with_class(piece, recording.class_number)] for piece in pieces]
 
 
 def _draw_test_groups(classes: Array, groups: Array, seed: int) -> Array:
@@ -582,7 +583,7 @@ def _hold_out(
     recordings: list[Recording], seed: int, *, by_time: bool
 ) -> tuple[list[Recording], list[Recording]]:
     """Return the recordings for training and for the test, which is about a quarter of them."""
-    classes = np.array([class_of(recording) for recording in recordings])
+    classes = np.array([recording.class_number for recording in recordings])
     groups = _number_groups(recording.group for recording in recordings)
     if by_time:
         # The last fold holds the latest recordings.

@@ -12,7 +12,7 @@ from collections.abc import Callable
 
 import numpy as np
 
-from tinymlaas.samples import DataSet, Recording, is_for_testing
+from tinymlaas.samples import DataSet, Recording
 
 _FINGERPRINT_BYTES = 3
 # Of more recordings, the lowest fingerprints are kept. Those are a random part of all.
@@ -35,9 +35,7 @@ def encode_fingerprints(data: DataSet) -> str:
     if data.is_table:
         return ""
     fingerprints = {
-        _fingerprint(recording)
-        for recording in data.recordings
-        if not is_for_testing(recording.split)
+        _fingerprint(recording) for recording in data.recordings if not recording.is_for_testing
     }
     return base64.b64encode(b"".join(sorted(fingerprints)[:MAX_FINGERPRINTS])).decode()
 
@@ -54,7 +52,7 @@ def repeats_training(data: DataSet, encoded: str, capacity: int = MAX_FINGERPRIN
     If they fill their `capacity`, only the recordings with as low a fingerprint are counted.
     """
     fingerprints = _decode(encoded)
-    tests = [recording for recording in data.recordings if is_for_testing(recording.split)]
+    tests = [recording for recording in data.recordings if recording.is_for_testing]
     sample = [*map(_fingerprint, tests or data.recordings)]
     if len(fingerprints) >= capacity:
         highest = max(fingerprints)

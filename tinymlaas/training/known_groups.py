@@ -11,7 +11,7 @@ from itertools import compress
 
 import numpy as np
 
-from tinymlaas.samples import DataSet, Recording, class_of
+from tinymlaas.samples import DataSet, Recording
 from tinymlaas.training.copy_families import mark_near_copies
 from tinymlaas.training.data_checks import count_dependent_windows
 
@@ -32,7 +32,7 @@ def hold_out_latest(
     series = defaultdict[tuple[str | None, int], list[Recording]](list)
     for recording in data.recordings:
         is_mixed = recording.labels is not None and np.ptp(recording.labels)
-        (earlier if is_mixed else series[recording.group, class_of(recording)]).append(recording)
+        (earlier if is_mixed else series[recording.group, recording.class_number]).append(recording)
     # One series may be too short to show its overlap.
     overlap = count_dependent_windows(
         [x for series_takes in series.values() for x in series_takes] or earlier

@@ -26,9 +26,9 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.graph import FLOAT, Graph, Operator, Tensor, constant, float_run, to_tflite
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.readings import REAL_READINGS
 from tinymlaas.models.reference import open_reference
 from tinymlaas.quantise import mixed_graph
-from tinymlaas.samples import REAL_READINGS
 from tinymlaas.training.request import Design, TrainingRequest
 
 INPUT = REAL_READINGS

@@ -14,7 +14,7 @@ from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import DataSet, is_for_testing
+from tinymlaas.samples import DataSet
 from tinymlaas.training.former_model import FormerModel
 
 Progress = Callable[[str, float], None]
@@ -117,7 +117,7 @@ class TrainingRequest:
     @property
     def has_test(self) -> bool:
         """Whether the user has set recordings apart for the test."""
-        return any(map(is_for_testing, {recording.split for recording in self.data.recordings}))
+        return any(recording.is_for_testing for recording in self.data.recordings)
 
 
 @dataclass(frozen=True)

@@ -19,7 +19,7 @@ from tinymlaas.models import class_names
 from tinymlaas.models.column_names import join_names
 from tinymlaas.models.onnx.nodes import rename_in_graph
 from tinymlaas.models.readings import encode_readings
-from tinymlaas.samples import DataSet, encode_npz, has_named_groups
+from tinymlaas.samples import DataSet, encode_npz
 from tinymlaas.system.seals import seal_model
 from tinymlaas.training.fingerprints import encode_fingerprints
 from tinymlaas.training.former_model import mark_new_recordings, split_off_former_model
@@ -173,7 +173,7 @@ def _find_held_out(data: DataSet, result: TrainingResult) -> str:
     """Return what the test held out: "parts" of one source, whole "files", or named "groups"."""
     if any(map(Code.CLASS_FROM_ONE_GROUP.matches, result.notes)):
         return "parts"
-    are_files = len(data.groups) > 1 and not has_named_groups(data)
+    are_files = len(data.groups) > 1 and not data.has_named_groups
     return "files" if are_files else "groups"
 
 

@@ -31,7 +31,7 @@ from tinymlaas.contract.module.training_report import TrainingCandidate, Trainin
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.anomalies import FALSE_ALARMS
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import Windows, class_of, has_named_groups
+from tinymlaas.samples import Windows
 from tinymlaas.training import classical, detectors, filters, networks
 from tinymlaas.training.data_checks import (
     TrainTestSplit,
@@ -634,10 +634,10 @@ def _test_known_groups(
     """Return a new classifier's accuracy on the latest recordings of the groups that train it."""
     if request.design or request.has_test or design.outputs == 1:
         return None
-    if not has_named_groups(request.data):
+    if not request.data.has_named_groups:
         return None
     earlier, latest = hold_out_latest(parts.training, design.window, min_held=1)
-    if len({*map(class_of, latest.recordings)}) < design.outputs:
+    if len({take.class_number for take in latest.recordings}) < design.outputs:
         return None
     split = replace(parts, training=earlier, test=latest)
     accuracy: Interval = _test_design(request, [split], final, design)["accuracy"]
@@ -697,7 +697,8 @@ def _list_notes(
     alarms = None if request.may_leak else report.false_alarms
     if alarms is not None and alarms.low > FALSE_ALARMS:
         notes.append(Code.MANY_FALSE_ALARMS(share=alarms.value, wanted=FALSE_ALARMS))
-    if report.auc is None and parts.is_detector and any(map(class_of, parts.test.recordings)):
+    has_anomalies = parts.is_detector and any(take.class_number for take in parts.test.recordings)
+    if report.auc is None and has_anomalies:
         notes.append(Code.ANOMALIES_TOO_SHORT(count=design.window))
     else:
         notes += describe_untested_anomalies(parts, design.window)

@@ -18,7 +18,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import DataSet, Recording, Windows, class_of
+from tinymlaas.samples import DataSet, Recording, Windows
 from tinymlaas.training.data_checks import TrainTestSplit
 from tinymlaas.training.folds import Fold, make_folds
 from tinymlaas.training.front_ends import compute_inputs
@@ -72,7 +72,7 @@ def choose_padding(parts: TrainTestSplit, window: int | None) -> TrainTestSplit:
         if parts.are_clips
         and length <= max_clip
         and not is_background_name(data.classes[number])
-        and are_events([x.readings for x in data.recordings if class_of(x) == number])
+        and are_events([x.readings for x in data.recordings if x.class_number == number])
     ]
     longest = max((lengths[label] for label in event_classes), default=0)
     if min(longest, window or longest) > max_similar_length:
@@ -99,7 +99,7 @@ def propose_lengths(parts: TrainTestSplit) -> list[int]:
     data = parts.training
     are_clips = parts.are_clips
     # A detector can only be tested with takes of anomalies that fill its window.
-    anomalies = [x for x in parts.test.recordings if parts.is_detector and class_of(x)]
+    anomalies = [x for x in parts.test.recordings if parts.is_detector and x.class_number]
     usual_take = min(_measure_lengths(data.recordings, 0.5).values())
     anomalies = [anomaly for anomaly in anomalies if 2 * len(anomaly.readings) >= usual_take]
     # The length of a long take of the shortest class.
@@ -131,7 +131,7 @@ def propose_lengths(parts: TrainTestSplit) -> list[int]:
 def _measure_lengths(recordings: Sequence[Recording], quantile: float) -> dict[int, int]:
     """Return, by class number, the `quantile` of its recordings' lengths in readings."""
     sizes = np.array([len(recording.readings) for recording in recordings])
-    classes = np.array([class_of(recording) for recording in recordings])
+    classes = np.array([recording.class_number for recording in recordings])
     return {
         label: int(np.quantile(sizes[classes == label], quantile, method="higher"))
         for label in np.unique(classes).tolist()
@@ -200,7 +200,9 @@ def cut_test_windows(parts: TrainTestSplit, length: int) -> Windows:
     test = parts.test
     if parts.is_detector:
         min_readings = _find_shortest_testable(parts, length)
-        usable = [x for x in test.recordings if not class_of(x) or len(x.readings) >= min_readings]
+        usable = [
+            x for x in test.recordings if not x.class_number or len(x.readings) >= min_readings
+        ]
         test = replace(test, recordings=usable)
     cut, sizes = _cut_windows(test, length, pad=not parts.hides_lengths)
     if not parts.hides_lengths:
@@ -219,7 +221,7 @@ def _find_shortest_testable(parts: TrainTestSplit, length: int) -> int:
 
 def describe_untested_anomalies(parts: TrainTestSplit, length: int) -> list[str]:
     """Return a note if some anomalies are too short to be tested with windows of `length`."""
-    sizes = [len(x.readings) for x in parts.test.recordings if parts.is_detector and class_of(x)]
+    sizes = [len(x.readings) for x in parts.test.recordings if parts.is_detector and x.class_number]
     least = _find_shortest_testable(parts, length)
     count = sum(size < least for size in sizes)
     return [Code.ANOMALIES_NOT_TESTED(count=count, total=len(sizes), least=least)] if count else []
@@ -252,12 +254,12 @@ def _cut_windows(data: DataSet, length: int, *, pad: bool) -> tuple[Windows, Arr
     max_windows = max(
         min(MAX_WINDOWS, _MAX_VALUES // (length * data.recordings[0].readings.shape[1])), 1
     )
-    classes = np.array([class_of(recording) for recording in data.recordings])
+    classes = np.array([recording.class_number for recording in data.recordings])
     # With more recordings than windows, draw equally many of each class, with the seed 0.
     drawn = draw_balanced(classes, max_windows, 0)
     drawn_recordings = [data.recordings[index] for index in drawn]
     sizes = np.array([len(x.readings) for x in drawn_recordings])
-    classes = np.array([*map(class_of, drawn_recordings)])
+    classes = np.array([take.class_number for take in drawn_recordings])
     pad |= any(np.quantile(sizes[classes == label], 0.75) < length for label in np.unique(classes))
     step = max(length // 2, int(sizes.sum()) // max_windows, 1)
     if (

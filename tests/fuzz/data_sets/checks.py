@@ -19,7 +19,7 @@ from tinymlaas.contract.job.training import Training
 from tinymlaas.samples.folders.index_files import IndexFile
 from tinymlaas.samples.training_sets.given_recordings import read_for_training
 from tinymlaas.samples.training_sets.recording_reader import ReadOptions, Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, has_named_groups
+from tinymlaas.samples.training_sets.whole_data_set import DataSet
 from tinymlaas.samples.training_sets.written_index import write_index
 from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
@@ -120,7 +120,7 @@ def describe_takes(data: DataSet) -> list[object]:
         for x in data.recordings
     ]
     values = [x.values.tobytes() for x in data.recordings if x.values is not None]
-    return [data.classes, data.axes, data.rate, has_named_groups(data), *takes, *values]
+    return [data.classes, data.axes, data.rate, data.has_named_groups, *takes, *values]
 
 
 def _name_labels(recording: Recording, data: DataSet) -> list[str]:
@@ -155,7 +155,7 @@ def _list_faults(case: Case, data: DataSet) -> Iterator[tuple[str, str]]:
             kind = "takes are joined"
         yield kind, f"extra {extra[:5]}, lacking {lacking[:5]}\n{notes}"
     has_folders = case.layout.oddity in ("list of labels", "label tracks")  # left and right wrist
-    if has_named_groups(data) != (has_people or has_folders):
+    if data.has_named_groups != (has_people or has_folders):
         yield "takes and people are confused", str(data.groups[:5])
     remarks = [
         each for each in data.notes if "left out" in each or "not read" in each or "header" in each

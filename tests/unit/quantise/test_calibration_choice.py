@@ -8,12 +8,12 @@ import pytest
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.stratified_rows import stratified_rows
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
 from tinymlaas.quantise.glitches import find_outlier_samples
 from tinymlaas.quantise.precheck import SampleCheckResult
 from tinymlaas.samples import encode_npz, prefetch_sampled_rows
 from tinymlaas.samples.formats import file_formats
-from tinymlaas.samples.formats.subsampling import stratified_rows
 from tinymlaas.user_files.excerpts import ExcerptReader, UserFile, try_read
 
 

@@ -9,7 +9,6 @@ from tests.support.samples.logs import list_lengths, noise, read, to_lines, writ
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.training_sets import shared_runs
-from tinymlaas.samples.training_sets.whole_data_set import has_named_groups
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
 
 TAKES = {f"{'ab'[at % 2]}/{at}": noise(at) for at in range(8)}
@@ -43,7 +42,7 @@ def test_copies_are_left_out_and_named(change, max_runs, tmp_path, monkeypatch):
 def test_folders_of_copies_are_neither_people_nor_classes(tmp_path):
     write_takes(tmp_path / "raw")
     write_takes(tmp_path / "trimmed", lambda x: x[5:-5])
-    assert not has_named_groups(read(tmp_path, file_pattern="{group}/{label}/*"))
+    assert not read(tmp_path, file_pattern="{group}/{label}/*").has_named_groups
     with pytest.raises(UsageError, match="the classes raw, trimmed have the same readings"):
         read(tmp_path)
 
@@ -54,7 +53,7 @@ def test_overlapping_parts_of_a_take_stay_in_one_group(tmp_path):
     data = read(tmp_path)
     assert list_lengths(data) == [58, 42] * 8
     assert len(data.groups) == 8
-    assert not has_named_groups(data)
+    assert not data.has_named_groups
 
 
 def test_an_aborted_take_does_not_keep_a_copy_of_its_file(tmp_path):

@@ -8,8 +8,7 @@ import pytest
 from tests.support.samples.files import int8, npz, read, spec
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType
-from tinymlaas.samples import accuracy
-from tinymlaas.samples.labels.class_labels import class_warning, non_probability_warning
+from tinymlaas.models.predicted_classes import accuracy, class_warning, non_probability_warning
 
 X = np.zeros((3, 4))
 TRUE = np.array([2, 0, 1])

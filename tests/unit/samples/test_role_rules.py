@@ -10,7 +10,6 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.training import Training
 from tinymlaas.samples.training_sets.given_recordings import read_for_training
 from tinymlaas.samples.training_sets.recording_reader import ReadOptions
-from tinymlaas.samples.training_sets.whole_data_set import has_named_groups
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
 
 ROWS = np.arange(100)
@@ -112,7 +111,7 @@ def test_takes_are_no_people_even_as_the_group_column(heading, are_people, tmp_p
     for seed, name in enumerate(("left", "right")):
         write(tmp_path / f"{name}.csv", f"{heading},x,y,z", *to_lines(ROWS // 25, noise(seed)))
     packed = pack_data_set(read(tmp_path, group_column=heading))
-    assert has_named_groups(unpack_data_set(packed)) == are_people
+    assert unpack_data_set(packed).has_named_groups == are_people
 
 
 @pytest.mark.parametrize(("order", "line"), [(1, 61), (-1, len(ROWS) - 60 + 1)])
@@ -150,7 +149,7 @@ def test_a_name_with_one_short_take_is_no_person_unless_the_user_says_so(people,
     for at in range(8):
         write(tmp_path / f"{'ab'[at // 4]}/user_{at % people}-{at}.csv", *to_lines(noise(at)))
     data = read(tmp_path, file_pattern=pattern)
-    assert has_named_groups(data) == (people == 3 or pattern is not None)
+    assert data.has_named_groups == (people == 3 or pattern is not None)
 
 
 def test_folders_that_recur_in_a_few_sessions_may_be_the_classes(tmp_path):

@@ -9,7 +9,6 @@ import pytest
 
 from tests.unit.training.recordings import make_recording, make_request, make_windows
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.training_sets.whole_data_set import class_of
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
 from tinymlaas.training.windows import (
     WindowPool,
@@ -45,7 +44,7 @@ def test_whole_groups_are_held_out_with_every_class(seed):
     parts = split_recordings(make_request(make_windows(classes=3), seed=seed))
     assert not set(parts.training.groups) & set(parts.test.groups)
     assert (len(parts.test.groups), parts.notes) == (2, ())
-    assert {*map(class_of, parts.test.recordings)} == {0, 1, 2}
+    assert {take.class_number for take in parts.test.recordings} == {0, 1, 2}
 
 
 def test_one_recording_of_each_class_is_named_and_cut_without_sharing_readings():
@@ -100,8 +99,8 @@ def test_groups_and_classes_that_do_not_suit_the_users_split_are_named():
 
 def test_a_detector_trains_on_no_anomaly():
     parts = split_recordings(make_request(make_windows(classes=3), normal="1"))
-    assert {*map(class_of, parts.training.recordings)} == {0}
-    assert sum(map(class_of, parts.test.recordings)) == 32
+    assert {take.class_number for take in parts.training.recordings} == {0}
+    assert sum(take.class_number for take in parts.test.recordings) == 32
 
 
 @pytest.mark.parametrize(

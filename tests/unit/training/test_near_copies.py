@@ -13,8 +13,8 @@ from tests.unit.training.example_reports import make_report
 from tests.unit.training.recordings import make_recording, make_request
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.training_sets import near_copies
 from tinymlaas.samples.training_sets.copies import ignore_split
+from tinymlaas.training import near_copies
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
 from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.streams.recordings import split_for_stream

@@ -215,7 +215,7 @@ def _list_digests_of(
     from tinymlaas.frameworks.model_folders import find_model
     from tinymlaas.frameworks.plain_models import read_plain_model
     from tinymlaas.inputs.sample_files import read_samples_each_way
-    from tinymlaas.samples import is_folder_or_zipped
+    from tinymlaas.user_files.zipped_folders import is_folder_or_zipped
 
     digests = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
     if path.is_dir():
@@ -269,7 +269,7 @@ def keep_made_from(
         UsageError: it cannot be read.
     """
     from tinymlaas.inputs.user_digests import digest_user_files
-    from tinymlaas.samples import is_folder_or_zipped
+    from tinymlaas.user_files.zipped_folders import is_folder_or_zipped
 
     class_lists = {m.classes for m in affected.modules if "data" in m.sources}
     digests = _list_digests_of(path, class_lists, file_pattern, index)

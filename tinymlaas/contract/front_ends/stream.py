@@ -7,6 +7,7 @@ reports.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from math import ceil
 from typing import Annotated, Literal
 
 from pydantic import Field
@@ -240,3 +241,11 @@ def scores_index(outputs: Sequence[TensorSpec]) -> int | None:
         if real and 0 < spec.size <= _MAX_SCORES and spec.size == max(spec.shape, default=1):
             return number
     return None
+
+
+def seconds_to_hops(seconds: float, hop_seconds: float) -> int:
+    """Return the smallest number of hops, of `hop_seconds` each, that last at least `seconds`.
+
+    A duration that exceeds a whole number of hops only by floating-point error is not rounded up.
+    """
+    return ceil(seconds / hop_seconds - 1e-9)

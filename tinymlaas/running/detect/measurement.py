@@ -21,15 +21,12 @@ from tinymlaas.contract.front_ends.stream import (
     Detector,
     HeaderDetector,
     scores_index,
+    seconds_to_hops,
     window_of,
 )
 from tinymlaas.contract.models.evaluation import MetricName
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.results.detection import (
-    DetectionReport,
-    EventLimit,
-    Origin,
-)
+from tinymlaas.contract.results.detection import DetectionReport, EventLimit, Origin
 from tinymlaas.evaluate import tuning
 from tinymlaas.evaluate.event_classes import DetectorClasses, background_classes
 from tinymlaas.evaluate.events import EventResults, HitMatcher
@@ -40,13 +37,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
 from tinymlaas.running import modules
-from tinymlaas.samples import (
-    IndexFile,
-    ModelTensors,
-    Player,
-    find_recordings,
-    seconds_to_hops,
-)
+from tinymlaas.samples import IndexFile, ModelTensors, Player, find_recordings
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.user_files.excerpts import UserFile

@@ -58,7 +58,7 @@ def write_features(
         UsageError: the features are malformed, or a recording cannot be read.
         Failure: `output` cannot be written.
     """
-    from tinymlaas.samples import unpack_if_zipped
+    from tinymlaas.user_files.zipped_folders import unpack_if_zipped
 
     feature_settings = signal_features(features)
     definition = feature_settings.definition

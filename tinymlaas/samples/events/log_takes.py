@@ -8,13 +8,13 @@ from itertools import groupby, pairwise
 
 import numpy as np
 
+from tinymlaas.models.arrays import Hop
 from tinymlaas.samples.events.sources import RecordingSource
 from tinymlaas.samples.folder_samples import pack_folder
 from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.loading import Samples
 from tinymlaas.samples.model_tensors import ModelTensors
 from tinymlaas.samples.module_samples import load_in_parts
-from tinymlaas.samples.recordings import Hop
 from tinymlaas.samples.tables.logs import LogClock
 from tinymlaas.samples.training_sets.file_listing import to_log_folder
 

@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import chain, groupby, pairwise, repeat
-from math import ceil
 from pathlib import Path
 
 import numpy as np
@@ -17,6 +16,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
+from tinymlaas.models.arrays import Call, Hop
 from tinymlaas.models.quantising import quantised
 from tinymlaas.samples import file_types
 from tinymlaas.samples.events.log_takes import LogTake, list_periods, read_takes, split_into_batches
@@ -29,7 +29,6 @@ from tinymlaas.samples.formats.sound import SoundFiles, check_channels, resample
 from tinymlaas.samples.loading import MAX_OUT_BYTES, Samples
 from tinymlaas.samples.model_tensors import ModelTensors
 from tinymlaas.samples.module_samples import cut_settings, load_in_parts, load_module_samples
-from tinymlaas.samples.recordings import Call, Hop, StreamSamples
 from tinymlaas.samples.tables.logs import LogClock
 from tinymlaas.samples.training_sets.list_clocks import LogSpan, choose_clocks
 from tinymlaas.user_files.excerpts import UserFile
@@ -322,7 +321,7 @@ def _to_take(source: RecordingSource, loaded: Samples) -> LogTake:
     """Return a log that was read on its own. A label file overrules the labels in its rows."""
     if loaded.labels is None or loaded.words == ("",) or source.marked_in is not None:
         return LogTake(source, loaded.samples, folder=source.folder, clock=loaded.clock)
-    if isinstance(loaded, StreamSamples) and loaded.ends:  # clips, played one after another
+    if loaded.ends:  # clips, played one after another
         edges = pairwise([0, *(last + 1 for last in loaded.ends)])
         labels = loaded.labels.reshape(len(loaded.labels), -1)[:, 0]
         periods = [(*hops, loaded.words[label]) for hops, label in zip(edges, labels, strict=True)]
@@ -399,11 +398,3 @@ def _label_events(
         if (number := label_classes[mark.label]) is not None:
             events.append(LabelledEvent(start, min(end, max(seconds, start)), number))
     return replace(file, events=events)
-
-
-def seconds_to_hops(seconds: float, hop_seconds: float) -> int:
-    """Return the smallest number of hops, of `hop_seconds` each, that last at least `seconds`.
-
-    A duration that exceeds a whole number of hops only by floating-point error is not rounded up.
-    """
-    return ceil(seconds / hop_seconds - 1e-9)

@@ -34,7 +34,6 @@ from tinymlaas.samples.folders.event_files import (
 )
 from tinymlaas.samples.folders.index_files import IndexFile
 from tinymlaas.samples.folders.sample_folders import FolderChoice, SoundEntry
-from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.formats.sound import open_sound
 from tinymlaas.samples.training_sets.data_set_files import DataFile, FileList
 from tinymlaas.samples.training_sets.file_listing import HasPictures, list_data_set
@@ -42,6 +41,7 @@ from tinymlaas.samples.training_sets.indexed_takes import Piece
 from tinymlaas.samples.training_sets.recording_reader import list_sound_pieces
 from tinymlaas.system.inputs import read_input
 from tinymlaas.user_files.excerpts import UserFile
+from tinymlaas.user_files.zipped_folders import unpack_if_zipped
 
 _LABEL_FILES = (".labels.txt", ".labels.csv", ".txt", ".csv", ".tsv")
 

@@ -16,11 +16,11 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import decode_text, extract_ascii, fold_name
+from tinymlaas.contract.text import decode_text, extract_ascii, fold_name, join_names
 from tinymlaas.evaluate.truth import NO_BOX
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.formats import edge_impulse
-from tinymlaas.samples.naming import BOXES, IN_PIXELS, MASK_PICTURES, MASK_SIZES, name_list
+from tinymlaas.samples.naming import BOXES, IN_PIXELS, MASK_PICTURES, MASK_SIZES
 from tinymlaas.system.inputs import read_input
 
 MAX_BOXES = 1000
@@ -241,7 +241,7 @@ def _read_edge_impulse(
     numbers = _number_objects(classes or names)
     if unknown := [repr(name[:40]) for name in names if fold_name(name) not in numbers]:
         raise UsageError(
-            f"{path}: has objects that are no class of the model, {name_list(unknown)}: give "
+            f"{path}: has objects that are no class of the model, {join_names(unknown)}: give "
             "--labels the export's names, in the model's order"
         )
     return {

@@ -17,15 +17,10 @@ from typing import NamedTuple
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import join_names
 from tinymlaas.samples import file_types
 from tinymlaas.samples.folders.data_sets import FileNotes
-from tinymlaas.samples.naming import name_list
-from tinymlaas.samples.tables.clocks import (
-    CLOCK_WORDS,
-    find_named_clock,
-    is_stamp,
-    read_clock,
-)
+from tinymlaas.samples.tables.clocks import CLOCK_WORDS, find_named_clock, is_stamp, read_clock
 from tinymlaas.samples.tables.number_notation import Row, is_number
 from tinymlaas.samples.tables.parsing import find_notation, is_total, read_cells
 from tinymlaas.samples.tables.table_text import NotATable, UnclearNumber
@@ -149,7 +144,7 @@ def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[
             "".join(headings[column : column + 1])[:40] or str(column + 1)
             for column in sorted(unread)
         ]
-        notes.add(name, Code.COLUMNS_NOT_READ(columns=name_list(names)))
+        notes.add(name, Code.COLUMNS_NOT_READ(columns=join_names(names)))
     time_columns = [layout.columns[role] for role in layout.units] if layout else []
     # A bare "timestamp" is also the usual heading of times that count from the beginning.
     clock = find_named_clock(x for x in map(headings.__getitem__, time_columns) if _is_limit(x))

@@ -18,12 +18,9 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.left_out import LeftOut
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.stratified_rows import stratified_rows
 from tinymlaas.samples import file_types
-from tinymlaas.samples.folders.annotations import (
-    Annotations,
-    find_annotations,
-    without_masks,
-)
+from tinymlaas.samples.folders.annotations import Annotations, find_annotations, without_masks
 from tinymlaas.samples.folders.data_sets import (
     BadFiles,
     Split,
@@ -47,7 +44,6 @@ from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES
 from tinymlaas.samples.formats.pictures import MAX_FILES
 from tinymlaas.samples.formats.python_objects import encode_npz
 from tinymlaas.samples.formats.sound import SoundFiles
-from tinymlaas.samples.formats.subsampling import stratified_rows
 from tinymlaas.samples.naming import NOTES, is_label
 from tinymlaas.system.inputs import read_input
 from tinymlaas.user_files.excerpts import UserFile

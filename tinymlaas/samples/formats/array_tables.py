@@ -7,8 +7,9 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import file_types, naming
+from tinymlaas.samples import file_types
 from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES, open_arrays, read_number
 from tinymlaas.samples.groups import to_names
 from tinymlaas.samples.tables.clocks import TimeColumn
@@ -80,7 +81,7 @@ def read_array_table(data: bytes, name: str, width: int | None, signal: ColumnSe
         tuple(headings) if len(blocks) > 1 else (),
         np.hstack([*blocks.values()]),
         np.arange(steps) + 1,
-        (f"{name}: left out the arrays {naming.name_list(unused)}",) if unused else (),
+        (f"{name}: left out the arrays {join_names(unused)}",) if unused else (),
         words=words,
         file_positions=tuple(range(len(headings))),
         clock=TimeColumn("rate", np.arange(steps) / rate) if rate else None,

@@ -17,7 +17,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError, one_line
 from tinymlaas.contract.models.left_out import LeftOut
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, take_rows
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples import file_types, naming
 from tinymlaas.samples.formats import edge_impulse
@@ -30,7 +30,6 @@ from tinymlaas.samples.groups import (
     list_padded_windows,
     list_rows_by_group,
     number_recordings,
-    take_groups,
 )
 from tinymlaas.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, PICTURES, savez_hint
 from tinymlaas.samples.tables import logs
@@ -44,11 +43,7 @@ from tinymlaas.samples.tables.column_roles import (
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.tables.parsing import read_table
 from tinymlaas.samples.tables.row_tags import drop_window_tags
-from tinymlaas.samples.tables.table_text import (
-    NoNumbers,
-    NotATable,
-    NotText,
-)
+from tinymlaas.samples.tables.table_text import NoNumbers, NotATable, NotText
 from tinymlaas.samples.tables.takes import divide_by_columns, divide_by_jumps
 from tinymlaas.user_files.excerpts import ExcerptReader
 from tinymlaas.user_files.npz import (
@@ -480,7 +475,7 @@ def split_table(
             for column, input_name in enumerate(signal.named)
         }
     inputs |= {} if table.groups is None else {naming.GROUPS: table.groups[rows]}
-    takes = take_groups(table.takes, rows)
+    takes = take_rows(table.takes, rows)
     span = logs.find_time_span(table, roles)
     source = LogSource(table.lines[rows], int(table.lines.max(initial=0)))
     if (stamps := logs.find_stamps(table, roles)) is not None:
@@ -572,7 +567,7 @@ def _cut_windows(
         UnfitLog: the readings do not fill `min_share` of one window.
     """
     groups = None if table.groups is None else table.groups[rows]
-    takes = take_groups(table.takes, rows)
+    takes = take_rows(table.takes, rows)
     starts = find_window_starts(groups, takes, len(values), length)
     stretches = find_stretches(number_recordings(groups, takes), len(values))
     has_buffers = len(starts) and are_logger_buffers(

@@ -21,6 +21,7 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.tensors import InputShapes
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import naming
 from tinymlaas.samples.formats.python_objects import to_array
@@ -29,9 +30,6 @@ from tinymlaas.user_files.excerpts import UserFile
 MAX_SAMPLES = 10_000
 MAX_BYTES = 256 << 20
 _NOT_ITERATED = (str, bytes, bytearray, memoryview, PathLike, UserFile, Mapping, tuple, type)
-
-InputShapes = Sequence[Sequence[int | None] | None]
-"""The shape of each of a model's inputs, with its batch axis, as far as it is known."""
 
 
 @dataclass(frozen=True)

@@ -18,14 +18,11 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.stratified_rows import stratified_rows
 from tinymlaas.samples import naming
 from tinymlaas.samples.array_layout import batch_slices
-from tinymlaas.samples.formats.subsampling import stratified_rows
 from tinymlaas.samples.tables import headings
-from tinymlaas.samples.tables.column_roles import (
-    check_known_positions,
-    find_known_order,
-)
+from tinymlaas.samples.tables.column_roles import check_known_positions, find_known_order
 from tinymlaas.samples.tables.number_notation import is_number
 from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
 from tinymlaas.user_files.excerpts import UserFile

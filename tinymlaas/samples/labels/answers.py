@@ -10,13 +10,11 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import join_names
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import naming
-from tinymlaas.samples.formats.file_formats import (
-    Arrays,
-    line_of_label,
-)
+from tinymlaas.samples.formats.file_formats import Arrays, line_of_label
 from tinymlaas.samples.formats.subsampling import SubsampledArrays
 from tinymlaas.samples.groups import Groups, number_groups, to_names
 from tinymlaas.samples.labels.class_labels import (
@@ -229,7 +227,7 @@ def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str
     output_name = array.removeprefix(naming.OF_OUTPUT)
     if output_name not in names:
         raise UsageError(
-            f"{name}: '{array}' matches no output of the model, which has {naming.name_list(names)}"
+            f"{name}: '{array}' matches no output of the model, which has {join_names(names)}"
         )
     return names.index(output_name)
 

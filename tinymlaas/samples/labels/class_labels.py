@@ -1,9 +1,7 @@
-"""Reads the class of each sample from any usual form, and computes the accuracy of outputs.
+"""Reads the class of each sample from any usual form, as the model's output tells it.
 
-An output tells the class in one of three ways: as a row of scores, as the class's own number, or
-as the one probability of class 1. An output whose name ends in `INDEX_SUFFIX` holds the position of
-the class among the model's names. If the user renamed the classes, `names.own` has the model's
-names.
+An output whose name ends in `INDEX_SUFFIX` holds the position of the class among the model's names.
+If the user renamed the classes, `names.own` has the model's names.
 """
 
 from __future__ import annotations
@@ -19,18 +17,15 @@ from math import prod
 import numpy as np
 
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import join_names
 from tinymlaas.evaluate.truth import Truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.class_names import INDEX_SUFFIX, UserClassNames
-from tinymlaas.models.quantising import to_real_values
+from tinymlaas.models.predicted_classes import CLASS_OUTPUT, holds_class_number, is_integer_scalar
 from tinymlaas.samples.labels.foreign_labels import ForeignLabels
-from tinymlaas.samples.naming import OF_OUTPUT, name_list
+from tinymlaas.samples.naming import OF_OUTPUT
 
-# From this probability on, a single score predicts class 1.
-_HALF = 0.5
 _INTEGER = re.compile(r"[+-]?[0-9]{1,18}")
-# What exporters and people call an output that holds the class itself.
-_CLASS_OUTPUT = re.compile(r"label|arg_?max|class(es)?(\b|_)|predict", re.IGNORECASE)
 
 
 class NotClassLabels(Exception):
@@ -145,9 +140,8 @@ def read_indexed_labels(
     if any(model_indices[number] not in (-1, number) for number in used):
         _class_name_indices(np.array(file_names)[used][model_indices[used] < 0], names)  # raises
     labels = read_labels(array, outputs, names)
-    order = (
-        f"the file numbers its classes in the order {name_list([name[:40] for name in file_names])}"
-    )
+    class_list = join_names([name[:40] for name in file_names])
+    order = f"the file numbers its classes in the order {class_list}"
     remark = (
         f"{order}; if the model has another order, list its classes in that order with --labels"
     )
@@ -175,28 +169,10 @@ def _rank_output(labels: Labels, output: TensorSpec) -> int:
 
     An explicit class output has rank 0, and scores for exactly these classes have rank 1.
     """
-    if _is_integer_scalar(output):
+    if is_integer_scalar(output):
         # An integer that is not named like a class ranks 1 as the first output, and otherwise last.
-        return 0 if _CLASS_OUTPUT.search(output.name) else 1 if labels.output == 0 else 3
+        return 0 if CLASS_OUTPUT.search(output.name) else 1 if labels.output == 0 else 3
     return 1 if len(np.unique(labels.classes)) == max(output.size, 2) else 2
-
-
-def _is_integer_scalar(output: TensorSpec) -> bool:
-    plain = output.quantization is None and not output.dtype.startswith("float")
-    return output.size == 1 and plain
-
-
-def _holds_class_number(output: TensorSpec, labels: Array) -> bool:
-    """Return whether `output` holds the class's own number. Some exporters cast it to a float."""
-    if _is_integer_scalar(output):
-        return True
-    has_class_name = output.size == 1 and _CLASS_OUTPUT.search(output.name) is not None
-    # "prediction" is also what a regression calls its output.
-    return (
-        has_class_name
-        and "predict" not in output.name.lower()
-        and not np.isin(labels, (0, 1)).all()
-    )
 
 
 def _labels_for_output(
@@ -208,7 +184,7 @@ def _labels_for_output(
     """
     if output.name.endswith(INDEX_SUFFIX) and len(names) > 1:  # as with a score for each name
         output = output.model_copy(update={"shape": (len(names),)})
-    is_numbered = _is_integer_scalar(output) and all(map(_INTEGER.fullmatch, names))
+    is_numbered = is_integer_scalar(output) and all(map(_INTEGER.fullmatch, names))
     has_score_per_name = len(names) == output.size > 1 or (
         is_binary and output.size == 1 and not is_numbered
     )
@@ -224,7 +200,7 @@ def _labels_for_output(
     numeric_names = numeric_names if len(numeric_names) == len(names) else []
     # If all names are numbers, such as 3, 5 and 8, an output with a class holds these numbers, and
     # an output with scores is indexed by their positions.
-    if _holds_class_number(output, labels):
+    if holds_class_number(output, labels):
         if width > 1 and numeric_names:
             _check_one_hot_width(width, len(numeric_names))
             return np.array(numeric_names)[labels]
@@ -267,11 +243,11 @@ def _class_name_indices(texts: Array, names: Sequence[str]) -> Array:
         for text in map(str, distinct_texts)
     ]
     if None in indices:
-        class_list = name_list([repr(name[:40]) for name in names])
+        class_list = join_names([repr(name[:40]) for name in names])
         unknown = str(distinct_texts[indices.index(None)])
         problem = f"label {unknown[:40]!r} is not one of the model's classes: {class_list}"
         if len(distinct_texts) > 1:
-            labels = name_list([repr(str(text)[:40]) for text in distinct_texts])
+            labels = join_names([repr(str(text)[:40]) for text in distinct_texts])
             problem += f"; the samples have the labels {labels}"
         raise UnknownClasses(problem, unknown)
     uses = Counter(names)
@@ -333,87 +309,3 @@ def _check_classes_in_range(classes: Array, output: TensorSpec) -> None:
     from_one = classes.min() == 1 and classes.max() == count
     hint = "; here they count from 1: save labels - 1" if from_one else ""
     raise UnknownClasses(f"{problem} elements: classes count from 0{hint}", int(wrong[0]))
-
-
-def accuracy(
-    outputs: Sequence[Array],
-    labels: Array | None,
-    output: TensorSpec | None = None,
-    *,
-    logit: bool = False,
-) -> float | None:
-    """Return the share of samples whose output matches the label; None without labels.
-
-    The predicted class is the index of the largest element. An `output` of one element holds the
-    class's number, or else predicts 1 from a real value of 0.5 on, or above 0 if it is a `logit`.
-    """
-    if labels is None:
-        return None
-    pairs = confusion_counts(outputs, labels, output, logit=logit)
-    return sum(count for label, predicted, count in pairs if label == predicted) / len(outputs)
-
-
-def confusion_counts(
-    outputs: Sequence[Array],
-    labels: Array | None,
-    output: TensorSpec | None,
-    *,
-    logit: bool = False,
-) -> tuple[tuple[int, int, int], ...]:
-    """Return label, predicted class and count, for each pair that occurs; see `accuracy`."""
-    if labels is None:
-        return ()
-    pairs = Counter(
-        zip(map(int, labels), predictions(outputs, labels, output, logit=logit), strict=True)
-    )
-    return tuple((*pair, count) for pair, count in sorted(pairs.items()))
-
-
-def predictions(
-    outputs: Sequence[Array], labels: Array, output: TensorSpec | None, *, logit: bool = False
-) -> list[int]:
-    """Return the predicted class of each sample; see `accuracy`."""
-    numbered = output is not None and _holds_class_number(output, labels)
-    return [_predicted_class(out, output, numbered=numbered, logit=logit) for out in outputs]
-
-
-def _predicted_class(out: Array, output: TensorSpec | None, *, numbered: bool, logit: bool) -> int:
-    """Return one sample's class. With `numbered`, `out` is its number; NaN matches no label."""
-    if np.size(out) != 1:
-        return int(np.argmax(out))
-    real = np.asarray(out if output is None else to_real_values(np.asarray(out), output)).flat[0]
-    if not numbered:
-        return int(real > 0 if logit else real >= _HALF)
-    return round(real.item()) if np.isfinite(real) else np.iinfo(np.int64).min
-
-
-def class_warning(outputs: Sequence[Array], labels: Array | None, output: TensorSpec) -> str | None:
-    """Return a warning if the labels and the model's output seem to use different classes."""
-    if labels is None:
-        return None
-    if not _holds_class_number(output, labels):
-        return non_probability_warning(outputs, output)
-    labelled_classes, predicted, _ = map(
-        set, zip(*confusion_counts(outputs, labels, output), strict=True)
-    )
-    if labelled_classes <= predicted or predicted <= labelled_classes:
-        return None
-    return (
-        f"output '{output.name}' gives class {min(predicted - labelled_classes)}, which no label "
-        "has, and "
-        f"never {min(labelled_classes - predicted)}: labels must be the model's own class numbers"
-    )
-
-
-def non_probability_warning(outputs: Sequence[Array], output: TensorSpec | None) -> str | None:
-    """Return a remark if an output of one element is compared with 0.5 but is no probability."""
-    if output is None or output.size != 1 or not outputs:
-        return None
-    real = [float(to_real_values(np.asarray(out), output).flat[0]) for out in outputs]
-    if min(real) >= 0 and max(real) <= 1:
-        return None
-    return (
-        f"output '{output.name}' goes from {min(real):.3g} to {max(real):.3g}, so it is not a "
-        "probability, but 0.5 was used as the threshold for class 1: for a logit, give "
-        "--meaning logits"
-    )

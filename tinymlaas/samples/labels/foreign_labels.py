@@ -15,14 +15,11 @@ import numpy as np
 from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.class_names import UserClassNames
 from tinymlaas.samples.folders.omissions import is_noise
 from tinymlaas.samples.groups import to_names
-from tinymlaas.samples.naming import name_list
-
-UNJUDGED = np.iinfo(np.int64).max
-"""The class of a sample with a foreign label, if it is kept to be run."""
 
 
 class ForeignLabels(NamedTuple):
@@ -58,7 +55,7 @@ def refuse_foreign_labels(
 
 
 def _quote_names(names: Iterable[str]) -> str:
-    return name_list([repr(name[:40]) for name in dict.fromkeys(names)])
+    return join_names([repr(name[:40]) for name in dict.fromkeys(names)])
 
 
 def list_known_classes(names: Sequence[str], outputs: Sequence[TensorSpec]) -> Sequence[str]:

@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.naming import name_list
 from tinymlaas.samples.tables.number_notation import is_number
 from tinymlaas.samples.tables.table_dialect import Dialect, is_message
 from tinymlaas.samples.tables.table_text import NOISE, NotATable
@@ -70,7 +70,7 @@ class DamagedLines:
             "repeated headings": self.restarts,
         }
         return [
-            f"left out {kind}: line {name_list([str(line) for line in lines])}"
+            f"left out {kind}: line {join_names([str(line) for line in lines])}"
             for kind, lines in kinds.items()
             if lines
         ]

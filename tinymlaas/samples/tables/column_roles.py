@@ -20,9 +20,10 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import NO_COLUMN
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.requests.option_parsers import write_columns
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
-from tinymlaas.samples.naming import GROUPS, LABELS, is_label, name_list
+from tinymlaas.samples.naming import GROUPS, LABELS, is_label
 from tinymlaas.samples.numbers import is_whole
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.clocks import is_stamp
@@ -96,7 +97,7 @@ def find_text_roles(
         if heading and heading != NO_COLUMN
     }
     headings_text = (
-        name_list([heading[:40] for heading in names])
+        join_names([heading[:40] for heading in names])
         if names
         else f"{len(first)} without headings"
     )
@@ -407,7 +408,7 @@ def assign_column_roles(
 def _compare_layouts(layout: tuple[tuple[str, ...], int], names: Sequence[str], count: int) -> str:
     """Say how a log's `count` columns with the headings `names` differ from the usual ones."""
     own_text, usual_text = (
-        f"{size} columns ({name_list([x[:40] for x in texts]) if texts else 'no headings'})"
+        f"{size} columns ({join_names([x[:40] for x in texts]) if texts else 'no headings'})"
         for texts, size in ((names, count), layout)
     )
     return f"has {own_text}, but most logs have {usual_text}: give --columns their numbers"
@@ -454,7 +455,7 @@ def check_known_positions(
     if present <= all_known or len(expected) != len(keys):
         return
     if any(key in all_known and key != to_key(x) for key, x in zip(keys, expected, strict=True)):
-        missing_headings = name_list([repr(x[:40]) for x in expected if to_key(x) not in present])
+        missing_headings = join_names([repr(x[:40]) for x in expected if to_key(x) not in present])
         raise UnfitLog(
             f"{name}: has no column of numbers {missing_headings}, with which the module was "
             "compiled: rename one, or give --columns the headings in the model's order"
@@ -516,7 +517,7 @@ def _find_named_columns(
     ]
     if 0 < len(missing_headings) < len(input_headings):
         raise UnfitLog(
-            f"{name}: has no column of numbers {name_list(missing_headings)}, which the model "
+            f"{name}: has no column of numbers {join_names(missing_headings)}, which the model "
             "takes: add it, or give --columns the headings in the model's order"
         )
     return [column for column in columns if column is not None]
@@ -625,7 +626,7 @@ def _roles_for_readings(
     # The table does not fit. Say what it has, and suggest a choice.
     columns = "1 column" if len(data) == 1 else f"{len(data)} columns"
     columns_text = (
-        f"has {columns} of readings ({name_list([names[column][:40] for column in data])})"
+        f"has {columns} of readings ({join_names([names[column][:40] for column in data])})"
     )
     if roles.label is not None:
         columns_text += f" and labels in '{names[roles.label][:40]}'"
@@ -657,7 +658,7 @@ def _find_column(table: Table, heading: str, name: str) -> int:
     if heading.isdecimal() and len(heading) < 10 and int(heading) - 1 in table.file_positions:
         return table.file_positions.index(int(heading) - 1)
     headings_text = (
-        name_list([column_name[:40] for column_name in table.columns])
+        join_names([column_name[:40] for column_name in table.columns])
         if table.columns
         else "no headings"
     )

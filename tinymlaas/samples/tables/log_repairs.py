@@ -17,15 +17,12 @@ from dataclasses import replace
 
 import numpy as np
 
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.naming import is_label, name_list
+from tinymlaas.samples.naming import is_label
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table
-from tinymlaas.samples.tables.sensor_turns import (
-    is_sensor_heading,
-    is_sensor_name,
-    join_sensors,
-)
+from tinymlaas.samples.tables.sensor_turns import is_sensor_heading, is_sensor_name, join_sensors
 from tinymlaas.samples.tables.table_text import normalise_cell
 from tinymlaas.samples.tables.time_stamps import find_packets, spread_backlogs
 
@@ -90,7 +87,7 @@ def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelecti
     classes = [_CLASS_PREFIX.sub("", name, count=1) for name in marks]
     patterns, numbers = np.unique(np.column_stack([*marks.values()]), axis=0, return_inverse=True)
     names = ["+".join(np.array(classes)[pattern]) for pattern in patterns]
-    remarks = [f"the marks in these columns are the labels: {name_list([*marks])}"]
+    remarks = [f"the marks in these columns are the labels: {join_names([*marks])}"]
     if joint_classes := [
         name for name, pattern in zip(names, patterns, strict=True) if pattern.sum() > 1
     ]:

@@ -17,9 +17,9 @@ from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.requests.option_parsers import write_columns
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
-from tinymlaas.samples.naming import name_list
 from tinymlaas.samples.resampling import resample
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.clocks import TimeColumn
@@ -119,10 +119,10 @@ def describe_column_use(table: Table, roles: ColumnRoles, signal: ColumnSelectio
     is_moved = roles.data != sorted(roles.data)
     is_log = table.columns and len(roles.data) == signal.width
     if signal.columns or unused or is_log or (is_moved and signal.known_headings):
-        rest = f"; not used: {name_list([names[column] for column in unused])}" if unused else ""
+        rest = f"; not used: {join_names([names[column] for column in unused])}" if unused else ""
         remarks.append(
             "columns used, in this order: "
-            f"{name_list([names[column] for column in roles.data])}{rest}"
+            f"{join_names([names[column] for column in roles.data])}{rest}"
         )
     elif signal.tells_position and table.columns and not roles.by_name:
         input_headings = [table.columns[column] for column in roles.data]
@@ -142,7 +142,7 @@ def describe_use_by_position(
     """Return a note that columns are read by position, if some `input_headings` are unknown."""
     if len(input_headings) < 2 or {*map(to_key, input_headings)} <= {*map(to_key, known_headings)}:
         return []
-    return [Code.READ_BY_POSITION(columns=name_list([heading[:40] for heading in input_headings]))]
+    return [Code.READ_BY_POSITION(columns=join_names([heading[:40] for heading in input_headings]))]
 
 
 def _best_time_column(

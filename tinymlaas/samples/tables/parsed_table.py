@@ -6,8 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.models.arrays import Array
-from tinymlaas.samples.groups import take_groups
+from tinymlaas.models.arrays import Array, take_rows
 from tinymlaas.samples.tables.clocks import TimeColumn
 from tinymlaas.samples.tables.text_columns import TextColumns
 
@@ -66,10 +65,10 @@ class Table:
             self,
             values=self.values[rows],
             lines=self.lines[rows],
-            words=take_groups(self.words, rows),
-            groups=take_groups(self.groups, rows),
-            takes=take_groups(self.takes, rows),
-            slots=take_groups(self.slots, rows),
+            words=take_rows(self.words, rows),
+            groups=take_rows(self.groups, rows),
+            takes=take_rows(self.takes, rows),
+            slots=take_rows(self.slots, rows),
             clock=self.clock and replace(self.clock, seconds=self.clock.seconds[rows]),
         )
 

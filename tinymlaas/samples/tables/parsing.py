@@ -18,16 +18,12 @@ from functools import partial
 import numpy as np
 
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.naming import is_label, name_list
+from tinymlaas.samples.naming import is_label
 from tinymlaas.samples.tables import captures
 from tinymlaas.samples.tables.captures import DamagedLines
-from tinymlaas.samples.tables.clocks import (
-    TimeColumn,
-    is_stamp,
-    read_clock,
-    strip_serial_monitor,
-)
+from tinymlaas.samples.tables.clocks import TimeColumn, is_stamp, read_clock, strip_serial_monitor
 from tinymlaas.samples.tables.column_roles import (
     MIN_ROW_WINDOW,
     are_columns_spare,
@@ -41,11 +37,7 @@ from tinymlaas.samples.tables.headings import (
     may_be_time,
 )
 from tinymlaas.samples.tables.log_repairs import repair_log
-from tinymlaas.samples.tables.number_notation import (
-    Row,
-    infer_number_separators,
-    is_number,
-)
+from tinymlaas.samples.tables.number_notation import Row, infer_number_separators, is_number
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table
 from tinymlaas.samples.tables.printed_rows import rewrite_printed_rows
 from tinymlaas.samples.tables.table_dialect import (
@@ -168,7 +160,7 @@ def read_table(
     if has_readings:
         table = repair_log(table, partial(_read_text_column, lines, dialect, table.lines), signal)
     if unread := [name for name in table.text_columns if name != clock_heading]:
-        remark = f"columns without numbers were not read: {name_list(unread)}"
+        remark = f"columns without numbers were not read: {join_names(unread)}"
         count = len(dialect.remarks)
         table = replace(table, remarks=(*table.remarks[:count], remark, *table.remarks[count:]))
     return _sort_numbered_columns(table)
@@ -455,7 +447,7 @@ def _drop_spare_columns_with_units(
     used = tuple(position for position in form.used if position not in doubtful)
     if not (doubtful and used and are_columns_spare(doubtful, form.columns, form.used, signal)):
         return form
-    names = name_list([form.quote_heading(position) for position in doubtful])
+    names = join_names([form.quote_heading(position) for position in doubtful])
     remark = (
         f"left out columns that have units or other text: {names}; to use them, write plain numbers"
     )

@@ -10,8 +10,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.naming import name_list
 from tinymlaas.samples.numbers import is_whole
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.column_roles import (
@@ -53,7 +53,7 @@ def drop_window_tags(table: Table, size: int | None, signal: ColumnSelection) ->
         return table
     if find_input_columns(table, size, signal, "") is not None:
         return table
-    names = name_list([table.columns[column][:40] for column in other_columns])
+    names = join_names([table.columns[column][:40] for column in other_columns])
     inputs = [column for column in range(len(table.columns)) if column not in other_columns]
     return table.keep_columns(inputs, f"left out columns that {REASON}: {names}")
 

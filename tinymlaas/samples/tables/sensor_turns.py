@@ -7,8 +7,9 @@ from dataclasses import replace
 
 import numpy as np
 
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.naming import is_label, name_list
+from tinymlaas.samples.naming import is_label
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.parsed_table import Table
 from tinymlaas.samples.tables.table_text import NotATable
@@ -81,7 +82,7 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
         ]
     elif len(set(counts)) > 1:
         raise NotATable(
-            f"it has readings of the sensors {name_list(names)}, which cannot be paired: sort "
+            f"it has readings of the sensors {join_names(names)}, which cannot be paired: sort "
             "its rows by time, or keep those of one sensor"
         )
     joined = table.keep_rows(lead_rows)
@@ -94,7 +95,7 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
     columns += (
         f"{x} {table.columns[column]}" for x in names for column in own_columns if table.columns
     )
-    remark = f"the rows of the sensors {name_list(names)} were joined into one for each reading"
+    remark = f"the rows of the sensors {join_names(names)} were joined into one for each reading"
     return replace(
         joined,
         columns=tuple(columns),

@@ -12,8 +12,8 @@ from dataclasses import dataclass
 from itertools import islice
 
 from tinymlaas.contract.module.input_columns import UNKNOWN_CATEGORY, InputColumn
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.column_names import to_key
-from tinymlaas.samples.naming import name_list
 from tinymlaas.samples.tables.table_text import normalise_cell
 
 _MAX_HEADER_LINES = 60
@@ -163,7 +163,7 @@ class _Coder:
                 f"{start}, where the model has several categories that differ only in spaces or "
                 "in how a letter is encoded: merge them, and fit it again"
             )
-        category_list = name_list([repr(category[:40]) for category in column.categories])
+        category_list = join_names([repr(category[:40]) for category in column.categories])
         raise UnknownCategory(f"{start}, where the model knows only {category_list}")
 
 

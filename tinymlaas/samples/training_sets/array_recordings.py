@@ -10,6 +10,7 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import naming
 from tinymlaas.samples.folders.index_files import IndexRow
@@ -110,7 +111,7 @@ def read_array_recordings(
             unused_arrays.append(_TEST)
     recordings = list(cut_recordings(log, pieces, axes, options))
     notes = [*arrays.remarks, *([f"no labels were read: {reason}"] if reason else [])]
-    notes += [f"left out the arrays {naming.name_list(unused_arrays)}"] if unused_arrays else []
+    notes += [f"left out the arrays {join_names(unused_arrays)}"] if unused_arrays else []
     return ArrayRecordings(recordings, rate, notes, resolution, [piece.row for piece in pieces])
 
 

@@ -18,17 +18,12 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.models.arrays import Array
-from tinymlaas.samples.groups import find_stretches, take_groups
-from tinymlaas.samples.naming import name_list
+from tinymlaas.contract.text import join_names
+from tinymlaas.models.arrays import Array, take_rows
+from tinymlaas.samples.groups import find_stretches
 from tinymlaas.samples.training_sets.recording_reader import Recording
 from tinymlaas.samples.training_sets.shared_runs import Runs, find_runs, hash_rows
-from tinymlaas.samples.training_sets.whole_data_set import (
-    UNLABELLED,
-    DataSet,
-    has_named_groups,
-    is_for_testing,
-)
+from tinymlaas.samples.training_sets.whole_data_set import UNLABELLED, DataSet
 
 MIN_DISTINCT_SHARE = 0.9
 """Equal rows of a table count as copies only if at least this share of its rows is distinct."""
@@ -69,9 +64,9 @@ def remove_copies(data: DataSet) -> DataSet:
     runs = find_runs([_get_original(recording) for recording in data.recordings])
     unique = _cut_out_repeats(data, runs, across_splits=False)
     notes = list[str]()
-    if len({is_for_testing(recording.split) for recording in data.recordings}) > 1:
+    if len({recording.is_for_testing for recording in data.recordings}) > 1:
         strict = _cut_out_repeats(data, runs, across_splits=True)
-        files = name_list(sorted(strict.copies_of_test))
+        files = join_names(sorted(strict.copies_of_test))
         remaining_counts = _count_training_readings(strict.kept)
         if any(
             2 * remaining_counts[x] < count
@@ -85,19 +80,19 @@ def remove_copies(data: DataSet) -> DataSet:
             unique = strict
     _drop_shuffled_files(unique)
     if unique.copies:
-        copies = name_list(sorted(unique.copies))
-        originals = name_list(sorted(unique.originals))
+        copies = join_names(sorted(unique.copies))
+        originals = join_names(sorted(unique.originals))
         notes.append(Code.COPIES_LEFT_OUT(copies=copies, originals=originals))
     if not notes:
         return data
     cleaned = replace(
         with_recordings(data, unique.kept),
-        groups_are_takes=not has_named_groups(data),
+        groups_are_takes=not data.has_named_groups,
         notes=(*notes, *data.notes),
     )
     if len(cleaned.classes) < 2 <= len(data.classes):
         raise UsageError(
-            f"the classes {name_list(data.classes)} have the same readings, as in "
+            f"the classes {join_names(data.classes)} have the same readings, as in "
             f"{min(unique.copies)}: give only one folder of copies, or name the real classes with "
             "--file-pattern"
         )
@@ -117,10 +112,10 @@ def list_copied_test_rows(data: DataSet) -> list[Recording]:
 
     If those repeat each other too, as ratings do, equal rows are no copies.
     """
-    test = [row for row in data.recordings if data.is_table and is_for_testing(row.split)]
+    test = [row for row in data.recordings if data.is_table and row.is_for_testing]
     if not test:
         return []
-    training = [row.readings.tobytes() for row in data.recordings if not is_for_testing(row.split)]
+    training = [row.readings.tobytes() for row in data.recordings if not row.is_for_testing]
     distinct_rows = set(training)
     if len(distinct_rows) < MIN_DISTINCT_SHARE * len(training):
         return []
@@ -142,7 +137,7 @@ def list_classes(recording: Recording) -> set[int]:
 def _count_training_readings(recordings: Sequence[Recording]) -> Counter[int]:
     counts = Counter[int]()
     for recording in recordings:
-        if not is_for_testing(recording.split):
+        if not recording.is_for_testing:
             counts.update(
                 dict.fromkeys(list_classes(recording) or [UNLABELLED], len(recording.readings))
             )
@@ -161,9 +156,9 @@ def _cut_out_repeats(
     if runs is None:
         return _UniqueReadings(recordings)
     run_count = 1 + max(int(recording_runs.ids.max(initial=0)) for recording_runs in runs)
-    has_groups = has_named_groups(data)
+    has_groups = data.has_named_groups
     series = _number_series(recordings, runs, has_groups=has_groups)
-    is_test = np.array([is_for_testing(candidate.split) for candidate in recordings])
+    is_test = np.array([candidate.is_for_testing for candidate in recordings])
     usual_length = np.median([len(_get_original(candidate)) for candidate in recordings])
     # The recording that owns each run: row 0 is for training, and row 1 for the test. With
     # `across_splits`, all recordings use row 1.
@@ -236,9 +231,9 @@ def _cut(recording: Recording, first: int, end: int) -> Recording:
     return replace(
         recording,
         readings=recording.readings[rows],
-        labels=take_groups(recording.labels, rows),
-        values=take_groups(recording.values, rows),
-        original=take_groups(recording.original, slice(first, end)),
+        labels=take_rows(recording.labels, rows),
+        values=take_rows(recording.values, rows),
+        original=take_rows(recording.original, slice(first, end)),
     )
 
 
@@ -298,7 +293,7 @@ def _rank_owners(
     def rank(index: int) -> tuple[bool, bool, bool, int, int, str, int]:
         candidate = recordings[index]
         return (
-            not is_for_testing(candidate.split),
+            not candidate.is_for_testing,
             not classes[candidate.file],
             candidate.file in combined,
             -sizes[candidate.file],
@@ -314,7 +309,7 @@ def _drop_shuffled_files(unique: _UniqueReadings) -> None:
     """Drop each file for training whose single rows are those of other files, in another order."""
     files = defaultdict[str, list[Recording]](list)
     for recording in unique.kept:
-        if not is_for_testing(recording.split):
+        if not recording.is_for_testing:
             files[recording.file].append(recording)
     row_count = sum(len(part.readings) for part in unique.kept)
     if len(files) < 2 or unique.kept[0].readings.shape[1] < 2 or row_count > _MAX_SHUFFLED_ROWS:
@@ -367,7 +362,7 @@ def _drop_shuffled_files(unique: _UniqueReadings) -> None:
         for x, file_hashes in hashes.items()
         if is_copied[distinct_hashes.searchsorted(file_hashes)].any()
     )
-    unique.kept = [x for x in unique.kept if x.file not in dropped or is_for_testing(x.split)]
+    unique.kept = [x for x in unique.kept if x.file not in dropped or x.is_for_testing]
 
 
 def _sort_distinct(numbers: Array) -> Array:

@@ -15,7 +15,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.left_out import LeftOut
-from tinymlaas.contract.text import fold_name
+from tinymlaas.contract.text import fold_name, join_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
 from tinymlaas.samples.folders.data_sets import (
@@ -36,7 +36,6 @@ from tinymlaas.samples.folders.label_lists import (
 from tinymlaas.samples.folders.log_reading import read_log_bytes
 from tinymlaas.samples.folders.sample_folders import Folder, LogFolder
 from tinymlaas.samples.formats.edge_impulse import Period
-from tinymlaas.samples.naming import name_list
 
 _ABOUT_DATA_SET = re.compile(r"(^|/)(readme|licen[cs]e|copying)[^/]*$", re.IGNORECASE)
 _TEXT_SUFFIXES = LIST_SUFFIXES + file_types.list_suffixes(
@@ -177,7 +176,7 @@ def read_index_rows(
     if not any(row.is_used for row in parsed.rows):
         raise UsageError(f"{index.name}: has no row that is used: add one for each take")
     if parsed.not_read:
-        headings = name_list([heading[:40] for heading in parsed.not_read])
+        headings = join_names([heading[:40] for heading in parsed.not_read])
         notes.append(f"{index.name}: these columns were not read: {headings}")
     return dict(rows)
 
@@ -230,7 +229,7 @@ def apply_label_lists(
         return None
     sources = [name_inside(by_paths.root, path) for path in (*labels.lists, *labels.tracks[:1])]
     remainder = f" and {len(labels.tracks) - 1:,} more label tracks" if labels.tracks[1:] else ""
-    notes = [f"the classes are those in {name_list(sources)}{remainder}", *labels.notes]
+    notes = [f"the classes are those in {join_names(sources)}{remainder}", *labels.notes]
     # A folder without any label track, such as one of background noise, is a class as usual.
     listed_folders = {paths[name].parent for name in rows}
     untracked_rows = {
@@ -302,5 +301,5 @@ def name_unused_files(
     if texts := [
         x for x in unread_names if x.lower().endswith(_TEXT_SUFFIXES) and x not in explained
     ]:
-        notes.append(UnusedFiles(f"these tables or text files were not used: {name_list(texts)}"))
+        notes.append(UnusedFiles(f"these tables or text files were not used: {join_names(texts)}"))
     return replace(files, notes=notes, unused=[*files.unused, *unused])

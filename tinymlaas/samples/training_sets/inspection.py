@@ -11,7 +11,6 @@ from tinymlaas.contract.results.data_set_summary import DataSetSummary
 from tinymlaas.contract.text import path_text
 from tinymlaas.samples.folders.omissions import refuse_empty_classes
 from tinymlaas.samples.folders.sample_folders import PictureFolder
-from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.training_sets.copies import remove_copies
 from tinymlaas.samples.training_sets.file_listing import HasPictures, open_splits
 from tinymlaas.samples.training_sets.given_recordings import name_classes
@@ -19,6 +18,7 @@ from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.training_sets.summary import Share, sum_shares, summarise_recordings
 from tinymlaas.samples.training_sets.whole_data_set import read_data_set
 from tinymlaas.samples.training_sets.written_index import write_index
+from tinymlaas.user_files.zipped_folders import unpack_if_zipped
 
 
 def summarise_data_set(

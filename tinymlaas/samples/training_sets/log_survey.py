@@ -16,10 +16,10 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.sensor import NO_COLUMN
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.results.data_set_summary import ColumnRole, ColumnUse
+from tinymlaas.contract.text import join_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.folders.log_reading import LogFile, peek_table
 from tinymlaas.samples.formats.array_tables import is_array_file
-from tinymlaas.samples.naming import name_list
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.column_patterns import is_stepwise
 from tinymlaas.samples.tables.column_roles import (
@@ -398,7 +398,7 @@ def _describe_choice(
             advice = "" if is_certain else "; if they are measurements, name them in --columns"
             left_out[rules[column].reason, advice].append(table.name_column(column)[:40])
     notes = [
-        f"left out columns that {reason}: {name_list(names)}{advice}"
+        f"left out columns that {reason}: {join_names(names)}{advice}"
         for (reason, advice), names in left_out.items()
     ]
     if clocks := [
@@ -406,7 +406,7 @@ def _describe_choice(
         for position in data
         if rules[position].role in ("time", "take")
     ]:
-        notes.append(Code.CLOCK_IS_INPUT(columns=name_list(clocks)))
+        notes.append(Code.CLOCK_IS_INPUT(columns=join_names(clocks)))
     return notes
 
 
@@ -429,7 +429,7 @@ def _describe_flags(
         advice = f"if it has the classes, give --label-column {quote_argument(names[0])}"
     elif not has_labels and tables[0].columns:
         advice = f"if each marks a class, head them as in {f'label:{names[0][:40]}'!r}"
-    return [f"these inputs hold only 0 and 1: {name_list([x[:40] for x in names])}; {advice}"]
+    return [f"these inputs hold only 0 and 1: {join_names([x[:40] for x in names])}; {advice}"]
 
 
 def _describe_features(table: Table, inputs: Sequence[int]) -> list[str]:

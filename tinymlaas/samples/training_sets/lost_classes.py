@@ -14,12 +14,7 @@ from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.samples.folders.omissions import is_noise, refuse_empty_classes
 from tinymlaas.samples.training_sets.copies import list_classes, with_recordings
 from tinymlaas.samples.training_sets.recording_reader import Recording
-from tinymlaas.samples.training_sets.whole_data_set import (
-    MIN_READINGS,
-    UNLABELLED,
-    DataSet,
-    is_for_testing,
-)
+from tinymlaas.samples.training_sets.whole_data_set import MIN_READINGS, UNLABELLED, DataSet
 
 
 def settle_lost_classes(
@@ -38,7 +33,7 @@ def settle_lost_classes(
     for recording in data.recordings:
         names = {data.classes[label] for label in _list_lasting_classes(recording, min_readings)}
         present |= names
-        trained |= set() if is_for_testing(recording.split) else names
+        trained |= set() if recording.is_for_testing else names
     # A file such as all.csv, which repeats the others, only looked like a class. A folder is one.
     folders = {
         name for recording in given_data.recordings for name in recording.file.split("/")[:-1]

@@ -14,10 +14,9 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import cut_between_characters, decode_text, path_text
+from tinymlaas.contract.text import cut_between_characters, decode_text, join_names, path_text
 from tinymlaas.samples.folders.data_sets import name_inside
 from tinymlaas.samples.folders.file_labels import label_files
-from tinymlaas.samples.naming import name_list
 from tinymlaas.samples.tables.headings import find_xyz_columns
 from tinymlaas.samples.training_sets.data_set_files import DataFile, FileList
 
@@ -131,5 +130,5 @@ def describe_outer_folder(files: FileList, classes: Sequence[str]) -> list[str]:
         return []
     return [
         f"all recordings are in {folder_name}, so they have one class, {classes[0]!r}; if the "
-        f"classes are {name_list(inner_classes)}, give that folder as the data set"
+        f"classes are {join_names(inner_classes)}, give that folder as the data set"
     ]

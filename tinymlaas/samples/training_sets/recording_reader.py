@@ -17,7 +17,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import NO_COLUMN, USUAL_LABELS
 from tinymlaas.contract.results.data_set_summary import ColumnUse
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.folders.data_sets import BadFiles, FileNotes
+from tinymlaas.samples.folders.data_sets import BadFiles, FileNotes, is_for_testing
 from tinymlaas.samples.folders.file_labels import are_class_folders
 from tinymlaas.samples.folders.index_files import IndexFile, IndexRow
 from tinymlaas.samples.folders.log_reading import Log, LogFile, parse_log, peek_table, read_log_file
@@ -148,6 +148,16 @@ class Recording:
     span: tuple[float, float] | None = None
     original: Array | None = None
     index_rows: tuple[IndexRow, ...] = field(default=(), compare=False, repr=False)
+
+    @property
+    def class_number(self) -> int:
+        """The class of a recording that has only one; 0 if it is unlabelled."""
+        return 0 if self.labels is None else int(self.labels[0])
+
+    @property
+    def is_for_testing(self) -> bool:
+        """Whether it is in a split for testing or validation."""
+        return is_for_testing(self.split)
 
 
 class RecordingReader:

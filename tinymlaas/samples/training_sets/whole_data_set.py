@@ -15,21 +15,17 @@ from tinymlaas.contract.results.data_set_summary import ColumnUse
 from tinymlaas.contract.text import fold_name, path_text, respell
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import file_types
-from tinymlaas.samples.folders.data_sets import is_for_testing as is_for_testing  # noqa: PLC0414
 from tinymlaas.samples.folders.data_sets import walk
 from tinymlaas.samples.folders.index_files import IndexRow
 from tinymlaas.samples.folders.label_lists import FileFinder
 from tinymlaas.samples.folders.unread_kinds import describe_unreadable_files
-from tinymlaas.samples.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.formats.file_formats import MAX_SAMPLES_BYTES
 from tinymlaas.samples.groups import choose_file_groups, find_respellings
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.number_notation import is_number
+from tinymlaas.samples.tables.row_tags import find_window_columns
 from tinymlaas.samples.training_sets import data_set_files
-from tinymlaas.samples.training_sets.array_recordings import (
-    name_array_file,
-    read_array_recordings,
-)
+from tinymlaas.samples.training_sets.array_recordings import name_array_file, read_array_recordings
 from tinymlaas.samples.training_sets.data_set_files import FileList
 from tinymlaas.samples.training_sets.file_listing import list_data_set
 from tinymlaas.samples.training_sets.path_doubts import describe_outer_folder
@@ -41,6 +37,7 @@ from tinymlaas.samples.training_sets.recording_reader import (
     limit_values,
 )
 from tinymlaas.user_files.excerpts import UserFile
+from tinymlaas.user_files.zipped_folders import unpack_if_zipped
 
 UNLABELLED = -1
 """The label of a step whose cell is empty, or whose file has no label while others have one."""
@@ -121,6 +118,12 @@ class DataSet:
         return self.recordings[0].values is not None
 
     @property
+    def row_window(self) -> Array | None:
+        """The columns as [steps, axes], if each row of a table holds a window of several axes."""
+        axes = find_window_columns(self.axes) if self.is_table else []
+        return np.array(axes).T if axes[1:] and len({*map(len, axes)}) == 1 else None
+
+    @property
     def window(self) -> int | None:
         """The window length, if all recordings are pre-cut windows of one length; else None."""
         lengths = {
@@ -128,6 +131,31 @@ class DataSet:
             for recording in self.recordings
         }
         return lengths.pop() if len(lengths) == 1 else None
+
+    @property
+    def has_named_groups(self) -> bool:
+        """Whether the groups are people, machines or sessions, and not only files or takes.
+
+        An id that differs in each take, or in each file of a single class, names no group, unless
+        the groups were stated.
+        """
+        recordings = self.recordings
+        groups = {recording.group for recording in recordings}
+        if (
+            self.groups_are_takes
+            or len(groups) < 2
+            or all(recording.group == recording.file for recording in recordings)
+        ):
+            return False
+        if self.has_stated_groups or recordings[0].is_window:
+            return True
+        if any(
+            recording.labels is not None and np.ptp(recording.labels) for recording in recordings
+        ):
+            return True
+        return len(
+            {(recording.group, recording.file, recording.class_number) for recording in recordings}
+        ) > len(groups)
 
     def is_usable(self, recording: Recording) -> bool:
         """Return whether a training can learn from a `recording`: by its length and its label."""
@@ -178,7 +206,7 @@ class DataSet:
                 ]
         numbers = {name: number for number, name in enumerate(self.groups)}
         groups = np.array([numbers[member.group or ""] for member in self.recordings])
-        is_test = np.array([is_for_testing(member.split) for member in self.recordings])
+        is_test = np.array([member.is_for_testing for member in self.recordings])
         overlap = max(length / step, 1.0) if counts.max() > 1 else 1.0
         return Windows(
             x, labels, groups[owners], owners, is_test[owners], is_mixed, overlap, values
@@ -193,34 +221,6 @@ class DataSet:
         if recording.labels is None:
             return starts[:0] if self.classes else starts
         return np.asarray(starts[recording.labels[ends - 1] != UNLABELLED])
-
-
-def class_of(recording: Recording) -> int:
-    """Return the class number of a recording that has only one class; 0 if it is unlabelled."""
-    return 0 if recording.labels is None else int(recording.labels[0])
-
-
-def has_named_groups(data: DataSet) -> bool:
-    """Return whether the groups are people, machines or sessions, and not only files or takes.
-
-    An id that differs in each take, or in each file of a single class, names no group, unless
-    the groups were stated.
-    """
-    recordings = data.recordings
-    groups = {recording.group for recording in recordings}
-    if (
-        data.groups_are_takes
-        or len(groups) < 2
-        or all(recording.group == recording.file for recording in recordings)
-    ):
-        return False
-    if data.has_stated_groups or recordings[0].is_window:
-        return True
-    if any(recording.labels is not None and np.ptp(recording.labels) for recording in recordings):
-        return True
-    return len(
-        {(recording.group, recording.file, class_of(recording)) for recording in recordings}
-    ) > len(groups)
 
 
 def _copy_windows(
@@ -351,7 +351,7 @@ def _are_takes(data: DataSet, heading: str, rate: float | None) -> bool:
     recordings = data.recordings
     if any(x.is_window or (x.labels is not None and np.ptp(x.labels)) for x in recordings):
         return False
-    is_single = len({(x.group, x.file, class_of(x)) for x in recordings}) == len(recordings)
+    is_single = len({(x.group, x.file, x.class_number) for x in recordings}) == len(recordings)
     are_numbers = all(map(is_number, data.groups))
     return is_single and are_numbers and _are_short(recordings, rate)
 
@@ -365,8 +365,8 @@ def _may_hide_takes(data: DataSet, reader: RecordingReader) -> bool:
     min_readings = sound_rate * _MIN_SECONDS_OF_SOUNDS if sound_rate else _MIN_READINGS_OF_TAKES
     if min(len(recording.readings) for recording in recordings) < min_readings:
         return False
-    has_people = has_named_groups(data)
-    owners = {(class_of(x), x.split, has_people and x.group) for x in recordings}
+    has_people = data.has_named_groups
+    owners = {(x.class_number, x.split, has_people and x.group) for x in recordings}
     return len(owners) == len(recordings)
 
 

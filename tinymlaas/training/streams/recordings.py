@@ -24,19 +24,8 @@ from tinymlaas.contract.text import respell
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import (
-    MIN_READINGS,
-    UNLABELLED,
-    DataSet,
-    Recording,
-    class_of,
-    has_named_groups,
-)
-from tinymlaas.training.data_checks import (
-    add_test_to_training,
-    split_into_folds,
-    split_recordings,
-)
+from tinymlaas.samples import MIN_READINGS, UNLABELLED, DataSet, Recording
+from tinymlaas.training.data_checks import add_test_to_training, split_into_folds, split_recordings
 from tinymlaas.training.request import TrainingRequest
 from tinymlaas.training.streams.activity import find_repetitions
 
@@ -209,7 +198,7 @@ def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False)
     takes = [recording for recording in data.recordings if not is_continuous(recording)]
     logs = [recording for recording in data.recordings if is_continuous(recording)]
     notes = []
-    has_groups = has_named_groups(request.data)
+    has_groups = request.data.has_named_groups
     # If only one source has a class of events, its logs are divided so that parts can be held out.
     has_split = len({recording.split for recording in data.recordings}) > 1
     if not has_split and (single_source_classes := _find_classes_of_one_group(data, logs)):
@@ -266,7 +255,7 @@ def hold_out(request: TrainingRequest, data: DataSet, *, may_fold: bool = False)
     events = [
         recording
         for recording in main_split.pooled
-        if original_numbers[class_of(recording)] != BACKGROUND
+        if original_numbers[recording.class_number] != BACKGROUND
     ]
     is_small = len(events) < _MANY_EVENTS or len({x.group for x in events}) < _MANY_GROUPS
     folds = [main_split]

@@ -33,7 +33,7 @@ from tinymlaas.contract.module.training_report import (
 )
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import DataSet, has_named_groups
+from tinymlaas.samples import DataSet
 from tinymlaas.training.former_model import select_new_recordings
 from tinymlaas.training.former_test import compare_events, run_former
 from tinymlaas.training.front_ends import compute_inputs, to_module_input
@@ -329,7 +329,7 @@ def _hold_out_known_groups(
     request: TrainingRequest, split: StreamSplit
 ) -> tuple[Sequence[tuple[DataSet, DataSet]], DataSet | None]:
     """Take each named group's latest takes out of the first fold; return the folds and those."""
-    if request.design or request.has_test or not has_named_groups(request.data):
+    if request.design or request.has_test or not request.data.has_named_groups:
         return split.folds, None
     (training, test), *later_folds = split.folds
     earlier, latest = hold_out_latest(training)

@@ -9,9 +9,10 @@ from pathlib import Path
 
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning, MetricLimit
+from tinymlaas.models.predicted_classes import UNJUDGED, confusion_counts
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples import UNJUDGED, confusion_counts, load_module_samples
+from tinymlaas.samples import load_module_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import CachedWork

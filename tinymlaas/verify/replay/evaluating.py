@@ -29,7 +29,9 @@ from tinymlaas.evaluate.event_classes import background_classes
 from tinymlaas.evaluate.meanings import Context, infer_meanings
 from tinymlaas.evaluate.runs import with_estimated_overlap
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import UNJUDGED, ModelTensors, Samples, StreamSamples, real_values
+from tinymlaas.models.predicted_classes import UNJUDGED
+from tinymlaas.models.quantising import real_values
+from tinymlaas.samples import ModelTensors, Samples
 
 Tensors = Sequence[Sequence[Array]]
 
@@ -57,7 +59,7 @@ def evaluate_outputs(
     Raises:
         UsageError: one of the stated `meanings` does not suit the module's outputs.
     """
-    clip_ends = loaded.ends if isinstance(loaded, StreamSamples) else None
+    clip_ends = loaded.ends
     window = window_of(manifest.stream, manifest.front_end)
     calls = np.array(clip_ends or range(len(outputs)))
     stated_meanings = dict(meanings or {})
@@ -122,7 +124,7 @@ def find_peak_hops(
     is taken for a detector if it has one score, or if a class has a name such as silence. For any
     other the result is None. `scores` is the labelled output, with a row for each hop.
     """
-    last_hops = loaded.ends if isinstance(loaded, StreamSamples) and loaded.starts else None
+    last_hops = loaded.ends if loaded.starts else None
     if not last_hops or loaded.labels is None or scores_index(tensors.outputs) != loaded.output:
         return None
     rows = scores.reshape(len(scores), -1).astype(np.float64)

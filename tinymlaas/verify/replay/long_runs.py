@@ -15,9 +15,9 @@ import numpy as np
 
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import Failure, VerificationError
+from tinymlaas.models.arrays import Call, Hop
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
-from tinymlaas.samples import Call, Hop
 from tinymlaas.verify.replay.archive_run import Runners, run_archive, verify_golden
 from tinymlaas.verify.replay.sources_run import HostLibrary
 from tinymlaas.verify.run import can_resume

@@ -11,8 +11,8 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.quantising import quantised
-from tinymlaas.samples import ModelTensors, Samples, real_values
+from tinymlaas.models.quantising import quantised, real_values
+from tinymlaas.samples import ModelTensors, Samples
 from tinymlaas.verify.replay.evaluating import Tensors, may_be_autoencoder
 
 

@@ -31,10 +31,12 @@ from tinymlaas.evaluate.limits import largest_error
 from tinymlaas.evaluate.meanings import Context
 from tinymlaas.evaluate.truth import Truth, TruthKind
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.predicted_classes import confusion_counts
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples import confusion_counts, history_in_calls, load_module_samples
+from tinymlaas.quantise.network_inputs import history_in_calls
+from tinymlaas.samples import load_module_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import CachedWork

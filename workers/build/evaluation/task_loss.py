@@ -22,11 +22,12 @@ from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.truth import take_truth
-from tinymlaas.models.arrays import Array
+from tinymlaas.models.arrays import Array, take_rows
+from tinymlaas.models.quantising import real_values
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import split_samples
 from tinymlaas.module.record import read_record
-from tinymlaas.samples import Samples, load_module_samples, real_values, take_groups
+from tinymlaas.samples import Samples, load_module_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.user_files.excerpts import UserFile
@@ -149,7 +150,7 @@ def _select_samples(loaded: Samples, rows: Array) -> Samples:
         samples=[loaded.samples[row] for row in rows],
         labels=None if loaded.labels is None else loaded.labels[rows],
         truth=take_truth(loaded.truth, rows),
-        groups=take_groups(loaded.groups, rows),
+        groups=take_rows(loaded.groups, rows),
         starts=loaded.starts if len(rows) == len(loaded.samples) else (),
     )
 

@@ -160,13 +160,13 @@ def _read_model(path: Path, name: str) -> _Content:
 
 def _note_unused_samples(folder: Path) -> tuple[str, ...]:
     """Return a note if the `folder` of a model holds samples too, which its sender may count on."""
+    from tinymlaas.contract.text import join_names
     from tinymlaas.frameworks.model_folders import list_sample_files
-    from tinymlaas.samples import name_list
 
     names = list_sample_files(sorted(path.relative_to(folder).parts for path in folder.rglob("*")))
     if not names:
         return ()
-    return (Code.SAMPLES_BESIDE_MODEL(files=name_list([name[-80:] for name in names])),)
+    return (Code.SAMPLES_BESIDE_MODEL(files=join_names([name[-80:] for name in names])),)
 
 
 def _read_samples(path: Path, task: UnpackTask, index: bytes) -> _Content:

@@ -43,6 +43,7 @@ from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.from_tensorflow import ConvertedModel
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import check_same_order
+from tinymlaas.models.predicted_classes import accuracy
 from tinymlaas.models.state_pairs import (
     as_original_format,
     format_pairs,
@@ -79,7 +80,7 @@ from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_for
 from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model, quantise_and_repair
 from tinymlaas.quantise.scales import share_scales_always
 from tinymlaas.quantise.source_model import FloatModel, RunWithVariables, reject_non_finite_outputs
-from tinymlaas.samples import MAX_OUT_BYTES, accuracy
+from tinymlaas.samples import MAX_OUT_BYTES
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore

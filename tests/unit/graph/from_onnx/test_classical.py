@@ -12,9 +12,10 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.models.classes import find_classification_output
 from tinymlaas.models import class_names
+from tinymlaas.models.predicted_classes import accuracy
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.labels.class_labels import accuracy, read_labels
+from tinymlaas.samples.labels.class_labels import read_labels
 from tinymlaas.workers.compilers.native.compile_model import build
 
 skl2onnx = pytest.importorskip("skl2onnx", reason="the exporter (extra dev) is not installed")

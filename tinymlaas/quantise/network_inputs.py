@@ -6,7 +6,7 @@ exactly as `tinymlaas run` cuts it, so the module can later be run on the same c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -15,17 +15,11 @@ from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import Stream, window_of
 from tinymlaas.contract.models.model import ModelSummary
-from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.models.arrays import Array
-from tinymlaas.models.quantising import to_real_values
-from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.groups import take_groups
-from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples
-from tinymlaas.samples.recordings import StreamSamples, load_recording_part, split_into_calls
+from tinymlaas.models.arrays import Array, Run, take_rows
+from tinymlaas.models.quantising import real_values
+from tinymlaas.samples import MAX_OUT_BYTES, LoadResult, read_calls
 from tinymlaas.user_files.excerpts import Excerpt
 
-Run = Callable[[Sequence[Array]], Sequence[Array]]
-"""Runs the network once, from real inputs to real outputs."""
 _MAX_WINDOWS = 20_000
 _MAX_RAW_BYTES = 1 << 27
 _MAX_RAW_ERROR = 0.1  # the median difference of features, in their standard deviations
@@ -70,26 +64,6 @@ class CollectedInputs:
     raw: RawSignals | None = None
 
 
-@dataclass(frozen=True)
-class RecordedCalls:
-    """A file, cut into a module's calls.
-
-    Attributes:
-        all_calls: The inputs of all calls, and the labels of those in `calls`.
-        calls: The numbers of the calls that are samples.
-        overlap: In how many of these samples each stretch of the recording is.
-    """
-
-    all_calls: Samples
-    calls: Array
-    overlap: int
-
-    @property
-    def first(self) -> int:
-        """The first sample to use: the windows before it are still partly empty."""
-        return self.overlap - 1 if len(self.calls) >= 2 * self.overlap else 0
-
-
 def history_in_calls(stream: Stream | None, front_end: AnyFrontEnd | None) -> int | None:
     """Return how many recent calls affect a streaming module's output; None if all do."""
     # The "micro" front end, TensorFlow Lite Micro's, keeps a running estimate of the noise.
@@ -101,47 +75,6 @@ def history_in_calls(stream: Stream | None, front_end: AnyFrontEnd | None) -> in
         return 1
     # Pre-emphasis reads one sample from before the window.
     return window.hops if front_end is None else window.hops + 1
-
-
-def read_calls(
-    file: Excerpt,
-    name: str,
-    module: ModelSummary,
-    classes: Sequence[str],
-    sensor: Sensor | None = None,
-    *,
-    every_call: bool = False,
-    is_test: bool = False,
-) -> RecordedCalls:
-    """Cut a recording into the calls of a module.
-
-    Of clips, only the call that ends each is a sample. With `every_call` all are, but without
-    the clips' labels.
-
-    Raises:
-        UsageError: the file does not go with the module's inputs.
-    """
-    tensors = ModelTensors.of(
-        module.inputs,
-        module.outputs,
-        classes,
-        front_end=module.front_end,
-        sensor=sensor,
-        is_test=is_test,
-    )
-    window = window_of(module.stream, module.front_end)
-    cut = CutSettings(window, stream=module.streams)
-    recording = split_into_calls(load_recording_part(file, name, tensors, cut), tensors, cut, name)
-    # `ends` are the calls that complete a labelled clip. `window.hops` calls fill one window.
-    clip_ends = recording.ends if isinstance(recording, StreamSamples) else None
-    if clip_ends and every_call:
-        call_groups = take_groups(
-            recording.groups, np.searchsorted(clip_ends, range(len(recording.samples)))
-        )
-        clip_ends = None
-        recording = replace(recording, labels=None, truth=None, groups=call_groups)
-    calls = np.array(clip_ends or range(len(recording.samples)))
-    return RecordedCalls(recording, calls, 1 if clip_ends or window is None else window.hops)
 
 
 def collect_inputs(
@@ -183,7 +116,7 @@ def collect_inputs(
         list(recording.remarks),
         recording.unlabelled,
         output=recording.output,
-        groups=take_groups(recording.groups, selection),
+        groups=take_rows(recording.groups, selection),
         group_names=recording.group_names,
     )
     raw = (
@@ -276,8 +209,3 @@ def play_hops(
             inputs[input_index] = np.reshape(
                 outputs[output_index], inputs[input_index].shape
             ).astype(inputs[input_index].dtype)
-
-
-def real_values(values: Array, spec: TensorSpec) -> Array:
-    """Return `values` of a tensor as they are, or as float32 if the tensor is quantised."""
-    return values if spec.quantization is None else to_real_values(values, spec).astype(np.float32)
