@@ -2,8 +2,8 @@
 
 A model `FITS` if it does so at the largest error of its estimate, and gets `NO` if even its lower
 bound is too large. In between it is `TIGHT`. For a compiler that plans its memory, only the code
-and the stack are uncertain. Any other estimate may be off by `ESTIMATE_ERROR` as a whole, and is
-`UNLIKELY` if it is too large by more than that.
+and the stack are uncertain. Any other estimate may be off by `ESTIMATE_ERROR` as a whole, and may
+lack routines of the C library. It is `UNLIKELY` if it is too large by more than that error.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.device import DeviceProfile, MemoryKind
+from tinymlaas.contract.device import Core, DeviceProfile, MemoryKind
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR, Estimate
 from tinymlaas.contract.module.manifest import Level
-from tinymlaas.contract.module.planned_sizes import max_flash_bytes, stack_reserve
+from tinymlaas.contract.module.planned_sizes import max_flash_bytes, max_ram_bytes, stack_reserve
 from tinymlaas.contract.module.timing import ModuleProfile
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.contract.results.report import (
@@ -29,6 +29,9 @@ from tinymlaas.scheduler.rules.time_margin import narrow_margin_notes, time_limi
 # The verdicts with which the model is expected to fit.
 _ABLE = (Verdict.FITS, Verdict.TIGHT)
 _ORDER = {verdict: rank for rank, verdict in enumerate(Verdict)}  # the best first
+# An estimate from a model's summary does not see which routines of the C library its operators
+# link, such as those for sines, or between floats and 64-bit integers.
+_LIBRARY_BYTES = 12 * 1024
 
 
 @dataclass(frozen=True)
@@ -238,7 +241,7 @@ class _MemoryCapacity:
 
     total: tuple[int, int]
     largest: tuple[int, int]
-    stack_bytes: int  # that a planner of memory leaves free
+    core: Core
 
     @staticmethod
     def from_profile(profile: DeviceProfile) -> _MemoryCapacity:
@@ -247,9 +250,7 @@ class _MemoryCapacity:
             [region.length for region in profile.memory if region.kind is kind] or [0]
             for kind in (MemoryKind.FLASH, MemoryKind.RAM)
         )
-        return _MemoryCapacity(
-            (sum(flash), sum(ram)), (max(flash), max(ram)), stack_reserve(profile.core)
-        )
+        return _MemoryCapacity((sum(flash), sum(ram)), (max(flash), max(ram)), profile.core)
 
     def used_fraction(self, estimate: Estimate) -> float:
         """Return the used share of flash or RAM, whichever is larger."""
@@ -266,9 +267,13 @@ class _MemoryCapacity:
         if self.min_used_fraction(estimate) > 1:
             return Verdict.NO
         if plans_memory(answer.candidate):
-            max_sizes = (max_flash_bytes(estimate), estimate.ram_at_least + self.stack_bytes)
+            max_sizes = (max_flash_bytes(estimate), max_ram_bytes(estimate, self.core))
             return Verdict.FITS if _usage(max_sizes, self.largest) <= 1 else Verdict.TIGHT
-        if _usage((estimate.flash_bytes, estimate.ram_bytes), self.largest) <= 1 - ESTIMATE_ERROR:
+        sizes = (
+            estimate.flash_bytes + _LIBRARY_BYTES,
+            estimate.ram_bytes + stack_reserve(self.core),
+        )
+        if _usage(sizes, self.largest) <= 1 - ESTIMATE_ERROR:
             return Verdict.FITS
         likely = self.used_fraction(estimate) <= 1 + ESTIMATE_ERROR
         return Verdict.TIGHT if likely else Verdict.UNLIKELY

@@ -61,6 +61,17 @@ class _CodeSizeCoefficients:
 # `_MATH_FUNCTION` is called, and for each such function.
 _FPU = (740, 0.6, 0, 420)
 _SOFT_THUMB2 = (1780, 0.81, 420, 470)
+# Functions of the C library that kernels call directly, with the bytes that newlib's take: of flash
+# on a Cortex-M4, of flash on an M0, and of stack. Those of one row share most of their code.
+_LIBRARY_FUNCTIONS = (
+    (re.compile(r"\b(sin|cos|tan)f\("), 4150, 4900, 400),
+    (re.compile(r"\bpowf\("), 2500, 3100, 0),
+    (re.compile(r"\b(sinh|cosh)f\("), 1700, 2200, 0),
+    (re.compile(r"\blogf\("), 750, 1100, 0),
+    (re.compile(r"\b(asin|acos)f\("), 850, 1100, 0),
+    (re.compile(r"\batanf\("), 450, 600, 0),
+    (re.compile(r"\bfmodf\("), 550, 550, 0),
+)
 _UNCALLED = 500  # bytes of the C library that a module saves if it only converts floats
 
 # The arguments are `base`, `character`, `rescale`, `shallow`, `deep` and `floats`.
@@ -137,6 +148,10 @@ def sizes(built: BuiltModule, target: CapabilityClass) -> Estimate:
     )
     if any(map(is_soft_float_kernel, float_codes)):
         stack += _INTEGER_STACK
+    for call, fpu_bytes, soft_bytes, stack_bytes in _LIBRARY_FUNCTIONS:
+        if call.search(kernel_source + float_source):
+            code_bytes += fpu_bytes if has_fpu else soft_bytes
+            stack += stack_bytes
     ram_constant_bytes = built.ram_const_bytes if core.family is CoreFamily.AVR else 0
     return Estimate(
         flash_bytes=constants + round(code_bytes),

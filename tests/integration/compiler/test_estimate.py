@@ -24,6 +24,11 @@ def _gru() -> bytes:
     return n.model(n("Softmax", n.dense(n("Reshape", last, [1, 12]), 5, 12)))
 
 
+def _sine_and_power() -> bytes:
+    n = Net(1, 8)
+    return n.model(n("Pow", n("Sin", "x"), "x"))
+
+
 _MODELS = {"digits": _DIGITS.read_bytes, "gru": _gru}
 
 
@@ -36,8 +41,17 @@ def test_flash_estimate_of_small_models_is_within_its_stated_error(
     model: str, board: str, tmp_path: Path
 ) -> None:
     """Most of their flash is code, which is the part that is not known."""
-    data, target = _MODELS[model](), catalog.get(board).capability_class()
-    task, compiled = compile_for(data, target, tmp_path, {})
-    library = build_library(job_files.read(tmp_path / "out"), compiled, NAME, target)
+    assert_flash_is_estimated(_MODELS[model](), board, tmp_path)
+
+
+@pytest.mark.parametrize("board", ["rpi-pico", "nucleo-l4r5zi"])
+def test_flash_estimate_counts_functions_of_the_c_library(board: str, tmp_path: Path) -> None:
+    assert_flash_is_estimated(_sine_and_power(), board, tmp_path)
+
+
+def assert_flash_is_estimated(data: bytes, board: str, folder: Path) -> None:
+    target = catalog.get(board).capability_class()
+    task, compiled = compile_for(data, target, folder, {})
+    library = build_library(job_files.read(folder / "out"), compiled, NAME, target)
     linked = link(library, NAME, target).flash_bytes
     assert plugin.estimate_model(task, data).flash_bytes == pytest.approx(linked, ESTIMATE_ERROR)

@@ -25,6 +25,9 @@ PROFILE = DeviceProfile(
     core=BOARD.core,
     memory=BOARD.memory,
 )
+LARGE = PROFILE.model_copy(
+    update={"memory": tuple(x.model_copy(update={"length": 100_000}) for x in BOARD.memory)}
+)
 
 
 def said(flash: int, ram: int, name: str = "cc") -> CandidateEstimate:
@@ -40,43 +43,49 @@ def said(flash: int, ram: int, name: str = "cc") -> CandidateEstimate:
 @pytest.mark.parametrize(
     ("flash", "ram", "verdict"),
     [
-        (850, 1, Verdict.FITS),
-        (1, 850, Verdict.FITS),
-        (851, 1, Verdict.TIGHT),
-        (1000, 1, Verdict.TIGHT),
-        (1150, 1150, Verdict.TIGHT),
-        (1151, 1, Verdict.UNLIKELY),
-        (1, 2001, Verdict.UNLIKELY),
-        (2002, 1, Verdict.NO),
-        (1, 2002, Verdict.NO),
+        (85_000 - 12_288, 1, Verdict.FITS),
+        (1, 85_000 - 512, Verdict.FITS),
+        (85_001 - 12_288, 1, Verdict.TIGHT),
+        (1, 85_001 - 512, Verdict.TIGHT),
+        (100_000, 1, Verdict.TIGHT),
+        (115_000, 115_000, Verdict.TIGHT),
+        (115_001, 1, Verdict.UNLIKELY),
+        (1, 200_001, Verdict.UNLIKELY),
+        (200_002, 1, Verdict.NO),
+        (1, 200_002, Verdict.NO),
     ],
 )
 def test_fit_verdict_allows_for_estimation_error(flash: int, ram: int, verdict: Verdict) -> None:
-    found = fit(PROFILE, [said(flash, ram)])
+    found = fit(LARGE, [said(flash, ram)])
     assert (found.verdict, found.level) == (verdict, Level.ESTIMATED)
-    assert (found.flash_capacity, found.ram_capacity) == (1000, 1000)
-    assert len(found.reasons) == (flash > 1000) + (ram > 1000)
+    assert (found.flash_capacity, found.ram_capacity) == (100_000, 100_000)
+    assert len(found.reasons) == (flash > 100_000) + (ram > 100_000)
 
 
 @pytest.mark.parametrize(
-    ("weights", "code", "arena", "verdict"),
+    ("weights", "code", "arena", "stack", "verdict"),
     [
-        (940, 40, 488, Verdict.FITS),
-        (940, 42, 488, Verdict.TIGHT),
-        (0, 800, 1, Verdict.TIGHT),
-        (0, 1600, 1, Verdict.TIGHT),
-        (0, 1, 489, Verdict.TIGHT),
-        (0, 1, 1000, Verdict.TIGHT),
-        (0, 1, 1001, Verdict.NO),
-        (1001, 1, 1, Verdict.NO),
+        (428, 40, 488, 99, Verdict.FITS),
+        (428, 42, 488, 99, Verdict.TIGHT),
+        (0, 800, 1, 99, Verdict.TIGHT),
+        (0, 1600, 1, 99, Verdict.TIGHT),
+        (0, 1, 489, 99, Verdict.TIGHT),
+        (0, 1, 200, 500, Verdict.FITS),
+        (0, 1, 201, 500, Verdict.TIGHT),
+        (0, 1, 1000, 99, Verdict.TIGHT),
+        (0, 1, 1001, 99, Verdict.NO),
+        (1001, 1, 1, 99, Verdict.NO),
     ],
 )
 def test_of_a_planned_module_only_code_and_stack_are_uncertain(
-    weights: int, code: int, arena: int, verdict: Verdict
+    weights: int, code: int, arena: int, stack: int, verdict: Verdict
 ) -> None:
     planner = compiler().model_copy(update={"abilities": Abilities(ram_limit=True)})
     estimate = Estimate(
-        flash_bytes=weights + code, ram_bytes=arena + 99, flash_at_least=weights, ram_at_least=arena
+        flash_bytes=weights + code,
+        ram_bytes=arena + stack,
+        flash_at_least=weights,
+        ram_at_least=arena,
     )
     answer = CandidateEstimate(Candidate(planner, "generated"), estimate)
     assert fit(PROFILE, [answer]).verdict is verdict
@@ -124,21 +133,21 @@ def test_variant_matching_the_objective_represents_its_compiler() -> None:
         estimate = Estimate(flash_bytes=flash, ram_bytes=1)
         return CandidateEstimate(Candidate(compiler(name), "generated", options), estimate)
 
-    fast, small = variant("latency", 600), variant("flash", 500)
-    other = variant("latency", 550, "other")
-    assert fit(PROFILE, [other, fast, small]).flash_bytes == 600
-    assert fit(PROFILE, [other, variant("latency", 900), small]).flash_bytes == 500
+    fast, small = variant("latency", 60_000), variant("flash", 50_000)
+    other = variant("latency", 55_000, "other")
+    assert fit(LARGE, [other, fast, small]).flash_bytes == 60_000
+    assert fit(LARGE, [other, variant("latency", 90_000), small]).flash_bytes == 50_000
 
 
 def test_model_that_fits_only_across_two_ram_regions_is_tight() -> None:
-    (flash, ram) = PROFILE.memory
+    (flash, ram) = LARGE.memory
     half = ram.model_copy(update={"length": ram.length // 2})
     other = half.model_copy(update={"name": "ram2", "origin": ram.origin + half.length})
-    split = PROFILE.model_copy(update={"memory": (flash, half, other)})
-    assert fit(PROFILE, [said(1, 600)]).verdict is Verdict.FITS
-    found = fit(split, [said(1, 600)])
+    split = LARGE.model_copy(update={"memory": (flash, half, other)})
+    assert fit(LARGE, [said(1, 60_000)]).verdict is Verdict.FITS
+    found = fit(split, [said(1, 60_000)])
     assert (found.verdict, found.ram_capacity) == (Verdict.TIGHT, ram.length)
-    assert fit(split, [said(1, 400)]).verdict is Verdict.FITS
+    assert fit(split, [said(1, 40_000)]).verdict is Verdict.FITS
 
 
 def test_candidate_with_most_headroom_represents_the_board() -> None:

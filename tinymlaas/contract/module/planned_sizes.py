@@ -14,7 +14,11 @@ from tinymlaas.contract.module.compiler import Estimate
 _SMALL_STACK = 256
 _STACK = 512
 _HOSTED_STACK = 4096
-_CODE_FACTOR = 1.5  # by which linked code may be larger than its estimate
+# By how much linked code and its stack may exceed their estimates. The bytes are for small routines
+# of the C library, such as memmove. `python -m tests.fuzz.fitting` tests all three.
+_CODE_FACTOR = 1.5
+_UNCOUNTED_CODE_BYTES = 512
+_STACK_FACTOR = 1.6
 
 
 def stack_reserve(core: Core) -> int:
@@ -27,4 +31,10 @@ def stack_reserve(core: Core) -> int:
 def max_flash_bytes(estimate: Estimate) -> int:
     """Return the most flash that a planned module is expected to take when it is linked."""
     code_bytes = estimate.flash_bytes - estimate.flash_at_least
-    return estimate.flash_at_least + round(code_bytes * _CODE_FACTOR)
+    return estimate.flash_at_least + round(code_bytes * _CODE_FACTOR) + _UNCOUNTED_CODE_BYTES
+
+
+def max_ram_bytes(estimate: Estimate, core: Core) -> int:
+    """Return the most RAM that a planned module is expected to take, with its stack."""
+    stack_bytes = estimate.ram_bytes - estimate.ram_at_least
+    return estimate.ram_at_least + max(stack_reserve(core), round(stack_bytes * _STACK_FACTOR))
