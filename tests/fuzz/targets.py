@@ -26,7 +26,7 @@ from tinymlaas.models.summary import InspectedModel
 from tinymlaas.module import archive, archive_changes
 from tinymlaas.samples import check_file
 from tinymlaas.samples.formats.sound import read_sound
-from tinymlaas.samples.loading import check_labelled, load_samples
+from tinymlaas.samples.loading import load_samples
 from tinymlaas.sandbox import decoder, encoder, error_transfer
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import LocalSigner
@@ -115,7 +115,7 @@ def _sound(data: bytes) -> None:
 
 def _npz(data: bytes) -> None:
     _samples(data, "s.npz")
-    check_labelled(data, "s.npz")
+    check_file(data, "s.npz", need_labels=True)
 
 
 _KINDS: dict[str, type[Event]] = {

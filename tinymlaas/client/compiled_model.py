@@ -221,11 +221,7 @@ class CompiledModel:
         manifest = self._require_content().archive.manifest
         # A module that `train` has made also takes tables and raw recordings, as `train` did.
         if training is not None and training.stream is None:
-            from tinymlaas.running.trained_modules import (
-                holds_readings,
-                predict_recordings,
-                to_answers,
-            )
+            from tinymlaas.running.trained_modules import predict_recordings, to_answers
 
             def run(windows: Any) -> Any:
                 shaped = windows.reshape(-1, *manifest.inputs[0].spec.shape)
@@ -233,8 +229,10 @@ class CompiledModel:
 
             if training.is_table and output is None:
                 return to_answers(self._predict(samples, 0, sequence), training)
-            if holds_readings(samples) and not training.is_table:
-                return predict_recordings(samples, training, run, scores=output is not None)
+            if not training.is_table:
+                answers = predict_recordings(samples, training, run, scores=output is not None)
+                if answers is not None:
+                    return answers
         return self._predict(samples, output, sequence)
 
     def _predict(

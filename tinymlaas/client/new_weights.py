@@ -12,12 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.client.known_recordings import has_trained_on
-from tinymlaas.client.orders import (
-    Source,
-    collect_samples_for,
-    load_job_model,
-    make_order,
-)
+from tinymlaas.client.orders import Source, collect_samples_for, load_job_model, make_order
 from tinymlaas.client.weights_limits import (
     WeightsFigures,
     evaluate_weights,
@@ -55,7 +50,6 @@ from tinymlaas.devices import images
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.inputs.model_files import UserModelFile
 from tinymlaas.inputs.sample_files import DATA, open_job_samples
-from tinymlaas.inputs.sample_headings import find_headings
 from tinymlaas.models import class_names
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.module.archive import Archive
@@ -71,13 +65,10 @@ from tinymlaas.running.former_module import (
     match_outputs,
 )
 from tinymlaas.running.modules import CheckedModule, list_training_shortfalls
+from tinymlaas.samples import find_headings
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate
-from tinymlaas.scheduler.work_items import (
-    make_compare_task,
-    make_inspect_task,
-    make_quantise_task,
-)
+from tinymlaas.scheduler.work_items import make_compare_task, make_inspect_task, make_quantise_task
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, require_job_runner
 from tinymlaas.signing.result_keys import open_local_results

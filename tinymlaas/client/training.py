@@ -238,7 +238,7 @@ def prepare_training(
         UsageError: the recordings or an argument are not acceptable.
     """
     from tinymlaas.inputs.user_digests import digest_user_files
-    from tinymlaas.samples import name_classes, read_for_training, summarise_recordings
+    from tinymlaas.samples import read_for_training, summarise_recordings
     from tinymlaas.training.units import check_units, restore_counts
 
     _refuse_other_options(options)
@@ -274,9 +274,10 @@ def prepare_training(
         kept_columns=earlier_report.columns if earlier_report else (),
         index=load_index(options.index),
     )
-    data = read_for_training(source, options.groups, reading, training)
+    classes = None
     if options.classes is not None:
-        data = name_classes(data, classes_of(options.classes, options.classes_encoding))
+        classes = classes_of(options.classes, options.classes_encoding)
+    data = read_for_training(source, options.groups, reading, training, classes)
     problems, is_detector = _check_split(data, goal, min_accuracy)
     if earlier_report is not None:
         check_same_order(data.axes, earlier_report.columns, "the data set", "the module")

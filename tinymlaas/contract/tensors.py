@@ -74,3 +74,8 @@ class TensorSpec(Model):
 def format_shape(shape: Sequence[int]) -> str:
     """Format a tensor shape for a message, such as "28×28"."""
     return "×".join(map(str, shape)) or "one number"
+
+
+def name_by_position(position: int) -> str:
+    """Return the name of the array for a model's input at `position`, whatever that is called."""
+    return f"input:{position}"

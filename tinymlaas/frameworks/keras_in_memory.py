@@ -21,6 +21,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import TinymlaasError, UnsupportedModel, UsageError
+from tinymlaas.contract.tensors import name_by_position
 from tinymlaas.frameworks import keras_names, libraries
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.frameworks.from_keras import (
@@ -41,7 +42,6 @@ from tinymlaas.models.export_mark import add_mark
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.quantise.source_model import NEAR, is_quantised
-from tinymlaas.samples import name_by_position
 
 _NAME = "the Keras model"
 _LIBRARIES = ("keras", "tf_keras")

@@ -10,13 +10,13 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.tensors import name_by_position
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.network_samples import find_first_sample
 from tinymlaas.frameworks.pytorch_calls import Arguments, call_module
 from tinymlaas.frameworks.pytorch_state import preserve_state
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
-from tinymlaas.samples import name_by_position
 
 _GIVE_EXAMPLE = "tinymlaas.compile(model, board, example=torch.randn(1, 1, 28, 28))"
 

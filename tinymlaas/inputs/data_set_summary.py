@@ -15,7 +15,6 @@ from tinymlaas.contract.python_interface import python_interface
 from tinymlaas.contract.quantities import parse, parse_count
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
-from tinymlaas.contract.text import path_text
 from tinymlaas.samples import DATA_SUFFIXES
 from tinymlaas.system import files
 
@@ -86,14 +85,13 @@ def load_index(path: str | PathLike[str] | None) -> IndexFile | None:
     Raises:
         UsageError: it cannot be read, or is too large.
     """
-    from tinymlaas.samples import MAX_INDEX_BYTES, IndexFile
-    from tinymlaas.system.inputs import read_input
+    from tinymlaas.samples import IndexFile
 
     if path is None:
         return None
     if not isinstance(path, str | PathLike):
         raise UsageError("`index` is the path of a CSV file: save your table as one")
-    return IndexFile(path_text(Path(path).name), read_input(Path(path), "index", MAX_INDEX_BYTES))
+    return IndexFile.read(Path(path))
 
 
 def is_new_index(path: str | PathLike[str]) -> bool:

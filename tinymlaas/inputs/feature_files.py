@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from pydantic import ValidationError
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.front_ends.feature_keys import Definition, Features, known_keys
+from tinymlaas.contract.front_ends.feature_keys import Features, known_keys
 from tinymlaas.contract.front_ends.features import parse_features
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.front_ends.image_keys import ImageFeatures
@@ -115,6 +115,7 @@ def compute_features(
     import numpy as np
 
     from tinymlaas.features.extraction import extract_features
+    from tinymlaas.samples import read_signal
 
     # `feeds` is the model's input tensor, whose quantisation is known only from a module.
     feeds = None
@@ -128,10 +129,10 @@ def compute_features(
             raise UsageError("columns do not apply to an image: they select from a sensor's log")
         return _compute_image_features(features, signal, feeds)
     definition = features.definition
-    if isinstance(signal, str | PathLike) or is_log(signal, definition):
-        signal, remarks = read_recording(signal, definition, columns)
-        for remark in remarks:
-            warnings.warn(remark, stacklevel=2)
+    if recording := read_signal(signal, definition, columns):
+        signal = recording.samples
+        for note in recording.notes:
+            warnings.warn(note, stacklevel=2)
     elif columns is not None:
         raise UsageError(
             "columns are those of a file, and cannot be chosen from an array: give the file's "
@@ -159,64 +160,12 @@ def _compute_image_features(
     from tinymlaas.features.image import preprocess
 
     if isinstance(signal, str | PathLike):
-        from tinymlaas.samples import MAX_PICTURE_BYTES, FrameConverter
+        from tinymlaas.samples import read_camera_frame
 
-        data = read_input(Path(signal), "picture", MAX_PICTURE_BYTES)
-        signal = FrameConverter(features).convert_file(data, str(signal))
+        signal = read_camera_frame(Path(signal), features)
     elif isinstance(signal, bytes):
         signal = np.frombuffer(signal, np.uint8)
     return preprocess(features, np.asarray(signal), feeds)
-
-
-def is_log(signal: object, features: Definition) -> bool:
-    """Return whether `signal` is a DataFrame with a sensor's log, which is read by its headings."""
-    from tinymlaas.samples import has_headings
-
-    return features.kind == "motion" and has_headings(signal)
-
-
-def read_recording(
-    source: Any,
-    features: Definition,
-    columns: Sequence[str | int] | str | None,
-    max_samples: int | None = None,
-) -> tuple[Array, Sequence[str]]:
-    """Return up to `max_samples` of a sound file or a sensor's log, and notes for the user.
-
-    `source` is a path, or a DataFrame for which `is_log` holds.
-    The samples are at the rate of the `features`: [samples] for audio, [samples, axes] for motion.
-
-    Raises:
-        UsageError: it cannot be read, or is no recording for these features.
-    """
-    from tinymlaas.contract.requests.options import Options, flag
-    from tinymlaas.samples import (
-        MAX_TEXT_BYTES,
-        ColumnSelection,
-        is_sound_file,
-        pack_samples,
-        read_log,
-        resampled_note,
-    )
-
-    frame = None if isinstance(source, str | PathLike) else pack_samples(source, "signal")
-    path = Path(frame.name if frame else source)
-    if frame is None and is_sound_file(path):
-        if features.kind == "motion":
-            raise UsageError(f"{path}: features of motion need a log or an array, not sound")
-        samples, rate = _read_wav(path, features.sample_rate, max_samples)
-        if rate != features.sample_rate:
-            return samples, [f"{path}: {resampled_note(rate, features.sample_rate)}"]
-        return samples, []
-    data = (frame and frame.data) or read_input(path, "recording", MAX_TEXT_BYTES)
-    selected_columns = Options(columns=columns).checked(flag)["columns"]
-    readings, remarks = read_log(
-        data, path.name, ColumnSelection(features.axes, features.sample_rate, selected_columns)
-    )
-    # Audio has one channel, so its axis is dropped.
-    return readings[:max_samples] if features.kind == "motion" else readings[
-        :max_samples, 0
-    ], remarks
 
 
 def read_wav(
@@ -232,22 +181,14 @@ def read_wav(
         UsageError: it cannot be read; or it has another rate than `sample_rate`, if that is given,
             and may not be resampled.
     """
+    from tinymlaas.samples import read_sound_file
+
     if resample and (sample_rate is None or sample_rate % 1):
         raise UsageError("read_wav: resample=True needs a sample_rate in whole Hz")
-    samples, rate = _read_wav(Path(path), sample_rate if resample else None)
+    samples, rate = read_sound_file(Path(path), sample_rate if resample else None)
     if sample_rate is not None and sample_rate != rate and not resample:
         raise UsageError(
             f"{path}: is recorded at {rate:,} Hz, but the features are for {sample_rate:,g} Hz: "
             "give resample=True"
         )
     return samples, int(sample_rate or rate)
-
-
-def _read_wav(
-    path: Path, target_rate: float | None, max_samples: int | None = None
-) -> tuple[Array, int]:
-    """Return a file's samples at `target_rate`, and the rate that it was recorded at."""
-    from tinymlaas.samples import open_sound
-
-    with open_sound(path) as wav:
-        return wav.read_resampled(target_rate, max_samples), wav.rate

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options, Samples
@@ -79,47 +79,20 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
         source = options[name]
         if isinstance(source, str | Path | bytes | UserFile | None):  # which need no NumPy
             continue
-        from tinymlaas.samples import collect_samples, is_iterable_source
+        from tinymlaas.samples import collect_samples
 
-        if id(source) not in collected and is_iterable_source(source):
+        if id(source) not in collected:
             collected[id(source)], source_notes = collect_samples(
                 source, name, inputs, in_order=in_order
             )
             notes += source_notes
     calibration, data = (collected.get(id(x), x) for x in (options.calibration, options.data))
     options = replace(options, calibration=calibration, data=data)
-    return options if options.groups is None else _attach_groups(options), notes
+    if options.groups is None:
+        return options, notes
+    from tinymlaas.samples import attach_groups
 
-
-def _attach_groups(options: Options) -> Options:
-    """Move the option `groups` into `data` or `calibration`, whichever has as many samples.
-
-    Raises:
-        UsageError: it is not one value per sample, or fits neither, or fits two different sets.
-    """
-    from tinymlaas.samples import add_groups, count_samples, to_array
-
-    groups = to_array(options.groups, "groups")
-    if not groups.ndim or groups.size != len(groups):
-        raise UsageError(
-            "`groups` must have one number or name for each sample; a table's column is named "
-            "with --group-column"
-        )
-    sample_sets = {name: options[name] for name in ("calibration", DATA)}
-    fitting = {name: x for name, x in sample_sets.items() if count_samples(x) == len(groups)}
-    example = 'as in data={"x": x, "labels": y, "groups": groups}'
-    if not fitting:
-        raise UsageError(
-            f"`groups` has {len(groups):,} values, and neither `data` nor `calibration` has as "
-            f"many samples in memory: give each its own, {example}, or save them in its file"
-        )
-    # Of a pair (x, y), only x tells whether both options have the same samples.
-    if len({id(x[0] if isinstance(x, tuple) else x) for x in fitting.values()}) > 1:
-        raise UsageError(
-            f"`groups` fits both `data` and `calibration`: give each its own, {example}"
-        )
-    grouped: dict[str, Any] = {name: add_groups(x, groups.ravel()) for name, x in fitting.items()}
-    return replace(options, groups=None, **grouped)
+    return attach_groups(options), notes
 
 
 def open_job_samples(

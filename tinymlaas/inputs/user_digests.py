@@ -10,7 +10,7 @@ import hashlib
 import os
 from pathlib import Path
 
-from tinymlaas.samples import walk
+from tinymlaas.user_files.folder_walk import walk_visible
 
 # A job calibrates on a small part of a larger folder, and should not have to read the rest.
 _MAX_READ_BYTES = 1 << 30
@@ -29,7 +29,8 @@ def digest_user_files(path: Path) -> str | None:
         return _digest_file(path)
     files = {
         os.fsencode(file.relative_to(path).as_posix()): file
-        for file in walk(path)
+        for folder, names in walk_visible(path)
+        for file in map(folder.joinpath, names)
         if file.is_file() and not file.name.lower().endswith(_SKIPPED_SUFFIXES)
     }
     sizes = {name: file.stat().st_size for name, file in files.items()}

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
-from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
+from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec
@@ -20,15 +20,7 @@ from tinymlaas.models.stratified_rows import stratified_rows
 from tinymlaas.quantise.deviation import Outputs
 from tinymlaas.quantise.glitches import find_outlier_samples
 from tinymlaas.quantise.playback import Playback
-from tinymlaas.samples import (
-    MAX_OUT_BYTES,
-    LoadResult,
-    ModelTensors,
-    Samples,
-    has_array,
-    load_as_features,
-    open_arrays,
-)
+from tinymlaas.samples import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples, load_as_features
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 1000
@@ -123,13 +115,6 @@ def load_calibration(
     return _to_calibration(
         load_as_features(opened, name, tensors, features, MAX_SAMPLES, stream), inputs
     )
-
-
-def has_state_arrays(file: Excerpt, name: str, stream: Stream) -> bool:
-    """Return whether a file has an array for each state, so that it is no plain recording."""
-    names = open_arrays(ExcerptReader(file), name, 1).names
-    is_present = [has_array(names, stream.inputs[state_input]) for state_input, _ in stream.state]
-    return bool(is_present) and all(is_present)
 
 
 def from_recording(playback: Playback, name: str, run: Run) -> CalibrationSet:

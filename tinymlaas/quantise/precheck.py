@@ -21,20 +21,8 @@ from tinymlaas.models.file_check import check_format
 from tinymlaas.models.summary import select_signature
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
 from tinymlaas.quantise.source_model import is_keras, read_float_model
-from tinymlaas.samples import (
-    MAX_OUT_BYTES,
-    ModelTensors,
-    load,
-    prefetch_sampled_rows,
-    require_labels,
-)
-from tinymlaas.user_files.excerpts import (
-    Excerpt,
-    ExcerptReader,
-    MissingRange,
-    UserFile,
-    try_read,
-)
+from tinymlaas.samples import MAX_OUT_BYTES, ModelTensors, load, prefetch_sampled_rows
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, UserFile, try_read
 
 
 @dataclass(frozen=True)
@@ -138,11 +126,7 @@ def check_samples(
             )
             samples = load(file, name, tensors)
             if need_labels:
-                require_labels(
-                    samples.truth.values if samples.truth else samples.labels,
-                    name,
-                    samples.unlabelled,
-                )
+                samples.to_samples().require_answers(name)
             return
         has_variables = boundary.has_variables and file.size <= MAX_OUT_BYTES
         if has_variables or (playable and len(boundary.inputs) > 1):

@@ -42,12 +42,9 @@ from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.running.detect.measurement import DetectorRequest, measure_events
 from tinymlaas.samples import (
-    CutSettings,
     ModelTensors,
     Samples,
-    find_splits,
-    is_for_testing,
-    load_in_parts,
+    list_test_paths,
     load_module_samples,
     open_samples,
     pack_samples,
@@ -211,9 +208,7 @@ def _list_test_recordings(data: GivenSamples) -> Sequence[Path | UserFile]:
     """Return the recordings to play; of a split data set, those that have not trained a model."""
     if not isinstance(data, str | PathLike):
         return [pack_samples(data, "data", suffix=True)]
-    path = Path(data)
-    splits = find_splits(path) if path.is_dir() else []
-    return [split for split in splits if is_for_testing(split.name)] or [path]
+    return list_test_paths(Path(data))
 
 
 def _compare_in_order(
@@ -317,7 +312,7 @@ def _load_some_samples(reading: Options, tensors: ModelTensors) -> Samples:
     sample_limit = min(max(MAX_SAMPLES, _MAX_LABELLED_BYTES // size), MAX_LABELLED_SAMPLES)
     file = _open_data(reading, tensors, sample_limit)
     read_limit = max(MAX_SAMPLES, _MAX_READ_BYTES // size)
-    loaded, _ = next(load_in_parts(file, tensors, CutSettings(None, read_limit)))
+    loaded = load_module_samples(None, file, tensors, read_limit)
     count = len(loaded.samples)
     sample_limit = MAX_SAMPLES if loaded.answers is None else sample_limit
     labelled = loaded.labels is not None and len(loaded.labels) == count

@@ -45,12 +45,7 @@ from tinymlaas.outputs.delivery import check_directory, choose_output, write_fil
 from tinymlaas.running.batches import BatchRunner, RunOutcome
 from tinymlaas.running.magnitudes import MagnitudeMeter
 from tinymlaas.running.profiles import board_of
-from tinymlaas.samples import (
-    ModelTensors,
-    describe_use_by_position,
-    list_lost_headings,
-    pack_samples,
-)
+from tinymlaas.samples import ModelTensors, pack_for_module
 from tinymlaas.settings import KEYRING_VARIABLE, Settings, from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing import key_folder, known_farms
@@ -535,9 +530,8 @@ def run_samples(
         reading.file_pattern,
         load_index(index),
     )
-    pack = partial(pack_samples, name="data", model_headings=tensors.column_order)
-    sample_source = Path(data) if isinstance(data, str | PathLike) else pack(data)
-    outcome = runner.run_on_data(sample_source, limit)
+    packed = None if isinstance(data, str | PathLike) else pack_for_module(data, "data", tensors)
+    outcome = runner.run_on_data(packed.file if packed else Path(data), limit)
     loaded = outcome.loaded
     module_run = outcome.ran
     expected = outcome.expected
@@ -548,7 +542,7 @@ def run_samples(
     if labels is not None:
         judged_outputs = [*compress(judged_outputs, labels != UNJUDGED)]
         labels = labels[labels != UNJUDGED]
-    remarks += describe_use_by_position(list_lost_headings(data), tensors.column_order)
+    remarks += packed.remarks if packed else ()
     evaluation = accuracy_metric = hits = None
     if (
         loaded.labels is not None

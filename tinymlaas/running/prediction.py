@@ -25,23 +25,11 @@ from tinymlaas.models.quantising import real_values
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.boxes import require_decoder
 from tinymlaas.running.batches import BatchRunner
-from tinymlaas.samples import (
-    ModelTensors,
-    collect_samples,
-    describe_use_by_position,
-    has_headings,
-    is_iterable_source,
-    list_lost_headings,
-    name_inputs,
-    pack_samples,
-    to_array,
-    to_text_rows,
-)
+from tinymlaas.samples import ModelTensors, pack_for_module
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.verify.replay import archive_run
 
-_SAMPLES = "samples"
 _PICTURE_SUFFIXES = (".png", ".jpg", ".jpeg")
 # The outputs of a converted estimator for which its `predict` has one number a sample.
 _LABEL = "label"
@@ -72,33 +60,20 @@ def predict(
     tensors = replace(tensors.with_columns(None, headings), any_labels=True)
     output_index = None if output is None else _find_output(tensors.outputs, output)
     decoder = box_limits and require_decoder(archive)
-    is_row = _is_named_row(samples)
-    sample_source = samples.to_frame().T.infer_objects() if is_row else samples
-    sample_source = name_inputs(sample_source, len(tensors.inputs))
     configure_sandbox()
     sequence = sequence or archive.manifest.is_streaming
     cache = from_environment().toolchain_cache
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
-    pack = partial(pack_samples, name=_SAMPLES, model_headings=tensors.column_order)
-    collection_remarks: Sequence[str] = ()
-    paths = _list_paths(sample_source)
+    paths = _list_paths(samples)
     if sequence and len(paths) > 1 and not archive.manifest.is_streaming:
         raise UsageError("a list of files is no sequence: put them in a folder, and give its path")
-    if not paths and is_iterable_source(sample_source):
-        shapes = [tensor.spec.shape for tensor in archive.manifest.inputs]
-        sample_source, collection_remarks = collect_samples(
-            sample_source, _SAMPLES, shapes, in_order=True
-        )
+    packed = None if paths else pack_for_module(samples, "samples", tensors)
     runner = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent())
-    files = paths if paths else [pack(sample_source)]
+    files = [packed.file] if packed else paths
     outcomes = [runner.run_on_data(file, None) for file in files]
     sample_outputs = [outputs for outcome in outcomes for outputs in outcome.ran.outputs]
     # A single sample that was not given as a batch gets its answer without a batch axis too.
-    is_single = (
-        len(sample_outputs) == 1
-        and not paths
-        and (is_row or _lacks_batch_axis(sample_source, tensors.inputs[0]))
-    )
+    is_single = len(sample_outputs) == 1 and packed and packed.lacks_batch_axis(tensors.inputs[0])
     if decoder and box_limits:
         box_lists = [list(decoder.decode(outputs, box_limits)) for outputs in sample_outputs]
         values: list[Any] = [box_lists[0] if is_single else box_lists]
@@ -110,9 +85,8 @@ def predict(
             values = [classes]
         if is_single:
             values = [rows[0] if rows.ndim > 1 else rows[0].item() for rows in values]
-    remarks = list(collection_remarks)
+    remarks = list(packed.remarks if packed else ())
     remarks += [remark for outcome in outcomes for remark in outcome.loaded.remarks]
-    remarks += describe_use_by_position(list_lost_headings(sample_source), tensors.column_order)
     if not sequence and len(sample_outputs) > 1 and archive.manifest.stateful:
         remarks.append(
             "the module keeps state and was reset before each sample: give --sequence if the "
@@ -144,26 +118,6 @@ def _find_output(outputs: Sequence[TensorSpec], name_or_number: str | int) -> in
         f"the module has no output {str(name_or_number)[:80]!r}: give its number from 0, or one of "
         f"{join_names([name[:80] for name in names])}"
     )
-
-
-def _is_named_row(samples: Any) -> bool:
-    """Return whether `samples` is a Series with headings, as `frame.iloc[0]` is."""
-    index = getattr(samples, "index", ()) if hasattr(samples, "to_frame") else ()
-    return len(index) > 1 and all(isinstance(heading, str) for heading in index)
-
-
-def _lacks_batch_axis(sample: Any, spec: TensorSpec) -> bool:
-    """Return whether the only `sample` was given as it is, and not as a batch of one."""
-    if isinstance(sample, dict):
-        sample = sample.get(spec.name, next(iter(sample.values())))
-    if isinstance(sample, str | bytes | PathLike) or has_headings(sample):
-        return False
-    if isinstance(sample, tuple) and len(sample) == 2 and not np.isscalar(sample[0]):
-        return False  # samples with their truth
-    cells = to_text_rows(sample)
-    shape = (to_array(sample, _SAMPLES) if cells is None else cells).shape
-    # A leading axis of 1 is a batch, unless it belongs to the shape of the sample itself.
-    return shape[:1] != (1,) or shape == spec.shape[1:]
 
 
 def _to_rows(stored: Array, spec: TensorSpec) -> Array:

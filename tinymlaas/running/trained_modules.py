@@ -6,37 +6,17 @@ inference takes.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from os import PathLike
+from collections.abc import Callable
 from typing import Any
 
 import numpy as np
 
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import (
-    ReadOptions,
-    count_samples,
-    has_headings,
-    is_list_of_recordings,
-    read_recordings,
-    split_pair,
-    to_array,
-    to_steps,
-)
+from tinymlaas.samples import ReadOptions, to_recording_arrays
 
 # A module with a single score answers with its second class from this score on.
 _DETECTOR_THRESHOLD = 0.5
-
-
-def holds_readings(samples: Any) -> bool:
-    """Return whether `samples` are non-empty data in memory, as ``x`` or ``(x, y)``.
-
-    Paths, dictionaries and data loaders do not count.
-    """
-    x = split_pair(samples)[0]
-    is_sized = not isinstance(x, str | PathLike | Mapping) and bool(count_samples(x))
-    return is_sized and not hasattr(x, "dataset")  # which a DataLoader has
 
 
 def predict_recordings(
@@ -46,31 +26,21 @@ def predict_recordings(
 
     `run` gives the scores of windows (count, steps, axes) in real units. One of several recordings
     gets the mean over its windows; a single long one gets an answer for each window.
+    The result is None unless `samples` are readings in memory; see `to_recording_arrays`.
 
     Raises:
         UsageError: they have other axes than the module.
     """
     window_steps, axes = (int(str(training.design[name])) for name in ("window", "axes"))
-    x = split_pair(samples)[0]
-    if has_headings(x):
-        options = ReadOptions(columns=training.columns or None, rate=training.rate)
-        logs = read_recordings(x, None, options).recordings
-        x = [log.readings for log in logs]
-        x = x if logs[0].is_window else np.concatenate(x)
-    is_list = is_list_of_recordings(x)
-    x = x if is_list else to_array(x, "x")
-    shape = () if is_list else x.shape
-    if len(shape) == 2 and axes > 1 and shape[1] == window_steps * axes:  # a window in each row
-        x = x.reshape(len(x), window_steps, axes)
-        shape = ()
-    # One recording has the shape (steps,) or (steps, axes); anything else holds several.
-    is_single = len(shape) == 1 or (len(shape) == 2 and (axes > 1 or shape[1] == 1))
+    options = ReadOptions(columns=training.columns or None, rate=training.rate)
+    if (signals := to_recording_arrays(samples, window_steps, axes, options)) is None:
+        return None
+    recordings, is_single = signals
     window_sets = []
-    for index, recording in enumerate([x] if is_single else x):
-        steps = to_steps(recording, axes, "x" if is_single else f"x[{index}]")
+    for readings in recordings:
         # Integer readings are raw counts, which the training's resolution turns into real units.
-        unit = training.resolution if steps.dtype.kind in "iu" else None
-        steps = steps.astype(np.float32) * np.float32(unit or 1)
+        unit = training.resolution if readings.dtype.kind in "iu" else None
+        steps = readings.astype(np.float32) * np.float32(unit or 1)
         padding = ((0, max(window_steps - len(steps), 0)), (0, 0))
         steps = np.pad(steps, padding, "edge" if training.padding == "last" else "constant")
         # Cut it into windows that do not overlap, and drop the remainder.

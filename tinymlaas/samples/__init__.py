@@ -4,8 +4,10 @@ Other packages import only the names below, from here. The ways in are:
 
 - `open_samples` or `pack_samples` make one file of a path or a Python object, and `load`,
   `read_samples` or `load_module_samples` read that file for a model.
+- `open_batches` and `pack_for_module` open the data that a finished module is run on.
 - `read_for_training` and `summarise_data_set` read a whole data set without a model.
 - `find_recordings` and `Player` read recordings with marked events for a detector.
+- `read_signal`, `read_sound_file` and `read_camera_frame` read one file for its features.
 
 Inside, each part uses only those above it:
 
@@ -33,77 +35,39 @@ if TYPE_CHECKING:
     from tinymlaas.samples.events.sources import find_recordings
     from tinymlaas.samples.feature_samples import load_as_features
     from tinymlaas.samples.file_types import DATA_SUFFIXES, SAMPLE_SUFFIXES
-    from tinymlaas.samples.folder_batches import load_class_labels, split_pictures, split_sounds
-    from tinymlaas.samples.folder_samples import (
-        AT_ONCE,
-        CALIBRATION_SAMPLES,
-        open_job_path,
-        open_samples,
-        open_sound_part,
-        pack_folder,
-    )
-    from tinymlaas.samples.folders.data_sets import find_splits, is_for_testing, walk
-    from tinymlaas.samples.folders.file_labels import to_labels
-    from tinymlaas.samples.folders.index_files import MAX_INDEX_BYTES, IndexFile
-    from tinymlaas.samples.folders.sample_folders import (
-        MAX_PICTURE_BYTES,
-        ArrayFolder,
-        Folder,
-        FolderChoice,
-        LogFolder,
-        PictureFolder,
-    )
-    from tinymlaas.samples.formats.clips import CutSettings
-    from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES, open_arrays
-    from tinymlaas.samples.formats.iterables import collect_samples, is_iterable_source
-    from tinymlaas.samples.formats.picture_files import FrameConverter
+    from tinymlaas.samples.folder_batches import Batch, FolderBatches, open_batches
+    from tinymlaas.samples.folder_samples import CALIBRATION_SAMPLES, open_job_path, open_samples
+    from tinymlaas.samples.folders.data_sets import list_test_paths
+    from tinymlaas.samples.folders.index_files import IndexFile
+    from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES
+    from tinymlaas.samples.formats.iterables import collect_samples
     from tinymlaas.samples.formats.python_objects import (
-        add_groups,
-        count_samples,
+        attach_groups,
         encode_npz,
-        has_headings,
-        list_headings,
         list_lost_headings,
-        name_inputs,
         pack_samples,
-        split_pair,
         take_first_sample,
-        to_array,
-        to_text_rows,
     )
-    from tinymlaas.samples.formats.sound import is_sound, is_sound_file, open_sound, resampled_note
-    from tinymlaas.samples.groups import number_groups
     from tinymlaas.samples.loading import (
         LoadResult,
         Samples,
         check_file,
         load,
         prefetch_sampled_rows,
-        require_labels,
     )
     from tinymlaas.samples.model_tensors import ModelTensors
-    from tinymlaas.samples.module_samples import (
-        cut_settings,
-        load_in_parts,
-        load_module_samples,
-        read_calls,
-    )
-    from tinymlaas.samples.naming import has_array, name_by_position
-    from tinymlaas.samples.recordings import read_log
+    from tinymlaas.samples.module_objects import pack_for_module, to_recording_arrays
+    from tinymlaas.samples.module_samples import has_state_arrays, load_module_samples, read_calls
+    from tinymlaas.samples.sample_headings import find_headings, read_headings_in_sandbox
     from tinymlaas.samples.sandboxed import read_samples
-    from tinymlaas.samples.tables.logs import describe_use_by_position
-    from tinymlaas.samples.tables.parsed_table import ColumnSelection
-    from tinymlaas.samples.tables.table_headings import HEAD_BYTES, may_be_table, read_headings
-    from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES
-    from tinymlaas.samples.training_sets.copies import MIN_DISTINCT_SHARE, list_copied_test_rows
-    from tinymlaas.samples.training_sets.file_listing import open_folder
-    from tinymlaas.samples.training_sets.given_recordings import (
-        is_list_of_recordings,
-        name_classes,
-        read_for_training,
-        read_recordings,
-        to_steps,
+    from tinymlaas.samples.single_files import (
+        read_camera_frame,
+        read_feature_array,
+        read_signal,
+        read_sound_file,
     )
+    from tinymlaas.samples.training_sets.copies import MIN_DISTINCT_SHARE, list_copied_test_rows
+    from tinymlaas.samples.training_sets.given_recordings import read_for_training
     from tinymlaas.samples.training_sets.inspection import summarise_data_set
     from tinymlaas.samples.training_sets.recording_reader import ReadOptions, Recording
     from tinymlaas.samples.training_sets.summary import summarise_recordings
@@ -113,7 +77,6 @@ if TYPE_CHECKING:
         UNLABELLED,
         DataSet,
         Windows,
-        number_classes_and_groups,
     )
 
 _NAMES_BY_MODULE = {
@@ -121,83 +84,33 @@ _NAMES_BY_MODULE = {
     "events.sources": ("find_recordings",),
     "feature_samples": ("load_as_features",),
     "file_types": ("DATA_SUFFIXES", "SAMPLE_SUFFIXES"),
-    "folder_batches": ("load_class_labels", "split_pictures", "split_sounds"),
-    "folder_samples": (
-        "AT_ONCE",
-        "CALIBRATION_SAMPLES",
-        "open_job_path",
-        "open_samples",
-        "open_sound_part",
-        "pack_folder",
-    ),
-    "folders.data_sets": ("find_splits", "is_for_testing", "walk"),
-    "folders.file_labels": ("to_labels",),
-    "folders.index_files": ("IndexFile", "MAX_INDEX_BYTES"),
-    "folders.sample_folders": (
-        "ArrayFolder",
-        "Folder",
-        "FolderChoice",
-        "LogFolder",
-        "MAX_PICTURE_BYTES",
-        "PictureFolder",
-    ),
-    "formats.clips": ("CutSettings",),
-    "formats.file_formats": ("MAX_OUT_BYTES", "open_arrays"),
-    "formats.iterables": ("collect_samples", "is_iterable_source"),
-    "formats.picture_files": ("FrameConverter",),
+    "folder_batches": ("Batch", "FolderBatches", "open_batches"),
+    "folder_samples": ("CALIBRATION_SAMPLES", "open_job_path", "open_samples"),
+    "folders.data_sets": ("list_test_paths",),
+    "folders.index_files": ("IndexFile",),
+    "formats.file_formats": ("MAX_OUT_BYTES",),
+    "formats.iterables": ("collect_samples",),
     "formats.python_objects": (
-        "add_groups",
-        "count_samples",
+        "attach_groups",
         "encode_npz",
-        "has_headings",
-        "list_headings",
         "list_lost_headings",
-        "name_inputs",
         "pack_samples",
-        "split_pair",
         "take_first_sample",
-        "to_array",
-        "to_text_rows",
     ),
-    "formats.sound": ("is_sound", "is_sound_file", "open_sound", "resampled_note"),
-    "groups": ("number_groups",),
-    "loading": (
-        "LoadResult",
-        "Samples",
-        "check_file",
-        "load",
-        "prefetch_sampled_rows",
-        "require_labels",
-    ),
+    "loading": ("LoadResult", "Samples", "check_file", "load", "prefetch_sampled_rows"),
     "model_tensors": ("ModelTensors",),
-    "module_samples": ("cut_settings", "load_in_parts", "load_module_samples", "read_calls"),
-    "naming": ("has_array", "name_by_position"),
-    "recordings": ("read_log",),
+    "module_objects": ("pack_for_module", "to_recording_arrays"),
+    "module_samples": ("has_state_arrays", "load_module_samples", "read_calls"),
+    "sample_headings": ("find_headings", "read_headings_in_sandbox"),
     "sandboxed": ("read_samples",),
-    "tables.logs": ("describe_use_by_position",),
-    "tables.parsed_table": ("ColumnSelection",),
-    "tables.table_headings": ("HEAD_BYTES", "may_be_table", "read_headings"),
-    "tables.table_text": ("MAX_TEXT_BYTES",),
+    "single_files": ("read_camera_frame", "read_feature_array", "read_signal", "read_sound_file"),
     "training_sets.copies": ("MIN_DISTINCT_SHARE", "list_copied_test_rows"),
-    "training_sets.file_listing": ("open_folder",),
-    "training_sets.given_recordings": (
-        "is_list_of_recordings",
-        "name_classes",
-        "read_for_training",
-        "read_recordings",
-        "to_steps",
-    ),
+    "training_sets.given_recordings": ("read_for_training",),
     "training_sets.inspection": ("summarise_data_set",),
     "training_sets.recording_reader": ("ReadOptions", "Recording"),
     "training_sets.summary": ("summarise_recordings",),
     "training_sets.training_split": ("open_training_split",),
-    "training_sets.whole_data_set": (
-        "DataSet",
-        "MIN_READINGS",
-        "UNLABELLED",
-        "Windows",
-        "number_classes_and_groups",
-    ),
+    "training_sets.whole_data_set": ("DataSet", "MIN_READINGS", "UNLABELLED", "Windows"),
 }
 _MODULE_BY_NAME = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names}
 

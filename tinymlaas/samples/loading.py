@@ -116,6 +116,10 @@ class Samples:
         """The labels or the other truth, if the samples have either."""
         return self.truth.values if self.truth else self.labels
 
+    def require_answers(self, name: str) -> None:
+        """Raise `UsageError` unless the samples, from the file `name`, have their `answers`."""
+        _require_labels(self.answers, name, self.unlabelled)
+
     def by_file(self) -> list[list[list[Array]]]:
         """Group the samples by the file that they came from."""
         edges = (0, *self.starts[1:], len(self.samples))
@@ -467,24 +471,13 @@ def _subsample_note(count: int, total: int, reach: int) -> str:
     )
 
 
-def require_labels(labels: Array | None, name: str, reason: str = "") -> Array:
-    """Return the labels; raise `UsageError` if there are none, with the `reason` if known."""
+def _require_labels(labels: Array | None, name: str, reason: str) -> None:
+    """Raise `UsageError` if there are no `labels`, with the `reason` if known."""
     if labels is None:
         missing = "has no array 'labels', so accuracy cannot be measured"
         raise UsageError(
             f"{name}: accuracy cannot be measured: {reason}" if reason else f"{name}: {missing}"
         )
-    return labels
-
-
-def check_labelled(data: bytes, name: str) -> None:
-    """Refuse a file that cannot hold labelled samples for any model; for use before there is a
-    model.
-
-    Raises:
-        UsageError: the format is not supported, or there are no usable labels.
-    """
-    check_file(data, name, need_labels=True)
 
 
 def check_file(
@@ -515,7 +508,7 @@ def check_file(
         return
     labels, unlabelled = read_class_labels(arrays, roles, ModelTensors(()), name)
     if need_labels:
-        require_labels(None if labels is None else labels.classes, name, unlabelled)
+        _require_labels(None if labels is None else labels.classes, name, unlabelled)
 
 
 def prefetch_sampled_rows(file: ExcerptReader, name: str, rows: int) -> None:

@@ -15,17 +15,19 @@ import numpy as np
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
-from tinymlaas.contract.front_ends.stream import window_of
+from tinymlaas.contract.front_ends.stream import Stream, window_of
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.models.arrays import Array, take_rows
 from tinymlaas.samples.folder_samples import AT_ONCE
 from tinymlaas.samples.formats.clips import CutSettings
+from tinymlaas.samples.formats.file_formats import open_arrays
 from tinymlaas.samples.loading import MAX_OUT_BYTES, LoadResult, Samples
 from tinymlaas.samples.model_tensors import ModelTensors
+from tinymlaas.samples.naming import has_array
 from tinymlaas.samples.recordings import load_recording_part, split_into_calls
 from tinymlaas.system.host import is_linux
-from tinymlaas.user_files.excerpts import Excerpt, UserFile
+from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 
 
 def cut_settings(
@@ -39,7 +41,7 @@ def cut_settings(
 
 
 def load_module_samples(
-    manifest: ModuleManifest,
+    manifest: ModuleManifest | None,
     file: UserFile,
     tensors: ModelTensors,
     limit: int | None = None,
@@ -49,12 +51,14 @@ def load_module_samples(
     """Return the first `limit` samples of `file`; for a module with a window, hops or clips.
 
     A sound file is decoded in parts, so that only the module's input is in memory as a whole.
+    Without a `manifest`, as for a device's image, the module is taken to have no window.
 
     Raises:
         UsageError: the file does not go with the module's `tensors`.
         Failure: there is no sandbox.
     """
-    parts = load_in_parts(file, tensors, cut_settings(manifest, limit, aligned=aligned))
+    cut = cut_settings(manifest, limit, aligned=aligned) if manifest else CutSettings(limit=limit)
+    parts = load_in_parts(file, tensors, cut)
     all_samples, total = next(parts)
     if (size := total * tensors.sample_bytes) > MAX_OUT_BYTES:
         raise UsageError(
@@ -164,3 +168,10 @@ def read_calls(
         recording = replace(recording, labels=None, truth=None, groups=call_groups)
     calls = np.array(clip_ends or range(len(recording.samples)))
     return RecordedCalls(recording, calls, 1 if clip_ends or window is None else window.hops)
+
+
+def has_state_arrays(file: Excerpt, name: str, stream: Stream) -> bool:
+    """Return whether a file has an array for each state, so that it is no plain recording."""
+    names = open_arrays(ExcerptReader(file), name, 1).names
+    is_present = [has_array(names, stream.inputs[state_input]) for state_input, _ in stream.state]
+    return bool(is_present) and all(is_present)

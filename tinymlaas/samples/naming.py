@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.tensors import TensorSpec, name_by_position
 from tinymlaas.contract.text import join_names
 
 LABELS = "labels"
@@ -70,11 +70,6 @@ class ArrayRoles:
 def is_label(name: str) -> bool:
     """Return whether an array or column of this name holds classes."""
     return name.strip().casefold() in _CLASSES or name.startswith(OF_OUTPUT)
-
-
-def name_by_position(position: int) -> str:
-    """Return the name of the array for a model's input at `position`, whatever that is called."""
-    return f"input:{position}"
 
 
 def find_quantised_flag(names: Sequence[str]) -> str | None:

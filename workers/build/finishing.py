@@ -6,10 +6,6 @@ The winner is the best of the job's builds. An image is the module as one binary
 
 from __future__ import annotations
 
-import os
-from pathlib import Path
-
-from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.jobs import Outcome
@@ -19,7 +15,7 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.models.column_names import split_name
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import add_job_facts, read_record
-from tinymlaas.samples import HEAD_BYTES, may_be_table, read_headings
+from tinymlaas.samples import read_headings_in_sandbox
 from tinymlaas.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
@@ -108,13 +104,6 @@ def _with_headings(facts: JobFacts, archive: Archive, tools: BuildTools) -> JobF
     if facts.headings or facts.origin is None:
         return facts
     for digest in dict.fromkeys(filter(None, (facts.origin.calibration, facts.origin.data))):
-        head = load_samples(digest, tools).head(HEAD_BYTES)
-        if may_be_table(head) and (headings := _read_in_sandbox(head)):
+        if headings := read_headings_in_sandbox(load_samples(digest, tools)):
             return facts.model_copy(update={"headings": headings})
     return facts
-
-
-def _read_in_sandbox(head: bytes) -> tuple[str, ...]:
-    step = sandbox.WorkKind.INSPECT
-    activity = "reading the samples' headings"
-    return tuple(sandbox.call(read_headings, head, step=step, what=activity, log=Path(os.devnull)))

@@ -51,7 +51,7 @@ def _compile(cli: Cli, model: bytes, board: str, *options: str) -> None:
 
 
 def _read_little_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (folder_samples, folder_batches, module_samples, batches):
+    for module in (folder_samples, folder_batches, module_samples):
         monkeypatch.setattr(module, "AT_ONCE", 40 * HOP)
     monkeypatch.setattr(batches, "_PIECE_BYTES", 2 * 30 * HOP)
 

@@ -8,9 +8,10 @@ from numpy.lib.stride_tricks import sliding_window_view
 from tests.support.scheduler.facts import summary_of
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.quantise.calibration import MAX_SAMPLES, from_recording, has_state_arrays
+from tinymlaas.quantise.calibration import MAX_SAMPLES, from_recording
 from tinymlaas.quantise.network_inputs import collect_inputs, history_in_calls
 from tinymlaas.quantise.playback import read_playback
+from tinymlaas.samples import has_state_arrays
 from tinymlaas.user_files.excerpts import Excerpt
 
 RECORDING = np.random.default_rng(0).normal(size=(40, 3)).astype(np.float32)

@@ -10,7 +10,7 @@ import pytest
 from tests.support.samples.files import npy, npz, read, spec, values
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples import check_file
-from tinymlaas.samples.loading import check_labelled, load_samples
+from tinymlaas.samples.loading import load_samples
 
 
 def zipped(member: str) -> bytes:
@@ -39,7 +39,7 @@ def test_common_sample_and_label_array_names_are_recognised(names: tuple[str, st
     assert found.labels is not None
     assert found.labels.tolist() == [2, 0, 1]
     assert found.remarks == ()
-    check_labelled(data, "d.npz")
+    check_file(data, "d.npz", need_labels=True)
 
 
 def test_input_name_and_labels_take_precedence_over_other_arrays() -> None:
@@ -64,7 +64,7 @@ def test_missing_labels_array_is_reported() -> None:
     assert found.labels is None
     assert found.remarks == ("no accuracy: it has no array 'labels' (but kinds)",)
     with pytest.raises(UsageError, match=r"no array 'labels'.*\(but x, kinds\)"):
-        check_labelled(npz(x=X, kinds=Y), "d.npz")
+        check_file(npz(x=X, kinds=Y), "d.npz", need_labels=True)
 
 
 def test_ambiguous_sample_arrays_are_refused_with_advice() -> None:

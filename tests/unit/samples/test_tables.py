@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 
 from tests.support.samples.files import read, spec, values
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.loading import check_labelled
+from tinymlaas.samples.loading import check_file
 
 NUMBERS = np.array([[0.5, -1.25, 3, 1000], [2.125, 0, 0.001, 12.5], [7, 8, 9, 10]])
 LABELS = [2, 0, 1]
@@ -125,7 +125,7 @@ def test_text_labels_only_disable_the_accuracy() -> None:
     assert values(found).tolist() == [[1, 2], [3, 4]]
     reason = "column 'label' holds no numbers: number the classes from 0"
     assert found.remarks == (f"no accuracy: {reason}",)
-    check_labelled(data, "d.csv")  # a model may have these names for its classes
+    check_file(data, "d.csv", need_labels=True)  # a model may have these names for its classes
 
 
 def test_true_and_false_are_classes() -> None:
@@ -189,7 +189,8 @@ def test_ambiguous_or_invalid_table_error_names_its_line(data: str, words: str) 
 def test_missing_values_are_read_for_a_model_that_handles_them(text: str) -> None:
     found = read(text.encode(), spec(2), name="d.csv", gaps=True)
     np.testing.assert_array_equal(values(found), [[1.5, np.nan], [np.nan, 2]])
-    check_labelled(text.encode(), "d.csv")  # as before a farm gets it, when no model is known
+    # A farm's client checks it before any model is known.
+    check_file(text.encode(), "d.csv", need_labels=True)
     with pytest.raises(UsageError, match=r"line 2 holds .*, in column 2 'b'"):
         read(text.encode(), spec(2), name="d.csv")
     with pytest.raises(UsageError, match=r"sample 1 .* NaN or infinity, or a number beyond"):

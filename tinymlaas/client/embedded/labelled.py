@@ -15,7 +15,7 @@ from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.quantise.precheck import ModelInput, inspect_samples
-from tinymlaas.samples import ModelTensors, read_samples, require_labels
+from tinymlaas.samples import ModelTensors, read_samples
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
@@ -131,5 +131,5 @@ def _collect_notes(
     )
     loaded = read_samples(data, tensors)
     if order.needs_labels:
-        require_labels(loaded.answers, data.name, loaded.unlabelled)
+        loaded.require_answers(data.name)
     return loaded.remarks

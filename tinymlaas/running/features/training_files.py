@@ -123,7 +123,7 @@ class _ClipFeatures:
         self._name = folder.resolve().name
         self._is_motion = features.kind == "motion"
         split = open_training_split(folder, options, is_audio=not self._is_motion)
-        self._prefix = split.prefix
+        self._split = split
         self.reader = split.reader
         # `samples` is the length of a clip. Unless the settings state it, it is one window for
         # motion, and the median length of the files for audio.
@@ -155,38 +155,8 @@ class _ClipFeatures:
             raise UsageError(f"no log in {self._name} has the {self.samples:,} readings of a clip")
 
     def list_labels_and_groups(self) -> dict[str, Any]:
-        """Return the arrays that tell the file, the group and the class of each clip.
-
-        Call it after `iter_features`. Raises UsageError if only some logs have labels.
-        """
-        import numpy as np
-
-        from tinymlaas.samples import number_classes_and_groups, to_labels
-
-        numbered = number_classes_and_groups(self._clips)
-        clips = numbered.recordings
-        counts = [len(clip.readings) for clip in numbered.recordings]
-        arrays = {
-            "files": np.repeat([clip.file.removeprefix(self._prefix) for clip in clips], counts),
-            "groups": np.repeat(
-                [str(clip.group).removeprefix(self._prefix) for clip in clips], counts
-            ),
-        }
-        label_arrays = [clip.labels for clip in clips if clip.labels is not None]
-        if not numbered.classes:
-            return arrays
-        if unlabelled_file := next(
-            (x.file for x in clips if x.labels is None and len(x.readings)), None
-        ):
-            raise UsageError(
-                f"{unlabelled_file}: has no labels, but other logs do: label or remove it"
-            )
-        labels = np.concatenate(label_arrays).astype(np.int64)
-        classes = to_labels(numbered.classes)
-        # Names are stored as indices into `classes`; labels that are numbers are stored as such.
-        if classes.dtype.kind == "U":
-            return arrays | {"classes": classes, "labels": labels}
-        return arrays | {"labels": classes[labels]}
+        """Return the file, the group and the class of each clip, after `iter_features`."""
+        return self._split.list_labels_and_groups(self._clips)
 
     def _iter_recordings(self, progress: Progress) -> Iterator[Recording]:
         """Yield the recordings, and report progress if there are many files."""

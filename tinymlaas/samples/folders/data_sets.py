@@ -5,7 +5,6 @@ The module also decides which unreadable files can be left out, and sums up rema
 
 from __future__ import annotations
 
-import os
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
@@ -18,6 +17,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import path_text
 from tinymlaas.samples import file_types
 from tinymlaas.samples.formats import edge_impulse
+from tinymlaas.user_files.folder_walk import walk_visible
 
 NOISES = "_background_noise_"
 _LOGS = file_types.list_suffixes(file_types.TABLE, file_types.CBOR)
@@ -81,24 +81,15 @@ def name_inside(folder: Path, file: Path) -> str:
 
 
 def walk(folder: Path, suffixes: Sequence[str] = ("",)) -> Iterator[Path]:
-    """Yield the files at any depth of `folder`, skipping files and folders that begin with a dot.
+    """Yield the files with one of the `suffixes` in `folder`, in the order of `walk_visible`.
 
-    A folder's own files come first, sorted by name, and then those of its subfolders, also by name.
-    Symbolic links to folders are followed, but a folder that was already visited under another path
-    is skipped, so a cycle of links ends. Only files with one of the `suffixes` are yielded.
     A compressed recording is skipped if it has been converted to a WAV file of its name.
     """
-    visited_folders = set()
-    for parent, folders, files in os.walk(folder, followlinks=True):
-        real = os.path.realpath(parent)
-        folders[:] = (
-            [] if real in visited_folders else sorted(f for f in folders if not f.startswith("."))
-        )
-        if real not in visited_folders:
-            names = (x for x in sorted(files) if x[0] != "." and x.lower().endswith((*suffixes,)))
-            converted = _list_converted_sounds(files)
-            yield from map(Path(parent).joinpath, (x for x in names if x not in converted))
-        visited_folders.add(real)
+    for parent, names in walk_visible(folder):
+        converted = _list_converted_sounds(names)
+        for name in names:
+            if name.lower().endswith(tuple(suffixes)) and name not in converted:
+                yield parent / name
 
 
 def _list_converted_sounds(names: Sequence[str]) -> set[str]:
@@ -161,6 +152,12 @@ def _is_json_log(path: Path) -> bool:
             return edge_impulse.is_sample(file.read(edge_impulse.START_BYTES))
     except OSError:  # reading it says why
         return True
+
+
+def list_test_paths(path: Path) -> list[Path]:
+    """Return the folders of a split data set that are not for training, or else `path` itself."""
+    splits = find_splits(path) if path.is_dir() else []
+    return [split for split in splits if is_for_testing(split.name)] or [path]
 
 
 def find_splits(folder: Path) -> list[Path]:

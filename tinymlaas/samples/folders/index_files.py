@@ -12,15 +12,17 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from math import isfinite
+from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.text import ZEROS_CAUSE, decode_text, is_code_page
+from tinymlaas.contract.text import ZEROS_CAUSE, decode_text, is_code_page, path_text
 from tinymlaas.samples.folders.data_sets import SPLIT_NAMES
 from tinymlaas.samples.tables.clocks import CLOCK_WORDS, find_named_clock, read_clock
 from tinymlaas.samples.tables.number_notation import Row
 from tinymlaas.samples.tables.table_dialect import SEPARATORS, split_line
 from tinymlaas.samples.tables.table_text import CODE_PAGE_NOTE, HEAD_LINES
+from tinymlaas.system.inputs import read_input
 
 MAX_INDEX_BYTES = 64 << 20
 # Labels repeat, so Western ones with many accents, such as "ação" and "créé", reach 0.4.
@@ -77,6 +79,11 @@ class IndexFile:
 
     name: str
     data: bytes = field(repr=False)
+
+    @classmethod
+    def read(cls, path: Path) -> IndexFile:
+        """Return the index at `path`; raise `UsageError` if it is unreadable or too large."""
+        return cls(path_text(path.name), read_input(path, "index", MAX_INDEX_BYTES))
 
 
 class IndexRow(NamedTuple):

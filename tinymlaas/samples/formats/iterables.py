@@ -65,16 +65,19 @@ def _holds_arrays(item: object) -> bool:
 
 def collect_samples(
     source: Any, name: str, inputs: InputShapes = (), *, in_order: bool = False
-) -> tuple[dict[str, Array], tuple[str, ...]]:
+) -> tuple[Any, tuple[str, ...]]:
     """Return the arrays of an iterable `source` by name, and a note if not all of it was read.
 
     Its items are samples or batches: an array, a list of the inputs, a dictionary, or a tuple of
     the inputs and their truth. The model's `inputs` decide where an item can be read in two ways.
     With `in_order`, a long data set gives its first samples, and not a random choice.
+    An array, a table or a file is returned as it is.
 
     Raises:
         UsageError: it yields nothing, something else, or samples of several shapes.
     """
+    if not is_iterable_source(source):
+        return source, ()
     if callable(source) and not isinstance(source, Iterable) and not _is_indexed(source):
         source = _call_for_iterable(source, name)
     # Whether each item is a batch; None until the first item has decided it.

@@ -12,11 +12,14 @@ import csv
 import io
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.tensors import name_by_position
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.stratified_rows import stratified_rows
 from tinymlaas.samples import naming
@@ -120,7 +123,7 @@ def name_inputs(samples: Any, count: int) -> Any:
     """
     if count < 2 or not _is_array_list(samples) or len(samples) != count:
         return samples
-    return {naming.name_by_position(position): array for position, array in enumerate(samples)}
+    return {name_by_position(position): array for position, array in enumerate(samples)}
 
 
 def _is_one_array_per_input(samples: Any, truth: Any) -> bool:
@@ -360,3 +363,32 @@ def _to_cells(values: Array) -> list[str]:
         "" if cell in _MISSING and not isinstance(value, str) else cell
         for cell, value in zip(cells, values, strict=True)
     ]
+
+
+def attach_groups(options: Options) -> Options:
+    """Move the option `groups` into `data` or `calibration`, whichever has as many samples.
+
+    Raises:
+        UsageError: it is not one value per sample, or fits neither, or fits two different sets.
+    """
+    groups = to_array(options.groups, "groups")
+    if not groups.ndim or groups.size != len(groups):
+        raise UsageError(
+            "`groups` must have one number or name for each sample; a table's column is named "
+            "with --group-column"
+        )
+    sample_sets = {name: options[name] for name in ("calibration", "data")}
+    fitting = {name: x for name, x in sample_sets.items() if count_samples(x) == len(groups)}
+    example = 'as in data={"x": x, "labels": y, "groups": groups}'
+    if not fitting:
+        raise UsageError(
+            f"`groups` has {len(groups):,} values, and neither `data` nor `calibration` has as "
+            f"many samples in memory: give each its own, {example}, or save them in its file"
+        )
+    # Of a pair (x, y), only x tells whether both options have the same samples.
+    if len({id(x[0] if isinstance(x, tuple) else x) for x in fitting.values()}) > 1:
+        raise UsageError(
+            f"`groups` fits both `data` and `calibration`: give each its own, {example}"
+        )
+    grouped: dict[str, Any] = {name: add_groups(x, groups.ravel()) for name, x in fitting.items()}
+    return replace(options, groups=None, **grouped)

@@ -88,11 +88,16 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
 
 
 def read_for_training(
-    source: Any, groups: Any, options: ReadOptions, training: Training
+    source: Any,
+    groups: Any,
+    options: ReadOptions,
+    training: Training,
+    classes: Sequence[str] | None = None,
 ) -> DataSet:
     """Read a data set as `read_recordings` does, as a table or regression if `training` says so.
 
     Copies are removed, and so is the user's split if `training` does not use it.
+    `classes` are the names of numbered labels; see `name_classes`.
 
     Raises:
         UsageError: it cannot be read, no recording fills the window that the user has given, or a
@@ -107,10 +112,10 @@ def read_for_training(
     )
     given_data = _read_for_window(source, groups, options, training)
     data = remove_copies(ignore_split(given_data) if options.ignores_split else given_data)
-    if data.test_overlap == "kept":  # splitting it will refuse that, which comes first
-        return data
-    may_leave_out = options.leaves_out_classes
-    return settle_lost_classes(data, given_data, training, may_leave_out=may_leave_out)
+    if data.test_overlap != "kept":  # or splitting it will refuse that, which comes first
+        may_leave_out = options.leaves_out_classes
+        data = settle_lost_classes(data, given_data, training, may_leave_out=may_leave_out)
+    return data if classes is None else name_classes(data, classes)
 
 
 def _read_for_window(source: Any, groups: Any, options: ReadOptions, training: Training) -> DataSet:

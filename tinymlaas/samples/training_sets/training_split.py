@@ -2,12 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
+
+import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.folders.data_sets import choose_split
+from tinymlaas.samples.folders.file_labels import to_labels
 from tinymlaas.samples.training_sets.data_set_files import FileList
 from tinymlaas.samples.training_sets.file_listing import (
     HasPictures,
@@ -15,7 +20,8 @@ from tinymlaas.samples.training_sets.file_listing import (
     list_data_set,
     to_sound_folder,
 )
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions, RecordingReader
+from tinymlaas.samples.training_sets.recording_reader import ReadOptions, Recording, RecordingReader
+from tinymlaas.samples.training_sets.whole_data_set import number_classes_and_groups
 
 
 @dataclass(frozen=True)
@@ -29,6 +35,37 @@ class TrainingSplit:
     def list_seconds(self) -> list[float]:
         """Return the duration of each take of sound, from the files' headers."""
         return [take.frames / take.rate for take in to_sound_folder(self.files).files]
+
+    def list_labels_and_groups(self, takes: Sequence[Recording]) -> dict[str, Any]:
+        """Return the arrays with the file, the group and the class of each row of the `takes`.
+
+        Raises:
+            UsageError: only some logs have labels.
+        """
+        numbered = number_classes_and_groups(takes)
+        clips = numbered.recordings
+        counts = [len(clip.readings) for clip in numbered.recordings]
+        arrays = {
+            "files": np.repeat([clip.file.removeprefix(self.prefix) for clip in clips], counts),
+            "groups": np.repeat(
+                [str(clip.group).removeprefix(self.prefix) for clip in clips], counts
+            ),
+        }
+        label_arrays = [clip.labels for clip in clips if clip.labels is not None]
+        if not numbered.classes:
+            return arrays
+        if unlabelled_file := next(
+            (x.file for x in clips if x.labels is None and len(x.readings)), None
+        ):
+            raise UsageError(
+                f"{unlabelled_file}: has no labels, but other logs do: label or remove it"
+            )
+        labels = np.concatenate(label_arrays).astype(np.int64)
+        classes = to_labels(numbered.classes)
+        # Names are stored as indices into `classes`; labels that are numbers are stored as such.
+        if classes.dtype.kind == "U":
+            return arrays | {"classes": classes, "labels": labels}
+        return arrays | {"labels": classes[labels]}
 
 
 def open_training_split(folder: Path, options: ReadOptions, *, is_audio: bool) -> TrainingSplit:

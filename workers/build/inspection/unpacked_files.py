@@ -204,14 +204,12 @@ def _refuse_known_recordings(path: Path, task: UnpackTask, index: bytes) -> None
 
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
     """Read recordings for training, and pack them. `index` is the table that describes them."""
-    from tinymlaas.samples import name_classes, read_for_training
+    from tinymlaas.samples import read_for_training
     from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.previews import summarise_for_page
 
     options = _to_read_options(task, index)
-    data = read_for_training(path, None, options, task.training or Training())
-    if task.classes is not None:
-        data = name_classes(data, task.classes)
+    data = read_for_training(path, None, options, task.training or Training(), task.classes)
     return _Content(pack_data_set(data), data.notes, summarise_for_page(data))
 
 

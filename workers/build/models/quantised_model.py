@@ -53,12 +53,7 @@ from tinymlaas.models.state_pairs import (
 from tinymlaas.models.summary import READER_MODULES
 from tinymlaas.module.source_digest import service_sources_digest
 from tinymlaas.quantise import deviation, precheck
-from tinymlaas.quantise.calibration import (
-    CalibrationSet,
-    from_recording,
-    has_state_arrays,
-    load_calibration,
-)
+from tinymlaas.quantise.calibration import CalibrationSet, from_recording, load_calibration
 from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
 from tinymlaas.quantise.from_onnx import FloatOnnxModel
 from tinymlaas.quantise.from_tflite import FloatTfliteModel
@@ -80,7 +75,7 @@ from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_for
 from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model, quantise_and_repair
 from tinymlaas.quantise.scales import share_scales_always
 from tinymlaas.quantise.source_model import FloatModel, RunWithVariables, reject_non_finite_outputs
-from tinymlaas.samples import MAX_OUT_BYTES
+from tinymlaas.samples import MAX_OUT_BYTES, has_state_arrays
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
