@@ -42,12 +42,9 @@ from tinymlaas.samples.groups import (
 from tinymlaas.samples.labels.foreign_labels import find_foreign_labels, list_known_classes
 from tinymlaas.samples.model_tensors import ModelTensors
 from tinymlaas.samples.naming import ANONYMOUS, LABELS
-from tinymlaas.samples.tables.column_roles import (
-    assign_column_roles,
-    count_reading_columns,
-    take_role_columns,
-)
+from tinymlaas.samples.tables.column_roles import assign_column_roles, count_reading_columns
 from tinymlaas.samples.tables.headings import find_window_axes
+from tinymlaas.samples.tables.number_roles import take_role_columns
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.tables.row_tags import drop_window_tags
 from tinymlaas.samples.tables.table_text import MAX_TEXT_BYTES

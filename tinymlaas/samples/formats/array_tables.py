@@ -13,8 +13,9 @@ from tinymlaas.samples import file_types
 from tinymlaas.samples.formats.file_formats import MAX_OUT_BYTES, open_arrays, read_number
 from tinymlaas.samples.groups import to_names
 from tinymlaas.samples.tables.clocks import TimeColumn
-from tinymlaas.samples.tables.column_roles import MIN_ROW_WINDOW, find_text_roles
+from tinymlaas.samples.tables.column_roles import MIN_ROW_WINDOW
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table
+from tinymlaas.samples.tables.text_roles import find_text_roles
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 RATES = ("rate", "sample_rate", "sampling_rate", "fs", "sr")

@@ -33,13 +33,8 @@ from tinymlaas.samples.groups import (
 )
 from tinymlaas.samples.naming import ANONYMOUS, LABELS, OF_OUTPUT, PICTURES, savez_hint
 from tinymlaas.samples.tables import logs
-from tinymlaas.samples.tables.column_roles import (
-    TARGETS,
-    ColumnRoles,
-    assign_column_roles,
-    split_target_columns,
-    take_role_columns,
-)
+from tinymlaas.samples.tables.column_roles import ColumnRoles, assign_column_roles
+from tinymlaas.samples.tables.number_roles import TARGETS, split_target_columns, take_role_columns
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.tables.parsing import read_table
 from tinymlaas.samples.tables.row_tags import drop_window_tags

@@ -21,7 +21,7 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.tensors import InputShapes
+from tinymlaas.contract.tensors import InputShapes, name_by_position
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples import naming
 from tinymlaas.samples.formats.python_objects import to_array
@@ -219,7 +219,7 @@ def _read_item(contents: Any, name: str, count: int, *, from_loader: bool) -> _I
         contents = [contents]  # a bare array or a row of numbers is one input
     # Step 2: name the inputs of a list. Several are named by position, and a single one is "x".
     if not isinstance(contents, Mapping):
-        names = map(naming.name_by_position, range(len(contents)))
+        names = map(name_by_position, range(len(contents)))
         contents = (
             dict(zip(names, contents, strict=True))
             if contents[1:]

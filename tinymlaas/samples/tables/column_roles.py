@@ -1,15 +1,13 @@
-"""Decides what each column of a table is: an input, the time, the labels, the groups or unused.
+"""Decides which columns of numbers are a model's inputs, its labels and the time.
 
-Columns of text get their roles before the numbers are parsed. A column of numbers that is headed
-``subject`` or ``activity`` may as well be an input, so it gets its role only if the model does not
-need it. Without a model, `training_sets.role_rules` judges each column on all logs.
+`text_roles` and `number_roles` have taken out other labels and the groups before. Without a model,
+`training_sets.role_rules` judges each column on all logs.
 
 `size` is the number of values in the model's input. For `signal` see `ColumnSelection`.
 """
 
 from __future__ import annotations
 
-import re
 from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
@@ -17,49 +15,23 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.front_ends.sensor import NO_COLUMN
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.requests.option_parsers import write_columns
 from tinymlaas.contract.text import join_names
-from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
-from tinymlaas.samples.naming import GROUPS, LABELS, is_label
-from tinymlaas.samples.numbers import is_whole
+from tinymlaas.samples.naming import LABELS, is_label
 from tinymlaas.samples.tables import headings
-from tinymlaas.samples.tables.clocks import is_stamp
-from tinymlaas.samples.tables.column_patterns import is_rising, is_stepwise, is_ticking
 from tinymlaas.samples.tables.parsed_table import (
     ColumnSelection,
     Table,
     UnexpectedColumns,
     UnfitLog,
 )
+from tinymlaas.samples.tables.time_columns import find_by_time_unit, find_time_columns
 
-TARGETS = "targets"
 MIN_ROW_WINDOW = 24
 """So many values in a row are a window, and not the axes of one reading."""
-_MAX_CLASSES = 100
-_NEIGHBOURS = 8  # the adjacent columns from which a column of labels must differ
 _MAX_EXTRA_COLUMNS = 2  # columns beside the axes; three may be another sensor
-_TARGET_HEADINGS = (r"(target|label)s?([ _.-].+|[0-9]+)", r"y[_ ]?[0-9]+")
-
-
-@dataclass(frozen=True)
-class TextRoles:
-    """Which columns hold a table's labels and groups. These columns are read as text.
-
-    Attributes:
-        label: The index of the label column, if any.
-        group: The index of the group column, if any.
-        is_label_named: Whether the user named the label column.
-        lacking: An error message for each column that the user named and the table lacks.
-    """
-
-    label: int | None = None
-    group: int | None = None
-    is_label_named: bool = False
-    lacking: tuple[str, ...] = ()
-    lacks_groups: bool = False  # as the user says
 
 
 @dataclass(frozen=True)
@@ -79,217 +51,6 @@ class ColumnRoles:
     by_name: bool = False
 
 
-# --------------------------------------------------------------------------------- columns of text
-
-
-def find_text_roles(
-    names: Sequence[str], first: Sequence[str], worded: Sequence[int], selection: ColumnSelection
-) -> TextRoles:
-    """Find a table's label and group columns: by the user's `selection`, or else by guessing.
-
-    `names` are the headings, if any. `first` is the first row. Only the columns in `worded`, which
-    hold text, are guessed.
-    """
-    requests = {"--label-column": selection.label, "--group-column": selection.group}
-    column_of_flag = {
-        flag: _find_named(names, len(first), heading)
-        for flag, heading in requests.items()
-        if heading and heading != NO_COLUMN
-    }
-    headings_text = (
-        join_names([heading[:40] for heading in names])
-        if names
-        else f"{len(first)} without headings"
-    )
-    problems = tuple(
-        f"has no single column '{str(requests[flag])[:40]}' (it has {headings_text}): give "
-        f"{flag} a heading, or a number from 1"
-        for flag, column in column_of_flag.items()
-        if column is None
-    )
-    label, group = (column_of_flag.get(flag) for flag in requests)
-    unassigned_columns = [column for column in worded if column not in (label, group)]
-    is_named = label is not None
-    may_guess_label = label is None and selection.label != NO_COLUMN
-    if may_guess_label and names:
-        label_tests = (LABELS.__eq__, is_label, headings.may_be_label)
-        label = next(
-            (
-                column
-                for label_test in label_tests
-                for column in unassigned_columns
-                if label_test(names[column])
-            ),
-            None,
-        )
-    elif may_guess_label and selection.guesses_labels:
-        words = [
-            column for column in unassigned_columns if first[column] and not is_stamp(first[column])
-        ]
-        label = words[0] if len(words) == 1 else None
-    if group is None and names and selection.group != NO_COLUMN:
-        position = headings.find_group_heading([names[column] for column in unassigned_columns])
-        group = None if position is None else unassigned_columns[position]
-    return TextRoles(label, group, is_named, problems, selection.group == NO_COLUMN)
-
-
-def list_denied_columns(names: Sequence[str], selection: ColumnSelection) -> list[int]:
-    """Return the columns that are headed as labels or groups, if the user says there are none."""
-    input_columns = {_find_named(names, len(names), x) for x in selection.columns or ()}
-    return [
-        column
-        for column, name in enumerate(names)
-        if column not in input_columns
-        and (
-            (selection.label == NO_COLUMN and _is_headed_as_label(name))
-            or (selection.group == NO_COLUMN and headings.find_group_heading([name]) is not None)
-        )
-    ]
-
-
-def _is_headed_as_label(name: str) -> bool:
-    return (is_label(name) and name.casefold() != "y") or headings.may_be_label(name)
-
-
-def list_unused_columns(
-    names: Sequence[str], among: Sequence[int], signal: ColumnSelection
-) -> list[int]:
-    """Return the column indices in `among` that ``--columns`` omits, except labels and times."""
-    if not signal.columns or signal.layout:
-        return []
-    needed = {_find_named(names, max(among) + 1, heading) for heading in signal.columns}
-    needed |= _find_labels_and_times(names)
-    return [] if None in needed else [column for column in among if column not in needed]
-
-
-def are_columns_spare(
-    doubtful: Collection[int], names: Sequence[str], among: Sequence[int], signal: ColumnSelection
-) -> bool:
-    """Return whether the inputs are complete without the `doubtful` columns `among` a table's.
-
-    A model that reads by position spares none, since the next column would take its place.
-    """
-    roles = _find_labels_and_times(names)
-    if roles.intersection(doubtful):
-        return False
-    if input_headings := signal.columns or signal.named or signal.known_headings:
-        inputs = (heading for heading in input_headings if not _find_labels_and_times([heading]))
-        input_columns = {_find_named(names, max(among) + 1, heading) for heading in inputs}
-        if signal.columns or None not in input_columns:
-            return input_columns.isdisjoint(doubtful)
-    # No names decide. Then the columns x, y and z must stay, and must be all that is needed.
-    axes = {column for triple in headings.find_xyz_columns(names) for column in triple}
-    if axes.intersection(doubtful):
-        return False
-    if signal.takes_row_windows:  # there is no model yet
-        return len(axes | set(among).difference(roles, doubtful)) > len(doubtful)
-    return len(axes) == signal.width
-
-
-def _find_labels_and_times(names: Sequence[str]) -> set[int]:
-    signs = (is_label, headings.may_be_label, headings.is_time)
-    return {column for column, name in enumerate(names) if any(sign(name) for sign in signs)}
-
-
-def _find_named(names: Sequence[str], width: int, heading: str) -> int | None:
-    if matches := headings.find_heading(names, heading):
-        return matches[0] if len(matches) == 1 else None
-    is_number = heading.isdecimal() and len(heading) < 10 and 0 < int(heading) <= width
-    return int(heading) - 1 if is_number else None
-
-
-# ------------------------------------------------- labels, groups and true values that are numbers
-
-
-def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, name: str) -> Table:
-    """Turn numeric columns such as ``activity`` or ``subject`` into a table's labels and groups.
-
-    A column is taken only if the model does not need it as an input. `size` is the number of values
-    in the model's input, and `name` the file's name for messages.
-
-    Raises:
-        UnfitLog: it lacks a column that the user named, and does not suit the model as it is.
-    """
-    if table.lacking and find_input_columns(table, size, signal, name) is None:
-        raise UnfitLog(f"{name}: {table.lacking[0]}")
-    if table.lacking:
-        table = replace(table, remarks=(*table.remarks, *table.lacking))
-    if not table.columns:
-        return _take_label_at_end(table, size, signal)
-    roles = _find_roles_by_heading(table)
-    if not roles or len(roles) == len(table.columns):
-        return table
-    if (needed := find_input_columns(table, size, signal, name)) is not None:
-        return _move_to_roles(
-            table, {role: column for role, column in roles.items() if column not in needed}
-        )
-    # The table does not fit as it is. Try it without all these columns, and then without each one.
-    tried = [
-        _move_to_roles(table, subset)
-        for subset in (roles, *({role: roles[role]} for role in roles))
-    ]
-    return next(
-        (x for x in tried if find_input_columns(x, size, signal, name) is not None), tried[0]
-    )
-
-
-def split_target_columns(table: Table, size: int | None) -> tuple[Table, Array | None]:
-    """Split the target columns off a table; return the remaining table and the targets.
-
-    They are only taken out if the model's `size` inputs do not need them, since y1 and y2 may as
-    well be coordinates.
-    """
-    for heading in (re.compile(pattern, re.IGNORECASE) for pattern in _TARGET_HEADINGS):
-        targets = [
-            column for column, name in enumerate(table.columns) if heading.fullmatch(name.strip())
-        ]
-        input_columns = [column for column in range(len(table.columns)) if column not in targets]
-        if targets and size is not None and len(input_columns) == size:
-            return table.keep_columns(input_columns), table.values[:, targets]
-    return table, None
-
-
-def _find_label_end(values: Array) -> int | None:
-    """Return the index of the first or last column if it looks like labels; None if both do.
-
-    The result is also None if neither does.
-    """
-    last = values.shape[1] - 1
-    sides = {0: values[:, 1 : 1 + _NEIGHBOURS], last: values[:, -1 - _NEIGHBOURS : -1]}
-    label_ends = [
-        column
-        for column, neighbours in sides.items()
-        if last and _has_classes(values[:, column], neighbours)
-    ]
-    return label_ends[0] if len(label_ends) == 1 else None
-
-
-def _has_classes(column: Array, neighbours: Array) -> bool:
-    """Return whether `column` has a few whole numbers, unlike its `neighbours`."""
-    distinct_count = len(np.unique(column))
-    if not is_whole(column) or not 2 <= distinct_count <= min(_MAX_CLASSES, len(column) // 2):
-        return False
-    return all(
-        not is_whole(neighbour) or len(np.unique(neighbour)) > 3 * distinct_count
-        for neighbour in neighbours.T
-    )
-
-
-def _find_roles_by_heading(table: Table) -> dict[str, int]:
-    """Return the columns whose headings suggest groups or labels, if the table lacks these."""
-    groups = headings.find_group_heading(table.columns)
-    labels = [
-        column for column, heading in enumerate(table.columns) if headings.may_be_label(heading)
-    ]
-    certain = [
-        heading for heading in table.columns if is_label(heading) and heading.casefold() != "y"
-    ]
-    roles = {} if groups is None or table.groups is not None else {GROUPS: groups}
-    if len(labels) == 1 and table.words is None and not certain:
-        roles[LABELS] = labels[0]
-    return roles
-
-
 def find_input_columns(
     table: Table, size: int | None, signal: ColumnSelection, name: str
 ) -> Collection[int] | None:
@@ -300,63 +61,6 @@ def find_input_columns(
         return None
     fits = len(roles.data) in (signal.width, size) or (signal.apart and not roles.by_name)
     return roles.data if fits or signal.columns or (roles.by_name and signal.named) else None
-
-
-def has_spare_columns(table: Table, size: int, signal: ColumnSelection) -> bool:
-    """Return whether a log has more columns than a model takes, and no heading tells which."""
-    known_headings = {*map(to_key, (*signal.known_headings, *signal.named))}
-    if signal.columns or table.lacking or not known_headings.isdisjoint(map(to_key, table.columns)):
-        return False
-    table = take_role_columns(table, signal.width, signal, "")
-    has_more = count_reading_columns(table, signal) > (signal.width or size)
-    return has_more and find_input_columns(table, size, signal, "") is None
-
-
-def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) -> Table:
-    """Move a spare first or last column of a headerless table to its labels, if it has classes."""
-    rows, width = table.values.shape
-    if table.words is not None or signal.columns or not signal.guesses_labels:
-        return table
-    label_column = None
-    # In a log, labels are whole numbers that seldom change. In a table of samples they change
-    # freely, so they must have far fewer distinct values than the columns beside them.
-    if signal.width == width - 1:
-        ends = [column for column in (0, width - 1) if is_stepwise(table.values[:, column])]
-        label_column = ends[0] if len(ends) == 1 and np.ptp(table.values[:, ends[0]]) else None
-    elif size == width - 1 or (size in (None, signal.width) and width > MIN_ROW_WINDOW):
-        is_open = size == width - 1 or signal.takes_row_windows
-        label_column = _find_label_end(table.values) if is_open and rows else None
-    return table if label_column is None else _move_to_roles(table, {LABELS: label_column})
-
-
-def _move_to_roles(table: Table, roles: dict[str, int]) -> Table:
-    """Return `table` with the columns in `roles` moved from its values to its labels or groups."""
-    if not roles:
-        return table
-    input_columns = [
-        column for column in range(table.values.shape[1]) if column not in roles.values()
-    ]
-    for role, role_column in roles.items():
-        column_name = (
-            f"'{table.columns[role_column][:40]}'"
-            if table.columns
-            else table.file_positions[role_column] + 1
-        )
-        table = replace(table, remarks=(*table.remarks, f"column {column_name} has the {role}"))
-        cells = table.values[:, role_column].copy()
-        if role == GROUPS:
-            table = replace(table, groups=cells, group_column=table.name_column(role_column))
-        else:
-            table = replace(
-                table,
-                words=cells,
-                are_labels_settled=True,
-                label_column=table.name_column(role_column),
-            )
-    return table.keep_columns(input_columns)
-
-
-# ------------------------------------------------------------------ a model's inputs, and the time
 
 
 def assign_column_roles(
@@ -384,7 +88,7 @@ def assign_column_roles(
             )
         spare_columns = [column for column in range(len(names)) if column not in data]
         label = _find_label_column(names, spare_columns, sure=_has_axis_y(names, log=True))
-        times = _find_time_columns(table) or _find_by_time_unit(table, spare_columns)
+        times = find_time_columns(table) or find_by_time_unit(table, spare_columns)
         return ColumnRoles(data, label, times)
     if not names:
         return ColumnRoles(list(everything), None, [])
@@ -470,9 +174,9 @@ def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: 
     names = table.columns
     everything = range(table.values.shape[1])
     input_count = signal.width or size
-    times = _find_time_columns(table) if input_count else []
+    times = find_time_columns(table) if input_count else []
     likely_times = (
-        [0] if headings.begins_like_time(names[0]) else _find_by_time_unit(table, everything)
+        [0] if headings.begins_like_time(names[0]) else find_by_time_unit(table, everything)
     )
     # A doubtful column is the time only if the table fits the model without it, and not with it.
     if not times and input_count and likely_times:
@@ -562,32 +266,6 @@ def _find_label_column(names: Sequence[str], among: Sequence[int], *, sure: bool
     return candidates[0] if len(candidates) == 1 else None
 
 
-def _find_time_columns(table: Table) -> list[int]:
-    """Return the indices of a sensor log's time stamp columns."""
-    if time_columns := [
-        column for column, name in enumerate(table.columns) if headings.is_time(name)
-    ]:
-        return time_columns
-    short = [column for column, name in enumerate(table.columns) if headings.may_be_time(name)]
-    return [
-        column
-        for column in short
-        if table.clock is None and _runs_like_time(table.values[:, column])
-    ][:1]
-
-
-def _find_by_time_unit(table: Table, among: Sequence[int]) -> list[int]:
-    """Return the first column with a unit of time in its heading whose values only rise or fall."""
-    timed = [column for column in among if headings.has_time_unit(table.columns[column])]
-    return [column for column in timed if _runs_like_time(table.values[:, column])][:1]
-
-
-def _runs_like_time(values: Array) -> bool:
-    steps = np.diff(values)
-    restarts = steps.all() and is_ticking(values)
-    return len(steps) > 1 and bool((steps > 0).all() or (steps < 0).all() or restarts)
-
-
 def _roles_for_readings(
     names: Sequence[str], times: list[int], width: int, known_headings: Sequence[str], name: str
 ) -> ColumnRoles:
@@ -668,9 +346,6 @@ def _find_column(table: Table, heading: str, name: str) -> int:
     )
 
 
-# --------------------------------------------------------------------------------- without a model
-
-
 def count_reading_columns(table: Table, signal: ColumnSelection) -> int:
     """Return the number of a log's sensor columns, such as 3 for ``time,x,y,z,label``."""
     return len(signal.columns or find_reading_columns(table).data)
@@ -681,7 +356,7 @@ def find_reading_columns(table: Table) -> ColumnRoles:
     everything = range(table.values.shape[1])
     if not table.columns:
         return ColumnRoles(list(everything), None, [])
-    times = _find_time_columns(table) or _find_by_time_unit(table, everything)
+    times = find_time_columns(table) or find_by_time_unit(table, everything)
     return _assign_roles(table.columns, times, None, log=True)
 
 
@@ -710,26 +385,3 @@ def make_label_doubt(name: str, column: str) -> UsageError:
         f"--group-column {quoted} if it tells recordings apart, or name the readings with --columns"
         "; if each row is a sample, train with --table"
     )
-
-
-def find_unusual_times(table: Table, roles: ColumnRoles) -> list[int]:
-    """Find a time column that has no standard heading; return a list of at most one index.
-
-    The column must be unused and rising. If there are headings, its heading must speak of time.
-    """
-    spare = [
-        column
-        for column in range(table.values.shape[1])
-        if column not in (*roles.data, roles.label)
-    ]
-    timed = [
-        column for column in spare if not table.columns or _speaks_of_time(table.columns[column])
-    ]
-    columns = {column: table.values[:, column] for column in timed}
-    rising = [column for column, x in columns.items() if is_rising(x) or is_ticking(x)]
-    # A column that counts rows or takes may stand before the clock.
-    return sorted(rising, key=lambda column: np.diff(columns[column]).max() == 1)[:1]
-
-
-def _speaks_of_time(heading: str) -> bool:
-    return "time" in heading.casefold() or headings.mentions_time(heading)

@@ -23,8 +23,9 @@ from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.resampling import resample
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.clocks import TimeColumn
-from tinymlaas.samples.tables.column_roles import ColumnRoles, find_unusual_times
+from tinymlaas.samples.tables.column_roles import ColumnRoles
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table, UnfitLog
+from tinymlaas.samples.tables.time_columns import find_unusual_times
 from tinymlaas.samples.tables.time_stamps import (
     LogTiming,
     check_timing,
@@ -158,7 +159,7 @@ def _best_time_column(
         return "", LogTiming(remarks=(note_unchecked_rate(rate, reason),))
     if not stamps and rate is not None:
         reason = "no column is headed as the time: give that of the stamps the heading 'time'"
-        for position in find_unusual_times(table, roles):
+        for position in find_unusual_times(table, (*roles.data, roles.label)):
             reason = (
                 f"the stamps in column {table.name_column(position)[:40]} lack the heading 'time'"
             )

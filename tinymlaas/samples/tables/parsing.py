@@ -24,11 +24,7 @@ from tinymlaas.samples.naming import is_label
 from tinymlaas.samples.tables import captures
 from tinymlaas.samples.tables.captures import DamagedLines
 from tinymlaas.samples.tables.clocks import TimeColumn, is_stamp, read_clock, strip_serial_monitor
-from tinymlaas.samples.tables.column_roles import (
-    MIN_ROW_WINDOW,
-    are_columns_spare,
-    list_unused_columns,
-)
+from tinymlaas.samples.tables.column_roles import MIN_ROW_WINDOW
 from tinymlaas.samples.tables.headings import (
     find_window_axes,
     is_subject,
@@ -68,6 +64,7 @@ from tinymlaas.samples.tables.takes import (
     remove_take_marks,
 )
 from tinymlaas.samples.tables.text_columns import TextColumns, UnknownCategory
+from tinymlaas.samples.tables.text_roles import are_columns_spare, list_unused_columns
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 _SPARE_LINES = 100  # extra lines to read, for headers and empty lines

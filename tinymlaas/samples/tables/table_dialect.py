@@ -14,7 +14,6 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
 from tinymlaas.samples.naming import LABELS, is_label
-from tinymlaas.samples.tables.column_roles import TextRoles, find_text_roles, list_denied_columns
 from tinymlaas.samples.tables.headings import (
     find_group_heading,
     has_usual_headings,
@@ -31,12 +30,8 @@ from tinymlaas.samples.tables.number_notation import (
     is_number,
 )
 from tinymlaas.samples.tables.parsed_table import ColumnSelection
-from tinymlaas.samples.tables.table_text import (
-    HEAD_LINES,
-    NoNumbers,
-    NotATable,
-    normalise_cell,
-)
+from tinymlaas.samples.tables.table_text import HEAD_LINES, NoNumbers, NotATable, normalise_cell
+from tinymlaas.samples.tables.text_roles import TextRoles, find_text_roles, list_denied_columns
 
 SEPARATORS = ("\t", ";", "|", ",")
 SPACE = " "  # any number of spaces, as written by numpy.savetxt and in tables for people

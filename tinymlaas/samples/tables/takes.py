@@ -22,10 +22,11 @@ from tinymlaas.samples.groups import number_recordings
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.captures import DamagedLines
 from tinymlaas.samples.tables.column_patterns import is_ticking
-from tinymlaas.samples.tables.column_roles import ColumnRoles, find_unusual_times
+from tinymlaas.samples.tables.column_roles import ColumnRoles
 from tinymlaas.samples.tables.joined_takes import find_joined_takes
 from tinymlaas.samples.tables.parsed_table import Table
 from tinymlaas.samples.tables.table_dialect import EMPTY
+from tinymlaas.samples.tables.time_columns import find_unusual_times
 from tinymlaas.samples.tables.time_stamps import find_interruptions, runs_backwards
 
 DIVIDED = "was divided into takes (separate recordings)"
@@ -109,7 +110,7 @@ def divide_by_columns(table: Table, roles: ColumnRoles, rate: float | None) -> T
         heading = table.clock.heading
         stamps = table.clock.seconds
         unit = None if table.clock.may_be_hours else "s"
-    elif clocks := roles.times or find_unusual_times(table, roles) or counters:
+    elif clocks := roles.times or find_unusual_times(table, (*roles.data, roles.label)) or counters:
         heading = table.name_column(clocks[0])
         stamps = table.values[:, clocks[0]]
         unit = headings.time_unit(heading)
@@ -133,7 +134,11 @@ def divide_by_columns(table: Table, roles: ColumnRoles, rate: float | None) -> T
 
 def divide_by_jumps(table: Table, roles: ColumnRoles) -> Table:
     """Divide a log without a clock or other takes where its signal jumps at regular intervals."""
-    has_clock = table.clock is not None or roles.times or find_unusual_times(table, roles)
+    has_clock = (
+        table.clock is not None
+        or roles.times
+        or find_unusual_times(table, (*roles.data, roles.label))
+    )
     if has_clock or table.takes is not None:
         return table
     starts = find_joined_takes(table.values[:, roles.data])

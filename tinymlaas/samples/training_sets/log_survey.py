@@ -28,14 +28,13 @@ from tinymlaas.samples.tables.column_roles import (
     assign_column_roles,
     check_label_words,
     find_reading_columns,
-    find_unusual_times,
-    has_spare_columns,
     make_label_doubt,
-    take_role_columns,
 )
 from tinymlaas.samples.tables.logs import find_log_rate
+from tinymlaas.samples.tables.number_roles import has_spare_columns, take_role_columns
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table
 from tinymlaas.samples.tables.row_tags import drop_window_tags
+from tinymlaas.samples.tables.time_columns import find_unusual_times
 from tinymlaas.samples.training_sets.role_rules import (
     COUNTED_TAKES,
     SELDOM_CHANGING,
@@ -485,7 +484,11 @@ def _measure_rate(
     Returns None if neither is known. If the time's unit was guessed, `notes` gets a remark.
     """
     if not roles.times:
-        votes = Counter(column for table in tables for column in find_unusual_times(table, roles))
+        votes = Counter(
+            column
+            for table in tables
+            for column in find_unusual_times(table, (*roles.data, roles.label))
+        )
         roles = replace(roles, times=[column for column, _ in votes.most_common(1)])
     measured = sorted(filter(None, (find_log_rate(table, roles) for table in tables)))
     if signal.rate or not measured:
