@@ -148,12 +148,23 @@ class MemoryScheduler:
         self._needed: dict[int, int] = {}  # the last step that reads a value or a reshape of it
         for number, last in self._last.items():
             self._needed[self._root(number)] = max(last, self._needed.get(self._root(number), 0))
+        # No schedule needs less than a step that cannot run in strips.
+        self._min_peak = max(
+            (
+                run.least
+                for run, windows in zip(self._whole, self._windows, strict=True)
+                if windows is None
+            ),
+            default=0,
+        )
         # The results of `_strip_kernels`, by step index and strip height.
         self._strips: dict[tuple[int, int], tuple[Layer, list[KernelTier], float]] = {}
 
     def fastest_schedule(self, room: int) -> Form | None:
         """Return the fastest schedule whose arena has at most `room` bytes, or None."""
         budget = room - sum(v.nbytes for v in self._program.values.values() if v.has_own_memory)
+        if budget < self._min_peak:
+            return None
         runs = self._candidate_units(budget, budget)
         # With slow kernels, the least RAM of every run would make every layer slow.
         is_slow = self._kernel_tiers.slow_kernels
@@ -185,7 +196,7 @@ class MemoryScheduler:
             for side in (program.inputs, program.outputs)
         ]
         # No arena is smaller than the model's inputs and outputs.
-        floor = max(io_bytes) if self._switches.overlap else sum(io_bytes)
+        floor = max(max(io_bytes) if self._switches.overlap else sum(io_bytes), self._min_peak)
         runs = self._candidate_units(floor, max(run.least for run in self._whole))
         # `peaks[n]` is the least RAM in which the first n steps can run.
         peaks = [floor]

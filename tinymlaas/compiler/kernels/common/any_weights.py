@@ -15,6 +15,7 @@ import re
 from collections.abc import Callable, Sequence
 from dataclasses import astuple, dataclass, replace
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
@@ -38,7 +39,7 @@ from tinymlaas.compiler.kernels.common.updatable import (
     unmasked,
     updatable_constants,
 )
-from tinymlaas.compiler.layers import DenseLayer, DepthwiseLayer, Layer
+from tinymlaas.compiler.layers import DenseLayer, DepthwiseLayer, Layer, Requantisation
 from tinymlaas.compiler.packers.fields import pack_scalars
 from tinymlaas.compiler.packers.fold import FoldedLayer, fold_bias
 from tinymlaas.compiler.packers.int8 import (
@@ -58,6 +59,8 @@ _OUTPUT_ARGUMENTS = {
     Family.DSP: ("output_zero",),
     Family.MVE: ("output_zero", "low"),
 }
+# By requantisation: the weights and bias last folded with it, and the result.
+_folded_layers = WeakKeyDictionary[Requantisation, tuple[object, object, FoldedLayer]]()
 
 
 @dataclass(frozen=True, eq=False)
@@ -111,11 +114,9 @@ def fold_layer(
     `g` is the geometry that the kernel computes, if that differs from the layer's. A kernel that
     `clamps` applies any activation itself, on every core.
     """
-    rows = rows_of(layer)
     if not context.updatable:
-        folded = fold_bias(rows, layer.bias, layer.quant)
-        # Clearing a channel gives it a scale of its own, and one scale for all takes less flash.
-        return folded if folded.narrow and folded.uniform else fold_with_constant_channels(layer)
+        return _fold_once(layer)
+    rows = rows_of(layer)
     if isinstance(layer, DenseLayer):
         g = Geometry.for_dense_layer(layer.batch, rows.shape[1], len(rows))
     family = Family.PLAIN if clamps else context.isa.family
@@ -123,6 +124,18 @@ def fold_layer(
     names = NUMBERS[: 4 if family is Family.PLAIN else 2]
     fields: dict[str, Any] = vars(blank_layer(*rows.shape)) | {n: RuntimeNumber(n) for n in names}
     return StandIn(**fields, layer=layer, g=g or geometry_of(layer), family=family)  # type: ignore[arg-type]
+
+
+def _fold_once(layer: Weighted) -> FoldedLayer:
+    """Fold a layer's trained values, unless that was done for another strip or scratch budget."""
+    weights, bias, folded = _folded_layers.get(layer.quant, (None, None, None))
+    if folded is None or weights is not layer.weights or bias is not layer.bias:
+        folded = fold_bias(rows_of(layer), layer.bias, layer.quant)
+        # Clearing a channel gives it a scale of its own, and one scale for all takes less flash.
+        if not (folded.narrow and folded.uniform):
+            folded = fold_with_constant_channels(layer)
+        _folded_layers[layer.quant] = (layer.weights, layer.bias, folded)
+    return folded
 
 
 def pack_int8_constants(

@@ -157,6 +157,7 @@ def _environment() -> Environment:
     environment = jinja2.Environment(  # noqa: S701 - C, not HTML
         loader=jinja2.FileSystemLoader(FOLDER),
         bytecode_cache=TemplateCache(_COMPILED, __file__),
+        auto_reload=False,
         undefined=jinja2.StrictUndefined,
         extensions=["jinja2.ext.do"],
         line_statement_prefix="%",

@@ -11,15 +11,17 @@ at run time; see `packers.weight_pairs`.
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.any_weights import (
+    StandIn,
     name_outputs,
     output_arguments,
     pack_int8_constants,
 )
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
-from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import Isa
 from tinymlaas.compiler.kernels.common.pack import round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.rescale import requant
@@ -45,8 +47,10 @@ MAX_SHARED_TAPS = 0xFFFF // 8
 """Of two quads whose columns overlap. One instruction loads the bytes of their shared columns."""
 
 
+# The planner of memory asks for the same product with each scratch budget and height of strips.
+@lru_cache(128)
 def write_product(
-    folded: FoldedLayer, run: int, function: str, context: KernelContext, *, brief: bool, step: int
+    folded: FoldedLayer, run: int, function: str, isa: Isa, *, brief: bool, step: int
 ) -> Product | None:
     """Return the constants and the C of a convolution's matrix product for the dual MAC.
 
@@ -56,8 +60,8 @@ def write_product(
     shorter loop, for layers with few weights and at most eight pixels per call. If `step` is not 0,
     the columns of a quad begin so many groups of four taps after those of the one before.
     """
-    if context.updatable:
-        return _write_for_any_weights(folded, run, context.isa, function, brief=brief, step=step)
+    if isinstance(folded, StandIn):
+        return _write_for_any_weights(folded, run, isa, function, brief=brief, step=step)
     weights = order_taps(folded.weights, run)
     wrapped = pairs.find_wrapped_weights(weights)
     if pairs.is_mostly_wrapped(wrapped):
@@ -76,12 +80,12 @@ def write_product(
         words = pairs.pack_weight_pairs(weights, bias)
         stream = lay_out_conv(words, numbers, wrapped if corrected else None)
         snippets = _write_in_assembly(
-            folded, scale, context.isa, corrected=corrected, brief=brief, step=step
+            folded, scale, isa, corrected=corrected, brief=brief, step=step
         )
     else:
         parts = pairs.split_into_parts(weights)
         stream = lay_out_conv(parts.words, folded.params(), wrapped)
-        snippets = _write_in_parts(folded, parts, context.isa, step)
+        snippets = _write_in_parts(folded, parts, isa, step)
     return (Constant(f"{function}_weights", stream),), snippets, ()
 
 

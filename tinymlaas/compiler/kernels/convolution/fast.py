@@ -473,7 +473,7 @@ def _dsp_matmul_2x4(
     run = _contiguous_window_elements(g)
     # Quads overlap only if a window is longer than four steps.
     step = step if 0 < run - 4 * step <= dual_mac.MAX_SHARED_TAPS else 0
-    matmul = dual_mac.write_product(folded, run, function, context, brief=brief, step=step)
+    matmul = dual_mac.write_product(folded, run, function, context.isa, brief=brief, step=step)
     if matmul is None:
         context.decline(MOSTLY_WRAPPED)
         return None
