@@ -33,6 +33,7 @@ from tinymlaas.compiler.layers import (
 from tinymlaas.compiler.memory.kernel_choice import im2col_buffer_bytes
 
 _LITTLE = 256  # a kernel with no more bytes of scratch is not worth replacing by a slower one
+_GENERIC_STACK = 32  # a generic kernel takes at least so many more bytes of stack than the others
 # The cycles of each kind of kernel, as a multiple of the fast scalar kernel's. A cramped kernel is
 # a fast one with the least scratch that it can work in.
 _VECTORS = 0.3
@@ -67,7 +68,7 @@ class KernelTier:
 class KernelTiers:
     """Lists a layer's kernel options, from fast with much scratch to slow with little.
 
-    With `slow_kernels`, the list goes on down to the generic kernel, however little each saves.
+    With `slow_kernels`, the list goes on down to the generic kernel, while each saves any RAM.
     """
 
     context: KernelContext
@@ -97,11 +98,12 @@ class KernelTiers:
             stays_fast = strip and has_many_pixels and any(tier.fast for tier in options)
             if self.slow_kernels or not stays_fast:
                 options += self._specialised_tiers(layer, function)
+        least_scratch = min((tier.code.scratch_bytes for tier in options), default=0)
         # A strip always gets a scalar kernel to fall back on.
         if strip and not any(tier.slowness >= 1 for tier in options):
             code = generic_kernel(layer, function, context)
             options.append(KernelTier(code, _GENERIC if options else 1))
-        elif self.slow_kernels and options and all(tier.code.scratch_bytes for tier in options):
+        elif self.slow_kernels and least_scratch > _GENERIC_STACK:
             options.append(KernelTier(generic_kernel(layer, function, context), _LAST_RESORT))
         return [*self._vector_unit_tiers(layer, function, strip=strip), *options]
 
