@@ -33,7 +33,7 @@ from tinymlaas.samples.training_sets.whole_data_set import DataSet, read_data_se
 from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.request import TrainingRequest
-from tinymlaas.training.search import train_model
+from tinymlaas.training.train_and_test import train_model
 from tinymlaas.training.windows import choose_padding, cut_test_windows, cut_training_windows
 
 HERE = Path(__file__).parent

@@ -120,8 +120,8 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
         UsageError: the recordings or options cannot be used, or no model meets the limits.
     """
     from tinymlaas.training.previews import make_preview
-    from tinymlaas.training.search import train_model
     from tinymlaas.training.streams.search import train_detector
+    from tinymlaas.training.train_and_test import train_model
 
     packed, former = split_off_former_model(packed)
     data = unpack_data_set(packed)

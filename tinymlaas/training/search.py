@@ -1,4 +1,4 @@
-"""Chooses a window, features and a model by cross-validation, then trains and tests that model.
+"""Chooses a window, features and a model by cross-validation, and trains that model.
 
 The search is a racing algorithm: all designs run one fold at a time, and those that are too far
 behind the leader run no further folds. Designs are ranked by score − c × log2(cycles), where c is
@@ -18,60 +18,32 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from math import log2, sqrt
-from typing import Any
 
 import numpy as np
 from scipy.special import ndtr
-from threadpoolctl import threadpool_limits
 
-from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import DoesNotFit, TooBigToAddress, UsageError
-from tinymlaas.contract.models.evaluation import Interval, Meaning
-from tinymlaas.contract.module.training_report import TrainingCandidate, TrainingReport
+from tinymlaas.contract.module.training_report import TrainingCandidate
 from tinymlaas.evaluate import intervals
-from tinymlaas.evaluate.anomalies import FALSE_ALARMS
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import Windows
 from tinymlaas.training import classical, detectors, filters, networks
-from tinymlaas.training.data_checks import (
-    TrainTestSplit,
-    add_test_to_training,
-    split_into_folds,
-    split_recordings,
-)
+from tinymlaas.training.data_checks import TrainTestSplit
 from tinymlaas.training.designs import list_designs
-from tinymlaas.training.figures import join_tests, measure_model
 from tinymlaas.training.folds import Fold
-from tinymlaas.training.former_model import select_new_recordings
-from tinymlaas.training.former_test import compare_windows, run_former
-from tinymlaas.training.front_ends import ASSUMED_RATE, compute_inputs, to_module_input
-from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.model_files import (
     Fitted,
     Needs,
     TrainedModelFile,
     estimate_needs,
     fits_in_memory,
-    has_fpu,
     list_excesses,
 )
-from tinymlaas.training.previews import find_wrong_answers
-from tinymlaas.training.request import (
-    Design,
-    LabelledWindows,
-    Progress,
-    TrainingRequest,
-    TrainingResult,
-)
+from tinymlaas.training.request import Design, Progress, TrainingRequest
 from tinymlaas.training.windows import (
     FOLDS,
     WindowPool,
     balance_weights,
-    choose_padding,
-    cut_test_windows,
     cut_training_windows,
-    describe_unequal_takes,
-    describe_untested_anomalies,
     propose_lengths,
 )
 
@@ -104,8 +76,6 @@ _MIN_FLAWLESS_SHARE = 0.25
 _MAX_MARGIN_COST = 4
 # A margin is narrow within this many standard deviations of all margins.
 _NARROW_MARGIN = 0.5
-# The final search's share of the progress, if nested cross-validation follows it.
-_FINAL_SHARE = 0.4
 # Stands for the cycles, flash and RAM of a design that cannot be built or has no estimate yet.
 _UNBUILDABLE = Needs(*(1 << 31,) * 3)
 
@@ -184,7 +154,7 @@ class _Trial:
         return sqrt(shares @ shares), sqrt(by_group @ by_group)
 
 
-class _Search:
+class DesignSearch:
     """Compares designs on the training recordings; it never sees the test.
 
     In nested cross-validation, each fold has its own search. `final` is then the search on all
@@ -196,7 +166,7 @@ class _Search:
         request: TrainingRequest,
         parts: TrainTestSplit,
         progress: Progress,
-        final: _Search | None = None,
+        final: DesignSearch | None = None,
     ) -> None:
         self._request = request
         self._parts = parts
@@ -204,7 +174,7 @@ class _Search:
         self._outputs = 1 if parts.is_detector else len(parts.training.classes)
         self._is_final = final is None
         self._needs: dict[tuple[str, int], Needs] = {} if final is None else final._needs
-        self.trials: list[_Trial] = []
+        self._trials: list[_Trial] = []
 
     def cut_pool(self, length: int, max_windows: int | None = None, copies: int = 1) -> WindowPool:
         """Cut the training data into windows of `length` readings; keep about `max_windows`."""
@@ -269,7 +239,7 @@ class _Search:
             default=None,
         )
         length = best.design.window if best else lengths[0]
-        self.trials = [trial for trial in self.trials if trial.design.window != length]
+        self._trials = [trial for trial in self._trials if trial.design.window != length]
         return length
 
     def _compare(
@@ -281,7 +251,7 @@ class _Search:
         within the limits, ranked by score and speed. Progress is reported from the fraction `start`
         to `end`.
         """
-        self.trials += trials
+        self._trials += trials
         pool = trials[0].pool
         folds = pool.folds
         if not self._is_final:
@@ -475,231 +445,36 @@ class _Search:
             self._estimate(trial, file)  # a forest grows with its samples
         return file, pool
 
+    def train_winner(self) -> tuple[_Trial, TrainedModelFile, WindowPool]:
+        """Return the best design within the limits, with the results of `train_fully`.
 
-def train_model(
-    request: TrainingRequest, progress: Progress = lambda activity, share: None
-) -> TrainingResult:
-    """Search for a window, features and a model within the limits; then train and test it.
-
-    Of models that score about equally, the fastest wins. With too few people or recordings for a
-    test set, nested cross-validation gives the figures. The delivered model learns from all
-    recordings but those of the user's own test.
-
-    Raises:
-        UsageError: nothing can be learnt from the recordings; see `split_recordings`.
-        DoesNotFit: no model meets the limits.
-    """
-    window = request.design.window if request.design else request.window
-    parts = choose_padding(split_recordings(request), window)
-    parts, folds = split_into_folds(parts, request.seed) if parts.pooled else (parts, [])
-    share = _FINAL_SHARE if folds else 1.0
-    with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
-        search = _Search(request, parts, lambda activity, done: progress(activity, share * done))
+        Raises:
+            DoesNotFit: no model meets the limits.
+        """
         # Full training may make a design outgrow a limit. The next best is then taken.
-        for winner in search.rank_designs():
-            file, pool = search.train_fully(winner)
+        for winner in self.rank_designs():
+            file, pool = self.train_fully(winner)
             if winner.fits:
-                break
-        else:
-            excesses = {x: list_excesses(x.needs or _UNBUILDABLE, request) for x in search.trials}
-            nearest = min((x for x in excesses if excesses[x]), key=lambda x: max(excesses[x]))
-            raise DoesNotFit(
-                f"no model meets the limits: the nearest, {nearest.design.name}, needs "
-                f"{' and '.join(text for _, text in excesses[nearest])}; raise them, or give "
-                "shorter windows, fewer axes or a lower rate"
-            )
-        design = winner.design
-        # Test the whole search again in each fold, or else the trained model on the held-out part.
-        tested_models = []
-        tests = []
-        for fold_index, fold in enumerate(folds):
-            done = share + (1 - share) * fold_index / len(folds)
-            report_progress = partial(
-                progress, f"testing on fold {fold_index + 1} of {len(folds)}", done
-            )
-            fold_design, fold_file = _train_fold(request, fold, search, design, report_progress)
-            tested_models.append((fold, fold_design, fold_file))
-            tests.append(_run_test(request, fold, fold_design, fold_file))
-        if not folds:
-            progress("testing", 0.95)
-            tested_models.append((parts, design, file))
-            tests.append(_run_test(request, parts, design, file))
-        compared_tests = [
-            compared_test
-            for tested_model in tested_models
-            if (compared_test := _test_with_former(request, *tested_model))
-        ]
-        outputs, test = join_tests(tests)
-        figures = measure_model(outputs, test)
-        if not (parts.hides_lengths or parts.event_length or request.design):
-            # Steady signals were padded, so the model may know nothing but their lengths. Test it
-            # with the lengths hidden, and report that result if it then learns nothing.
-            hidden = [replace(split, hides_lengths=True) for split in folds or [parts]]
-            control = _test_design(request, hidden, search, design)
-            figures = figures if control["learnt"] else control
-        # A test that was held out here has done its work, so the model may now learn from it too.
-        is_retrained = False
-        if not folds and not request.has_test:
-            progress("training on all recordings", 0.97)
-            full_search = _Search(request, add_test_to_training(parts), lambda *_: None)
-            retrained_trial = replace(winner)
-            retrained = full_search.train_fully(retrained_trial)
-            if is_retrained := retrained_trial.fits:  # a forest may have outgrown a limit
-                file, pool = retrained
-                winner.needs = retrained_trial.needs
-        known_group_accuracy = _test_known_groups(request, parts, search, design)
-    samples = pool if folds else test
-    candidates = (
-        TrainingCandidate(
-            name=trial.design.name,
-            window=trial.design.window,
-            score=round(trial.score, 4) if trial.fits else None,
-            chosen=trial is winner,
-            too_slow=not trial.fits and fits_in_memory(trial.needs or _UNBUILDABLE, request),
-            **(trial.needs or _UNBUILDABLE).to_report_fields(),
+                return winner, file, pool
+        excesses = {x: list_excesses(x.needs or _UNBUILDABLE, self._request) for x in self._trials}
+        nearest = min((x for x in excesses if excesses[x]), key=lambda x: max(excesses[x]))
+        raise DoesNotFit(
+            f"no model meets the limits: the nearest, {nearest.design.name}, needs "
+            f"{' and '.join(text for _, text in excesses[nearest])}; raise them, or give "
+            "shorter windows, fewer axes or a lower rate"
         )
-        for trial in sorted(search.trials, key=lambda candidate: candidate.cycles)
-    )
-    meaning = Meaning.SCORE if parts.is_detector else Meaning.PROBABILITIES
-    meaning = Meaning.VALUES if request.data.has_values else meaning
-    classes = () if request.data.has_values else parts.training.classes
-    report = TrainingReport(
-        candidates=tuple(candidates),
-        training_windows=len(pool.x),
-        training_groups=len(np.unique(pool.groups)),
-        folds=len(folds),
-        by_time=parts.by_time and not request.has_test,
-        whole_takes=not parts.hides_lengths,
-        retrained=is_retrained,
-        known_groups=known_group_accuracy,
-        padding="zeros" if request.data.is_audio else "last",
-        comparison=compare_windows(request, compared_tests, classes, meaning, len(outputs)),
-        **figures,
-    )
-    return TrainingResult(
-        model=file.data,
-        format=file.format,
-        features=design.features,
-        classes=classes,
-        meaning=meaning,
-        threshold=detectors.THRESHOLD if parts.is_detector else None,
-        design=design,
-        report=report,
-        test=LabelledWindows(
-            to_module_input(design.features, samples.x), samples.labels, samples.groups
-        ),
-        notes=(*_list_notes(request, parts, design, report), *file.notes),
-        wrong_answers=tuple(
-            wrong_answer
-            for (scores, windows), split in zip(tests, folds or [parts], strict=True)
-            for wrong_answer in find_wrong_answers(scores, windows, split.test)
-        ),
-    )
 
-
-def _train_fold(
-    request: TrainingRequest,
-    fold: TrainTestSplit,
-    final: _Search,
-    fallback: Design,
-    tell: Callable[[], None],
-) -> tuple[Design, TrainedModelFile]:
-    """Run the whole search on one `fold`; return the design that wins, and its trained model.
-
-    If no design meets the limits in this fold, the design `fallback` is used.
-    """
-    search = _Search(request, fold, lambda *_: tell(), final)
-    if not (ranked := search.rank_designs()):  # its windows are longer, and miss a limit
-        return _train_fold(replace(request, design=fallback), fold, final, fallback, tell)
-    return ranked[0].design, search.train_fully(ranked[0])[0]
-
-
-def _test_design(
-    request: TrainingRequest, splits: Sequence[TrainTestSplit], final: _Search, design: Design
-) -> dict[str, Any]:
-    """Train `design` on each of the `splits`, and return the figures of all their tests."""
-    fixed_request = replace(request, design=design)
-    tests = [
-        _run_test(
-            fixed_request, split, *_train_fold(fixed_request, split, final, design, lambda: None)
+    def describe_trials(self, winner: _Trial) -> tuple[TrainingCandidate, ...]:
+        """Return the report of each design that was tried, the fastest first."""
+        request = self._request
+        return tuple(
+            TrainingCandidate(
+                name=trial.design.name,
+                window=trial.design.window,
+                score=round(trial.score, 4) if trial.fits else None,
+                chosen=trial is winner,
+                too_slow=not trial.fits and fits_in_memory(trial.needs or _UNBUILDABLE, request),
+                **(trial.needs or _UNBUILDABLE).to_report_fields(),
+            )
+            for trial in sorted(self._trials, key=lambda candidate: candidate.cycles)
         )
-        for split in splits
-    ]
-    return measure_model(*join_tests(tests))
-
-
-def _test_known_groups(
-    request: TrainingRequest, parts: TrainTestSplit, final: _Search, design: Design
-) -> Interval | None:
-    """Return a new classifier's accuracy on the latest recordings of the groups that train it."""
-    if request.design or request.has_test or design.outputs == 1:
-        return None
-    if not request.data.has_named_groups:
-        return None
-    earlier, latest = hold_out_latest(parts.training, design.window, min_held=1)
-    if len({take.class_number for take in latest.recordings}) < design.outputs:
-        return None
-    split = replace(parts, training=earlier, test=latest)
-    accuracy: Interval = _test_design(request, [split], final, design)["accuracy"]
-    return accuracy
-
-
-def _run_test(
-    request: TrainingRequest, parts: TrainTestSplit, design: Design, file: TrainedModelFile
-) -> tuple[Array, Windows]:
-    """Return the outputs of `file` for the test's windows, and those windows."""
-    inputs, test = _cut_test_inputs(request, parts, design)
-    return file.run(inputs), test
-
-
-def _test_with_former(
-    request: TrainingRequest, parts: TrainTestSplit, design: Design, file: TrainedModelFile
-) -> tuple[Array, Windows] | None:
-    """Run the former model and `file` on the test's new recordings; None if these have no window.
-
-    The outputs are [windows, former or new, values].
-    """
-    new_test = select_new_recordings(parts.test)
-    if request.former is None or not new_test.recordings:
-        return None
-    try:
-        inputs, test = _cut_test_inputs(request, replace(parts, test=new_test), design)
-    except UsageError:
-        return None
-    former_outputs = run_former(request.former, file, parts.test.classes, inputs)
-    return np.stack([former_outputs, file.run(inputs)], axis=1), test
-
-
-def _cut_test_inputs(
-    request: TrainingRequest, parts: TrainTestSplit, design: Design
-) -> tuple[Array, Windows]:
-    """Return what a model of `design` gets of the test's windows, and those windows."""
-    test = cut_test_windows(parts, design.window)
-    features = design.features
-    if features is not None and not has_fpu(request.target):
-        features = features | {"arithmetic": "fixed"}
-    return compute_inputs(features, test.x), test
-
-
-def _list_notes(
-    request: TrainingRequest, parts: TrainTestSplit, design: Design, report: TrainingReport
-) -> list[str]:
-    """Return the user's notes: on the split, an unknown rate, false alarms and short anomalies."""
-    notes = list(parts.notes)
-    if parts.hides_lengths:
-        notes += describe_unequal_takes(parts.training, design.window)
-    if request.data.rate is None:
-        lengths = sorted({candidate.window for candidate in report.candidates})
-        if len(lengths) > 1:
-            notes.append(Code.WINDOWS_WITHOUT_RATE(lengths=", ".join(map(str, lengths))))
-        if design.features is not None:
-            notes.append(Code.RATE_ASSUMED(rate=ASSUMED_RATE))
-    alarms = None if request.may_leak else report.false_alarms
-    if alarms is not None and alarms.low > FALSE_ALARMS:
-        notes.append(Code.MANY_FALSE_ALARMS(share=alarms.value, wanted=FALSE_ALARMS))
-    has_anomalies = parts.is_detector and any(take.class_number for take in parts.test.recordings)
-    if report.auc is None and has_anomalies:
-        notes.append(Code.ANOMALIES_TOO_SHORT(count=design.window))
-    else:
-        notes += describe_untested_anomalies(parts, design.window)
-    return notes

@@ -183,6 +183,6 @@ def _list_takes(data: DataSet, *, has_people: bool) -> Iterator[tuple[str, str, 
 
 def claims_to_learn(case: Case, folder: Path) -> bool:
     """Run the search at a tenth of its effort, and return whether it says that it beats chance."""
-    from tinymlaas.training.search import train_model
+    from tinymlaas.training.train_and_test import train_model
 
     return train_model(_make_request(read_case(case, folder))).report.learnt

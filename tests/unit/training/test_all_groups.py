@@ -21,6 +21,7 @@ from tinymlaas.training.known_groups import hold_out_latest
 from tinymlaas.training.request import Design
 from tinymlaas.training.streams.judging import has_learnt
 from tinymlaas.training.streams.recordings import split_for_stream
+from tinymlaas.training.train_and_test import train_model
 
 LINEAR = Design(window=40, axes=1, outputs=2, family="linear")
 
@@ -37,7 +38,7 @@ def test_the_delivered_model_knows_everyone_but_the_users_test(has_test, monkeyp
         make_recording(each, label, "x", group=f"p{person}", is_window=True, split=split)
         for each, label, person, split in zip(x, labels, people, splits, strict=True)
     ]
-    result = search.train_model(make_request(windows))
+    result = train_model(make_request(windows))
     report = result.report
     assert (run_file(result, x).argmax(axis=1) == labels).all() != has_test
     assert (report.retrained, report.training_groups) == ((False, 30) if has_test else (True, 40))

@@ -17,7 +17,7 @@ from tinymlaas.training.classical import fit_forest
 from tinymlaas.training.packing import pack_data_set
 from tinymlaas.training.request import Design
 from tinymlaas.training.sandboxed import train_in_process
-from tinymlaas.training.search import train_model
+from tinymlaas.training.train_and_test import train_model
 from tinymlaas.training.windows import WindowPool
 
 TRAINING, TEST = np.arange(300), np.arange(300, 400)

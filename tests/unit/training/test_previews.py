@@ -15,10 +15,10 @@ from tinymlaas.samples.training_sets.given_recordings import read_recordings
 from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.previews import make_preview
 from tinymlaas.training.request import Design
-from tinymlaas.training.search import train_model
 from tinymlaas.training.streams.judging import DetectorPlayback, score_stream
 from tinymlaas.training.streams.mistakes import find_mistakes
 from tinymlaas.training.streams.splicing import make_streams
+from tinymlaas.training.train_and_test import train_model
 
 
 def test_classes_are_counted_and_drawn_and_a_mislabelled_take_is_named():

@@ -17,7 +17,7 @@ from tinymlaas.training import search
 from tinymlaas.training.detectors import choose_limit
 from tinymlaas.training.model_files import TrainedModelFile
 from tinymlaas.training.request import Design
-from tinymlaas.training.search import train_model
+from tinymlaas.training.train_and_test import train_model
 
 SPECTRUM = {"kind": "motion", "sample_rate": 50, "axes": 2, "window": 32, "fft": 16}
 SPECTRUM["resolution"] = [0.5, 1e-7]

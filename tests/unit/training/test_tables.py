@@ -15,7 +15,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
 from tinymlaas.training.request import Design, TrainingRequest
-from tinymlaas.training.search import train_model
+from tinymlaas.training.train_and_test import train_model
 
 X = np.random.default_rng(0).normal(size=(120, 2)).round(2).astype("f4")
 Y = 400 + 30 * X[:, 0] - 10 * X[:, 1]

@@ -21,6 +21,7 @@ from tinymlaas.samples.training_sets import packed_logs
 from tinymlaas.training import search
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.request import Design
+from tinymlaas.training.train_and_test import train_model
 from tinymlaas.training.whole_takes import are_events, surround_with_rest
 from tinymlaas.training.windows import choose_padding, propose_lengths
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
@@ -66,7 +67,7 @@ def test_the_short_window_of_an_earlier_module_is_padded_as_before():
 
 @pytest.mark.usefixtures("one_candidate")
 def test_gestures_that_begin_alike_are_told_apart():
-    result = search.train_model(make_request(GESTURES))
+    result = train_model(make_request(GESTURES))
     assert (result.design.window, result.notes) == (48, ())
     assert result.report.accuracy.value > 0.95
 
@@ -75,7 +76,7 @@ def test_gestures_that_begin_alike_are_told_apart():
 @pytest.mark.parametrize(("window", "memory"), [(None, 0), (None, 0.9), (48, 0.9)])
 def test_equal_noise_of_different_lengths_teaches_nothing(window, memory):
     takes = make_takes("short", 16, memory=memory) + make_takes("long", 48, memory=memory)
-    assert not search.train_model(make_request(takes, window=window)).report.learnt
+    assert not train_model(make_request(takes, window=window)).report.learnt
 
 
 def test_rest_continues_each_end_of_the_whole_take():
