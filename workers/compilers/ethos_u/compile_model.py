@@ -106,12 +106,14 @@ def build(
     target: CapabilityClass,
     *,
     least_ram: bool = False,
+    max_ram: int | None = None,
     overlap: bool = False,
     summary: ModelSummary | None = None,
     memories: Memories = REFERENCE_MEMORIES,
 ) -> NpuModule:
     """Compile the TFLite file `data` for the core and the NPU of `target`.
 
+    `max_ram` is the job's limit on RAM, in bytes.
     With `overlap`, outputs stay where Vela puts them, even if that is on an input.
     With a `summary`, the core also computes its features, and keeps its window and its state.
 
@@ -121,7 +123,7 @@ def build(
     """
     graph = to_graph(data, ModelFormat.TFLITE, placed.SWITCHES)
     cpu_program, switches = _lower_for_cpu(graph)
-    available_ram = _available_ram(cpu_program, summary, target)
+    available_ram = _available_ram(cpu_program, summary, target, max_ram)
     from_flash = partial(
         vela.optimise,
         accelerator=target.accelerator,
@@ -190,7 +192,9 @@ def _lower_for_cpu(graph: Graph) -> tuple[Program, Switches]:
         return to_program(graph, placed.SWITCHES, placed=True), placed.SWITCHES
 
 
-def _available_ram(network: Program, summary: ModelSummary | None, target: CapabilityClass) -> int:
+def _available_ram(
+    network: Program, summary: ModelSummary | None, target: CapabilityClass, max_ram: int | None
+) -> int:
     """Return the RAM bytes left for Arm's Vela compiler after features, window and state."""
     # The tensors that these steps add need RAM of their own, unless they are constants, or inputs
     # that can borrow the network's memory.
@@ -210,7 +214,8 @@ def _available_ram(network: Program, summary: ModelSummary | None, target: Capab
     scratch = max((code.scratch_bytes for code in codes), default=0)
     # The arena lies in the largest RAM. It is limited to 1 GiB, also where no RAM is known.
     rams = [region.length for region in target.memory if region.kind is MemoryKind.RAM]
-    return max(min(max(rams, default=1 << 30), 1 << 30) - _BESIDE_ARENA - added_bytes - scratch, 1)
+    ram_bytes = min(max(rams, default=1 << 30), max_ram or 1 << 30, 1 << 30)
+    return max(ram_bytes - _BESIDE_ARENA - added_bytes - scratch, 1)
 
 
 def _function_name(name: str, index: int) -> str:

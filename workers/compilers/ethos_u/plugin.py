@@ -47,7 +47,12 @@ def describe() -> CompilerDescription:
         accelerators=ETHOS_U,
         operators=tuple(support for dtype in DType for support in _supported_operators(dtype)),
         abilities=Abilities(
-            features=True, streams=True, state=True, integers_only=True, converted_int8=True
+            features=True,
+            streams=True,
+            state=True,
+            ram_limit=True,
+            integers_only=True,
+            converted_int8=True,
         ),
         options={
             "objective": ("latency", "ram"),
@@ -94,6 +99,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         task.name,
         task.target,
         least_ram=switches.least_ram,
+        max_ram=switches.ram,
         overlap=switches.overlap,
         summary=task.summary,
         memories=Memories.from_options(task.options),

@@ -98,6 +98,10 @@ def test_a_slow_flash_is_timed_and_weights_in_ram_are_offered(tmp_path: Path, ca
     assert (from_ram["status"], from_ram["bit_exact"]) == ("verified", True)
     assert from_ram["cycles"] == pytest.approx(int(offer[1].replace(",", "")), rel=0.02)
     assert from_ram["cycles"] < report["cycles"] / 10
+    limit = from_ram["ram_bytes"] - weight_bytes // 2
+    limited = cli(*command, "--option=weights=ram", f"--max-ram={limit}").json
+    assert limited["candidates"][limited["chosen"]]["ram_bytes"] == report["ram_bytes"]
+    assert "weights=ram has no effect" in str(limited)
 
 
 def test_exports_for_a_cortex_m85_with_an_npu(tmp_path: Path, caches: Path) -> None:
