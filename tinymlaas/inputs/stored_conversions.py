@@ -27,6 +27,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 
 _CONVERTERS = ("joblib", "onnx", "onnxruntime", "skl2onnx", "skops")
+_MAX_NOTES = 200  # the oldest are removed
 
 
 class _ConversionNote(CodedModel):
@@ -93,3 +94,6 @@ def _write_note(path: Path, conversion: Conversion) -> None:
     with contextlib.suppress(OSError):  # without the note, the next call is slow again
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         path.write_text(note.model_dump_json(), encoding="utf-8", newline="\n")
+        notes = sorted(path.parent.iterdir(), key=lambda file: file.stat().st_mtime_ns)
+        for old_note in notes[:-_MAX_NOTES]:
+            old_note.unlink()

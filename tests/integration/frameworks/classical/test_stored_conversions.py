@@ -54,3 +54,6 @@ def test_a_stored_conversion_is_reused_unless_it_has_the_users_code(
     assert vars(second) == vars(first) | {"is_reusable": False}
     convert(UserSamples(quantises=True))
     assert calls, "other samples need their own comparison"
+    monkeypatch.setattr("tinymlaas.inputs.stored_conversions._MAX_NOTES", 1)
+    convert_file_once(data, "other.pkl", lambda: NO_SAMPLES)
+    assert len([*tmp_path.glob("cache/*/conversions/*")]) == int(is_reused)
