@@ -18,7 +18,12 @@ from tinymlaas.cli.arguments import (
     OutputOption,
 )
 from tinymlaas.cli.errors import explain, is_debug_enabled, silence_logs
-from tinymlaas.cli.export import SYSTEMS, export_compiled, resolve_build_systems
+from tinymlaas.cli.export import (
+    SYSTEMS,
+    export_compiled,
+    keep_exportable_ways,
+    resolve_build_systems,
+)
 from tinymlaas.cli.options import job_options, parse_boards, with_class_names
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.plot import check_plot_path, draw_plot
@@ -173,7 +178,7 @@ def compile(
         result = CompileResult(status=explanation.report.status, reasons=explanation.report.reasons)
         print_and_write_result(output, result, board, details=details, hints=explanation.hints)
     else:
-        result = outcome.result
+        result = keep_exportable_ways(outcome.result, systems)
         from tinymlaas.reports.hints import next_steps
         from tinymlaas.reports.summary import notes_to_show
 

@@ -11,7 +11,7 @@ import typer
 
 from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.errors import TinymlaasError, UsageError
+from tinymlaas.contract.errors import TinymlaasError, UnknownBoard, UsageError
 
 if TYPE_CHECKING:
     from tinymlaas.contract.device import Core
@@ -98,6 +98,21 @@ def resolve_build_systems(names: Sequence[str], core: Core) -> list[BuildSystem]
     for system in systems:
         system.check_core_supported(core)
     return systems
+
+
+def keep_exportable_ways(result: CompileResult, systems: Sequence[BuildSystem]) -> CompileResult:
+    """Return `result` without the ways to fit on boards for which one of `systems` cannot build."""
+    from tinymlaas.contract.results.ways import OTHER_BOARD
+    from tinymlaas.targets import catalog
+
+    def is_exportable(board: str) -> bool:
+        try:
+            return all(catalog.get(board).core in system.cores for system in systems)
+        except UnknownBoard:  # the farm is of a later version
+            return False
+
+    ways = (x for x in result.ways if x.kind != OTHER_BOARD or is_exportable(x.board or ""))
+    return result.model_copy(update={"ways": tuple(ways)})
 
 
 @dataclass(frozen=True)

@@ -131,11 +131,13 @@ def _write_command(
     """Return the job's command, with the changes of `way`."""
     from tinymlaas.contract.results.ways import OTHER_BOARD
 
-    # The clock and the sizes that the user has set describe only the job's own board.
+    # The clock and the sizes that the user has set describe only the job's own board, and a farm
+    # may have no other to measure on.
+    own_board_options = {"measure", *(name for name in OPTIONS if OPTIONS[name].group == BOARD)}
     values = {
         name: options[name]
-        for name, option in OPTIONS.items()
-        if name != "deadline" and (way.kind != OTHER_BOARD or option.group != BOARD)
+        for name in OPTIONS
+        if name != "deadline" and (way.kind != OTHER_BOARD or name not in own_board_options)
     }
     values["options"] = {**(options["options"] or {}), **way.options}
     if way.int8:

@@ -8,11 +8,13 @@ import pytest
 
 from tests.support.cli.large_results import LARGE, ended
 from tests.support.cli.models import small_onnx, write
+from tinymlaas.cli.export import keep_exportable_ways
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.results.ways import WayToFit
+from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.reports import hints as compile_hints
 from tinymlaas.targets import catalog, external_memory, profile_files
 
@@ -68,6 +70,19 @@ def test_a_way_repeats_the_jobs_options_with_its_own_changes() -> None:
         f"{start} STM32H743ZI --option fma=off --calibration SAMPLES.npz --int8 {limit} "
         "--clock 80MHz",
     ]
+
+
+def test_a_way_on_another_board_is_not_measured() -> None:
+    ways = make_way("two-memories"), make_way("other-board", board="nucleo-l4r5zi")
+    commands = list_commands("nucleo-h743zi", Options(measure=True), *ways)
+    assert ["--measure" in command for command in commands] == [True, False]
+
+
+def test_no_board_is_offered_for_which_the_export_cannot_build() -> None:
+    ways = [make_way("other-board", board=name) for name in ("arduino-mega", "arduino-zero")]
+    result = LARGE.model_copy(update={"ways": tuple(ways)})
+    assert keep_exportable_ways(result, find_build_systems(["arduino"])) == result
+    assert keep_exportable_ways(result, find_build_systems(["cmsis-pack"])).ways == (ways[1],)
 
 
 @pytest.mark.parametrize("size", ["8M", "1500000"])
