@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import socket
 import time
 from collections.abc import Iterator
 from typing import Any, Protocol
@@ -117,12 +118,17 @@ def _open_tcp(address: str) -> _SerialLink:
         raise UsageError(f"--serial {address}: a port is at most {_MAX_PORT}")
     url = f"socket://[{host}]:{port}" if ":" in host else f"socket://{host}:{port}"
     try:
-        return _SerialLink(address, serial.serial_for_url(url, timeout=0), _TCP_BAUD)
+        connection = serial.serial_for_url(url, timeout=0)
     except OSError as error:
         cause = error.__context__ or error
         if not isinstance(cause, OSError):  # from the codec for host names, or the parser of URLs
             raise UsageError(f"--serial {address}: {host!a} is not a valid host name") from None
         raise LinkFailed(f"{address} cannot be reached: {cause.strerror or cause}") from None
+    # pyserial leaves Nagle's algorithm on, which holds a short request back for up to 40 ms.
+    borrowed_socket = socket.socket(fileno=connection.fileno())
+    borrowed_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+    borrowed_socket.detach()
+    return _SerialLink(address, connection, _TCP_BAUD)
 
 
 def _open_serial_port(address: str) -> _SerialLink:

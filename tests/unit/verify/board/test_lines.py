@@ -134,6 +134,14 @@ def test_every_byte_passes_a_serial_device_unchanged() -> None:
     os.close(device)
 
 
+def test_tcp_link_sends_short_requests_without_delay() -> None:
+    server = socket.create_server(("127.0.0.1", 0))
+    with server, open_link(f"tcp://127.0.0.1:{server.getsockname()[1]}") as link:
+        with socket.socket(fileno=os.dup(link._port.fileno())) as connection:
+            assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+        assert link.receive(0.01) == b""
+
+
 def test_closed_tcp_connection_fails_the_link() -> None:
     server = socket.create_server(("127.0.0.1", 0))
     with server, open_link(f"tcp://127.0.0.1:{server.getsockname()[1]}") as link:
