@@ -6,6 +6,7 @@ An input's name reaches every converted, quantised and compiled form of a model,
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections.abc import Sequence
 
 from tinymlaas.contract.errors import UsageError
@@ -38,8 +39,11 @@ def find_wanted(inputs: Sequence[TensorSpec]) -> tuple[str, ...]:
 
 
 def to_key(heading: str) -> str:
-    """Return a heading without the separators that LightGBM, skl2onnx or `join_names` change."""
-    return re.sub(r"[\W_]+", "_", heading).strip("_").casefold()
+    """Return a heading without the separators that LightGBM, skl2onnx or `join_names` change.
+
+    It is NFKC-normalised as a text file's cells are, so that ``m/s²`` finds its own column.
+    """
+    return re.sub(r"[\W_]+", "_", unicodedata.normalize("NFKC", heading)).strip("_").casefold()
 
 
 def check_same_order(columns: Sequence[str], expected: Sequence[str], name: str, of: str) -> None:

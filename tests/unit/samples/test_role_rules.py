@@ -8,9 +8,12 @@ import pytest
 from tests.support.samples.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.training import Training
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.samples import ModelTensors, load
 from tinymlaas.samples.training_sets.given_recordings import read_for_training
 from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
+from tinymlaas.user_files.excerpts import ExcerptReader, UserFile
 
 ROWS = np.arange(100)
 TIMES = np.cumsum(30 + ROWS * 7 % 3 - 1)
@@ -156,3 +159,18 @@ def test_folders_that_recur_in_a_few_sessions_may_be_the_classes(tmp_path):
     for at, name in enumerate(("1/a", "1/b", "2/a", "2/c", "2/d")):
         write(tmp_path / name / "0.csv", *to_lines(noise(at)))
     assert any("give --file-pattern '{group}/{label}/*'" in each for each in read(tmp_path).notes)
+
+
+@pytest.mark.parametrize("classes", ["ab", "01"])
+@pytest.mark.parametrize("heading", ["label", "class", "activity"])
+def test_y_is_an_axis_beside_x_if_another_column_has_the_labels(heading, classes, tmp_path):
+    readings = np.random.default_rng(0).integers(0, 5, (200, 2))
+    lines = [f"{x},{y},{classes[row // 50 % 2]}" for row, (x, y) in enumerate(readings)]
+    write(tmp_path / "pen.csv", f"x,y,{heading}", *lines)
+    data = read(tmp_path / "pen.csv")
+    assert (data.axes, data.classes) == (("x", "y"), tuple(classes))
+    spec = TensorSpec(name="position", shape=(1, 2), dtype="float32")
+    file = UserFile.of((tmp_path / "pen.csv").read_bytes(), "pen.csv")
+    loaded = load(ExcerptReader(file.whole()), file.name, ModelTensors([spec], any_labels=True))
+    assert loaded.inputs[0][:, 0].tolist() == readings.tolist()
+    assert loaded.words == tuple(classes)

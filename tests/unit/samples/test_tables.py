@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 
 from tests.support.samples.files import read, spec, values
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.loading import check_file
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.samples.loading import check_file, load_samples
 
 NUMBERS = np.array([[0.5, -1.25, 3, 1000], [2.125, 0, 0.001, 12.5], [7, 8, 9, 10]])
 LABELS = [2, 0, 1]
@@ -246,3 +247,9 @@ def test_table_with_one_picture_per_line_is_read(separator: str) -> None:
     lines = (separator.join(f"{value:.6f}" for value in row) for row in numbers)
     found = read("\n".join(lines).encode(), spec(96, 96, 3), name="d.csv")
     np.testing.assert_array_equal(values(found).reshape(3, -1), numbers.astype("f4"))
+
+
+def test_a_model_finds_its_columns_by_headings_that_cells_spell_differently() -> None:
+    spec = TensorSpec(name="area (m²),volume (m³)", shape=(1, 2), dtype="float32")
+    samples = load_samples("volume (m³),area (m²)\n3,2\n30,20\n".encode(), "d.csv", [spec]).samples
+    assert [sample[0].tolist() for sample in samples] == [[[2, 3]], [[20, 30]]]

@@ -27,6 +27,7 @@ from tinymlaas.samples.tables.parsed_table import (
     UnexpectedColumns,
     UnfitLog,
 )
+from tinymlaas.samples.tables.table_text import normalise_cell
 from tinymlaas.samples.tables.time_columns import find_by_time_unit, find_time_columns
 
 MIN_ROW_WINDOW = 24
@@ -87,7 +88,7 @@ def assign_column_roles(
                 f"{name}: --columns names {len(data)} columns, but a reading has {signal.width}"
             )
         spare_columns = [column for column in range(len(names)) if column not in data]
-        label = _find_label_column(names, spare_columns, sure=_has_axis_y(names, log=True))
+        label = _find_label_column(names, spare_columns, sure=_has_axis_y(table, log=True))
         times = find_time_columns(table) or find_by_time_unit(table, spare_columns)
         return ColumnRoles(data, label, times)
     if not names:
@@ -180,22 +181,22 @@ def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: 
     )
     # A doubtful column is the time only if the table fits the model without it, and not with it.
     if not times and input_count and likely_times:
-        without_time = _assign_roles(names, likely_times, input_count, log=True)
-        with_time = _assign_roles(names, [], input_count, log=True)
+        without_time = _assign_roles(table, likely_times, input_count, log=True)
+        with_time = _assign_roles(table, [], input_count, log=True)
         times = (
             likely_times
             if len(with_time.data) != input_count and not len(without_time.data) % input_count
             else []
         )
     if signal.width:
-        return _roles_for_readings(names, times, signal.width, signal.known_headings, name)
-    plain = _assign_roles(names, [], size, log=False)
+        return _roles_for_readings(table, times, signal.width, signal.known_headings, name)
+    plain = _assign_roles(table, [], size, log=False)
     if table.words is not None and len(names) == size:  # the labels are words, in another column
         plain = ColumnRoles(list(everything), None, [])
     if not times or size is None:
         return plain
     # In a table of samples the time is a feature like any other, if the model has room for it.
-    timeless = _assign_roles(names, times, size, log=True)
+    timeless = _assign_roles(table, times, size, log=True)
     y_is_axis = plain.label in timeless.data and "x" in map(str.casefold, names)
     if len(plain.data) == size and not y_is_axis:
         return plain
@@ -227,15 +228,14 @@ def _find_named_columns(
     return [column for column in columns if column is not None]
 
 
-def _assign_roles(
-    names: Sequence[str], times: list[int], width: int | None, *, log: bool
-) -> ColumnRoles:
-    """Find the label column by the headings `names`; all others but the `times` become inputs.
+def _assign_roles(table: Table, times: list[int], width: int | None, *, log: bool) -> ColumnRoles:
+    """Find the label column by its heading; all others but the `times` become inputs.
 
     `width` is the number of inputs expected, if known. `log` says that rows are time steps.
     """
+    names = table.columns
     remaining_columns = [column for column in range(len(names)) if column not in times]
-    sure = _has_axis_y(names, log=log) or len(remaining_columns) == width
+    sure = _has_axis_y(table, log=log) or len(remaining_columns) == width
     label = (
         _find_label_column(names, remaining_columns, sure=sure)
         if len(remaining_columns) > 1
@@ -244,13 +244,15 @@ def _assign_roles(
     return ColumnRoles([column for column in remaining_columns if column != label], label, times)
 
 
-def _has_axis_y(names: Sequence[str], *, log: bool) -> bool:
+def _has_axis_y(table: Table, *, log: bool) -> bool:
     """Return whether the column y is a sensor's axis, and so not a column of labels.
 
-    In a `log` it is if there are columns x and z too. In a table of samples it must be between
-    them.
+    It is if there is a column x, and another has the labels. Otherwise a `log` needs both x and z,
+    and in a table of samples y must be between them.
     """
-    axes = "".join(name for name in map(str.casefold, names) if name in ("x", "y", "z"))
+    axes = "".join(name for name in map(str.casefold, table.columns) if name in ("x", "y", "z"))
+    if "x" in axes and (table.words is not None or any(map(headings.may_be_label, table.columns))):
+        return True
     return set(axes) == set("xyz") if log else axes in ("xyz", "zyx")
 
 
@@ -267,15 +269,17 @@ def _find_label_column(names: Sequence[str], among: Sequence[int], *, sure: bool
 
 
 def _roles_for_readings(
-    names: Sequence[str], times: list[int], width: int, known_headings: Sequence[str], name: str
+    table: Table, times: list[int], width: int, known_headings: Sequence[str], name: str
 ) -> ColumnRoles:
-    """Choose the `width` inputs of a log by its headings `names`, with axes in the order x, y, z.
+    """Choose the `width` inputs of a log by its headings, with axes in the order x, y, z.
 
     The `known_headings` are preferred. Raises UnfitLog, with the file's `name`, if the headings
     show that the columns do not fit.
     """
-    roles = _assign_roles(names, times, width, log=True)
-    familiar = [column for column in roles.data if names[column] in known_headings]
+    names = table.columns
+    roles = _assign_roles(table, times, width, log=True)
+    known_cells = set(map(normalise_cell, known_headings))
+    familiar = [column for column in roles.data if normalise_cell(names[column]) in known_cells]
     data = familiar if len(familiar) == len(known_headings) == width else roles.data
     triples = [
         [data[position] for position in triple]
@@ -357,7 +361,7 @@ def find_reading_columns(table: Table) -> ColumnRoles:
     if not table.columns:
         return ColumnRoles(list(everything), None, [])
     times = find_time_columns(table) or find_by_time_unit(table, everything)
-    return _assign_roles(table.columns, times, None, log=True)
+    return _assign_roles(table, times, None, log=True)
 
 
 def check_label_words(tables: Sequence[Table], signal: ColumnSelection, name: str) -> None:
