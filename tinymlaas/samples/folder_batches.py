@@ -29,7 +29,7 @@ from tinymlaas.samples.folders.sample_folders import (
 )
 from tinymlaas.samples.formats.clips import RATE, CutSettings, check_one_rate
 from tinymlaas.samples.formats.python_objects import encode_npz
-from tinymlaas.samples.formats.sound import check_channels
+from tinymlaas.samples.formats.sound import SoundFiles, check_channels
 from tinymlaas.samples.groups import number_groups
 from tinymlaas.samples.loading import LoadResult, Samples, load
 from tinymlaas.samples.model_tensors import ModelTensors
@@ -81,6 +81,7 @@ class FolderBatches:
         """Divide the files and read their labels; raise `UsageError` if they do not suit."""
         self._folder = folder
         self._manifest = manifest
+        self._sounds = SoundFiles(reads_samples=False)
         self._pieces: Sequence[Folder | PictureFolder] = (
             [*split_sounds(folder, tensors, cut_settings(manifest))]
             if isinstance(folder, Folder)
@@ -94,7 +95,7 @@ class FolderBatches:
         """Read the files of the batch with this `number`, without their labels."""
         piece = self._pieces[number]
         if (recording := self._find_long_recording(piece)) is not None:
-            return Batch(self._manifest, open_sound_part(recording), aligned=True)
+            return Batch(self._manifest, open_sound_part(recording, self._sounds), aligned=True)
         return Batch(self._manifest, pack_folder(piece, padded=False))
 
     def join_samples(self, batches: Sequence[Samples], call_counts: Sequence[int]) -> Samples:

@@ -28,7 +28,7 @@ from tinymlaas.samples.folders.sample_folders import (
 from tinymlaas.samples.formats.clips import LENGTHS, RATE, audio_to_int16
 from tinymlaas.samples.formats.pictures import LEFT_OUT, NAMES, SIZES
 from tinymlaas.samples.formats.python_objects import encode_npz
-from tinymlaas.samples.formats.sound import STEREO, SoundFiles, open_sound
+from tinymlaas.samples.formats.sound import STEREO, SoundFiles
 from tinymlaas.samples.loading import MAX_OUT_BYTES, MAX_SAMPLES_BYTES
 from tinymlaas.samples.naming import ANONYMOUS, CHANNELS, GROUPS, LABELS, NOTES, OMISSIONS, PICTURES
 from tinymlaas.samples.training_sets.file_listing import open_folder
@@ -176,13 +176,13 @@ def _pack_pictures(folder: PictureFolder) -> dict[str, Any]:
     return arrays | (folder.annotations.pack(folder.paths) if folder.annotations else {})
 
 
-def open_sound_part(file: SoundEntry) -> UserFile:
+def open_sound_part(file: SoundEntry, sounds: SoundFiles) -> UserFile:
     """Return a sound file, or the part of it that `file` stands for as a sound file of its own."""
-    with open_sound(file.path) as wav:
+    with sounds.open(file.path) as wav:
         if wav.frames == file.frames:
             return UserFile.at(file.path, "recording", MAX_SAMPLES_BYTES)
     steps = np.empty(file.frames, "<i2")
-    _read_recording_into(steps, file, SoundFiles())
+    _read_recording_into(steps, file, sounds)
     content = io.BytesIO()
     with wave.open(content, "wb") as part:
         part.setparams((1, steps.itemsize, file.rate, 0, "NONE", ""))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import struct
 
 import numpy as np
@@ -10,10 +11,13 @@ import soundfile
 
 from tinymlaas import Failure, UsageError, inspect_data, read_wav, sandbox
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.samples import ModelTensors
+from tinymlaas.samples import IndexFile, ModelTensors
 from tinymlaas.samples.folder_samples import open_samples
 from tinymlaas.samples.formats import compressed_sound
+from tinymlaas.samples.formats import sound as sound_module
+from tinymlaas.samples.formats.clips import CutSettings
 from tinymlaas.samples.formats.sound import open_sound
+from tinymlaas.samples.module_samples import load_in_parts
 from tinymlaas.samples.sandboxed import read_samples
 from tinymlaas.system.sandbox_choice import use_sandbox
 
@@ -72,6 +76,35 @@ def test_a_folder_is_decoded_in_the_sandbox_in_batches(tmp_path, monkeypatch):
     summary = inspect_data(tmp_path)
     assert (summary.files, summary.classes) == (10, ("high", "low"))
     assert len(calls) == 2  # for the headers, and for the samples
+
+
+@pytest.mark.parametrize("way", ["whole", "parts", "takes"])
+def test_a_longer_file_is_not_sent_to_the_sandbox_more_often(way, tmp_path, monkeypatch):
+    monkeypatch.setattr(sound_module, "_AT_ONCE", 500)
+    calls = []
+    decode = compressed_sound.decode
+    monkeypatch.setattr(compressed_sound, "decode", lambda *a: calls.append(a) or decode(*a))
+    path = tmp_path / "a.flac"
+    for seconds in (2, 20):
+        steps = np.random.default_rng(0).integers(-9999, 9999, seconds * RATE, np.int16)
+        soundfile.write(path, steps, RATE)
+        calls.clear()
+        with use_sandbox(False):
+            np.testing.assert_array_equal(read_steps(path, way, seconds), steps)
+        assert len(calls) <= 12
+
+
+def read_steps(path, way: str, seconds: int) -> np.ndarray:
+    if way == "whole":
+        return read_wav(path)[0] * 32768
+    if way == "parts":
+        tensors = ModelTensors([TensorSpec(name="x", shape=(1, 100), dtype="int16")])
+        cut = CutSettings(at_once=500)
+        parts = load_in_parts(open_samples(path, "data"), tensors, cut, sandboxed=False)
+        return np.ravel([sample for part, _ in parts for sample in part.samples])
+    rows = "".join(f"a.flac,{'ab'[take % 2]},{take},{take + 1}\n" for take in range(seconds))
+    index = IndexFile("takes.csv", f"file,label,start,end\n{rows}".encode())
+    return np.load(io.BytesIO(open_samples(path.parent, "data", index=index).data))["x"].ravel()
 
 
 def test_a_flac_file_or_folder_gives_a_models_samples(tmp_path):

@@ -72,10 +72,10 @@ class Player:
         self.marked = list[LabelledClip]()
         self.leads = list[int]()
         self.remarks = dict[str, None]()
-        sounds = SoundFiles((source.path for source in sources), reads_samples=False)
+        self._sounds = SoundFiles((source.path for source in sources), reads_samples=False)
         for index, source in enumerate(sources):
             if file_types.SOUND.has_suffix(source.path):
-                with sounds.open(source.path) as wav:
+                with self._sounds.open(source.path) as wav:
                     check_channels(source.name, wav.channels, may_average=tensors.averages_channels)
                     self._wavs[index] = wav.rate, (source.part or wav).frames
         logs = [source for index, source in enumerate(sources) if index not in self._wavs]
@@ -258,7 +258,9 @@ class Player:
             padded=padded,
             rate=self._audio_rate,
         )
-        for part, _ in load_in_parts(_open_recording(source), self._tensors, cut, sandboxed=False):
+        for part, _ in load_in_parts(
+            _open_recording(source, self._sounds), self._tensors, cut, sandboxed=False
+        ):
             yield from part.samples
 
     def _read_logs(self, batch: Sequence[RecordingSource]) -> list[LogTake]:
@@ -267,7 +269,9 @@ class Player:
             takes, remarks = read_takes(batch, cut_settings(self._manifest), self._tensors)
         else:
             tensors = replace(self._tensors, any_labels=True, needs_clock=bool(source.marks))
-            loaded = load_module_samples(self._manifest, _open_recording(source), tensors)
+            loaded = load_module_samples(
+                self._manifest, _open_recording(source, self._sounds), tensors
+            )
             takes = [_to_take(source, loaded)]
             remarks = loaded.remarks
         for remark in remarks:
@@ -330,9 +334,9 @@ def _to_take(source: RecordingSource, loaded: Samples) -> LogTake:
     return LogTake(source, loaded.samples, periods=periods)
 
 
-def _open_recording(source: RecordingSource) -> UserFile:
+def _open_recording(source: RecordingSource, sounds: SoundFiles) -> UserFile:
     if source.part is not None:
-        return open_sound_part(source.part)
+        return open_sound_part(source.part, sounds)
     return source.data or open_samples(source.path, "recording")
 
 

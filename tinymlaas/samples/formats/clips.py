@@ -186,7 +186,8 @@ class CutRecording(Clips):
         self._count = self.total - cut.first
         if cut.at_once is not None:
             # The clips in `at_once` samples of the file or of the resampled audio, if it has more.
-            clips_at_once = cut.at_once * count // max(wav.frames * wav.channels, samples)
+            at_once = max(cut.at_once, wav.block_frames)
+            clips_at_once = at_once * count // max(wav.frames * wav.channels, samples)
             self._count = min(self._count, max(clips_at_once, 1))
 
     def _read_clips(self, count: int) -> Array:

@@ -25,6 +25,7 @@ _AT_ONCE = 1 << 21  # samples of all channels
 # The compressed files that go into the sandbox together, since a call takes longer than a clip.
 _MAX_BATCH_BYTES = 4 << 20
 _MAX_BATCH_FILES = 1000
+_SENT_BYTES_PER_FRAME = 8
 
 
 def is_sound(start: bytes) -> bool:
@@ -63,6 +64,7 @@ class Sound:
         channels: The number of its channels.
         frames: The number of its frames, each with one sample for each channel.
         read_mono: Given a first frame and a count, returns the mean of the channels, from −1 to 1.
+        block_frames: If it is compressed, the fewest frames that are worth decoding at once.
     """
 
     name: str
@@ -70,6 +72,7 @@ class Sound:
     channels: int
     frames: int
     read_mono: Callable[[int, int], Array]
+    block_frames: int = 0
 
     def read_resampled(self, rate: float | None = None, max_samples: int | None = None) -> Array:
         """Return up to `max_samples` of mono audio, resampled to `rate` if it is given.
@@ -120,21 +123,49 @@ def read_sound(
     file.seek(0)
     content = file.read(size)
 
-    def check(decoded: Decoded) -> Decoded:
-        if decoded.problem:
-            raise UsageError(f"{name}: {decoded.problem}")
-        return decoded
-
-    head = check(
-        decode_start(content) if decode_start else compressed_sound.decode([content], 0, 0, name)[0]
+    head = _check_decoded(
+        decode_start(content)
+        if decode_start
+        else compressed_sound.decode([content], 0, 0, name)[0],
+        name,
     )
+    reader = _BlockReader(content, name, head)
+    return Sound(name, head.rate, head.channels, head.frames, reader.read_mono, reader.block_frames)
 
-    def read_mono(first: int, count: int) -> Array:
-        if first + count <= len(head.samples):
-            return head.samples[first : first + count]
-        return check(compressed_sound.decode([content], first, count, name)[0]).samples
 
-    return Sound(name, head.rate, head.channels, head.frames, read_mono)
+def _check_decoded(decoded: Decoded, name: str) -> Decoded:
+    if decoded.problem:
+        raise UsageError(f"{name}: {decoded.problem}")
+    return decoded
+
+
+class _BlockReader:
+    """Decodes a compressed recording in blocks, and keeps the last one.
+
+    The whole file goes into the sandbox for each block. So blocks grow with the file, which keeps
+    the time for reading it from start to end in proportion to its length.
+    """
+
+    def __init__(self, content: bytes, name: str, head: Decoded) -> None:
+        self._content = content
+        self._name = name
+        self._block = head.samples
+        self._first = 0
+        self._was_read = False
+        self.block_frames = len(content) // _SENT_BYTES_PER_FRAME + 1
+
+    def read_mono(self, first: int, count: int) -> Array:
+        """Return `count` frames from `first` on; see `Sound`."""
+        if not self._first <= first <= self._first + len(self._block) - count:
+            # A caller that has not come back may want no more than this.
+            frames = max(count, self.block_frames, _AT_ONCE) if self._was_read else count
+            (decoded,) = compressed_sound.decode([self._content], first, frames, self._name)
+            self._block = _check_decoded(decoded, self._name).samples
+            self._first = first
+        self._was_read = True
+        samples = self._block[first - self._first :][:count]
+        # A part would keep its whole block in memory.
+        return samples if len(samples) == len(self._block) else samples.copy()
 
 
 class SoundFiles:
@@ -145,6 +176,8 @@ class SoundFiles:
         self._following = dict(pairwise(dict.fromkeys(paths)))
         self._count = _AT_ONCE if reads_samples else 0
         self._batch = dict[Path, Decoded]()
+        # The last file, if it is compressed. It is opened again for each of its takes.
+        self._last_compressed = dict[tuple[Path, str], Sound]()
 
     @contextmanager
     def open(self, path: Path, name: str | None = None) -> Iterator[Sound]:
@@ -154,10 +187,15 @@ class SoundFiles:
             UsageError: it cannot be read.
         """
         label = name or str(path)
+        if (path, label) in self._last_compressed:
+            yield self._last_compressed[path, label]
+            return
         try:
             with path.open("rb") as file:
                 size = os.fstat(file.fileno()).st_size
-                yield read_sound(file, size, label, lambda data: self._decode(path, data, label))
+                sound = read_sound(file, size, label, lambda data: self._decode(path, data, label))
+                self._last_compressed = {(path, label): sound} if sound.block_frames else {}
+                yield sound
         except OSError as error:
             reason = error.strerror or error
             raise UsageError(f"cannot read the recording {path}: {reason}") from None
