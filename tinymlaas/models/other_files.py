@@ -71,12 +71,14 @@ _CLASSICAL = (
     "a saved estimator or booster, which a farm does not load since that can run code: send it as "
     "ONNX, or give it to the tinymlaas command, which converts it on your machine"
 )
+_COMPILED_MODULE = "a module, which is compiled already: give the model that it was made of"
 _NUMPY_ARCHIVE = "a ZIP file of NumPy arrays (.npz), which are samples or weights but no network"
 # What an archive of each kind holds uncompressed; the first that is found decides.
 _ARCHIVES: tuple[tuple[tuple[bytes, ...], str], ...] = (
     ((b"constants.pkl",), "TorchScript: call tinymlaas.compile(torch.jit.load(FILE), ...)"),
     ((b"data.pkl", _MODULE_MARK), _PICKLED_MODULE),
     ((b"data.pkl",), _STATE_DICT),
+    ((b"manifest.json", b"sbom.cdx.json"), _COMPILED_MODULE),
     ((b".npy",), f"{_NUMPY_ARCHIVE}: {_GIVE_SAMPLES}"),
 )
 # The identifiers of ExecuTorch's flatbuffers, after the offset of the root table.

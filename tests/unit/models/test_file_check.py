@@ -63,6 +63,7 @@ def test_a_truncated_model_gets_a_next_step(model):
         (b"fLaC\0\0\0\x22", "FLAC file"),
         (b"OggS\0\x02", "Ogg file"),
         (b"PK\x03\x04", "ZIP archive"),
+        (b"PK\x03\x04manifest.json sbom.cdx.json", "a module, which is compiled already"),
         (b"\x89HDF\r\n\x1a\n", "HDF5"),
         (b"\x80\x02}q", "pickle"),
         # The format's README: the header's length as 64 bits, then JSON. 640 begins like a pickle.
