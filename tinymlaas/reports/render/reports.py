@@ -234,7 +234,8 @@ def quantisation(report: QuantisationReport) -> Iterator[str]:
     if not report.int8_weights:  # with int8 weights, the file still has floats
         yield f"size        {report.quantised_bytes:,} B (float: {report.float_bytes:,} B)"
     samples = f"{report.samples} calibration sample{'' if report.samples == 1 else 's'}"
-    if report.float_accuracy is not None and report.quantised_accuracy is not None:
+    has_accuracies = report.float_accuracy is not None and report.quantised_accuracy is not None
+    if has_accuracies and not report.evaluated_on_data:  # else the table has a fairer figure
         yield (
             f"accuracy    {report.quantised_accuracy:.2%} (float: {report.float_accuracy:.2%}) "
             f"on the {samples}"
