@@ -111,13 +111,13 @@ class CandidateEstimator:
         cores = [self._make_requests(compilers, boards[0].capability_class()) for boards in groups]
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="estimate")
 
-        def ask(requests: Iterable[_EstimateRequest]) -> None:
+        def answer_requests(requests: Iterable[_EstimateRequest]) -> None:
             due = [request for request in dict.fromkeys(requests) if request.answer is None]
             list(pool.map(bind_choice(self._estimate_batch), _batch_by_compiler(due)))
 
         try:
             for turn in (_FIRST, _SPARE, _WITHOUT_SIZES, _RESERVE):
-                ask(
+                answer_requests(
                     request
                     for requests, boards in zip(cores, groups, strict=True)
                     for request in self._requests_for_round(requests, boards, turn)
@@ -126,7 +126,7 @@ class CandidateEstimator:
                 [self._list_board_plans(board, requests) for board in boards]
                 for requests, boards in zip(cores, groups, strict=True)
             ]
-            _plan_for_boards(plans, ask)
+            _plan_for_boards(plans, answer_requests)
         finally:
             pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C waits for nothing
         return {x.board.name: [*x.planned, *x.answers] for group in plans for x in group}
@@ -252,28 +252,29 @@ class CandidateEstimator:
 
 
 def _plan_for_boards(
-    groups: Sequence[Sequence[_BoardPlans]], ask: Callable[[Iterable[_EstimateRequest]], None]
+    groups: Sequence[Sequence[_BoardPlans]],
+    answer_requests: Callable[[Iterable[_EstimateRequest]], None],
 ) -> None:
-    """Have `ask` answer as few of the boards' pending requests as their verdicts need."""
+    """Answer as few of the boards' pending requests as their verdicts need."""
     cramped_groups = [
         sorted((plans for plans in group if plans.pending), key=lambda plans: plans.ram_bytes)
         for group in groups
     ]
     smallest_boards = [group[0] for group in cramped_groups if group]
-    _ask_until_fitting(smallest_boards, ask)
+    _ask_until_fitting(smallest_boards, answer_requests)
     for group in cramped_groups:
         for plans in group[1:]:
             plans.take_hopeless_plans(group[0])
-    _ask_until_fitting([plans for group in cramped_groups for plans in group[1:]], ask)
+    _ask_until_fitting([plans for group in cramped_groups for plans in group[1:]], answer_requests)
 
 
 def _ask_until_fitting(
-    boards: Sequence[_BoardPlans], ask: Callable[[Iterable[_EstimateRequest]], None]
+    boards: Sequence[_BoardPlans], answer_requests: Callable[[Iterable[_EstimateRequest]], None]
 ) -> None:
     """Plan each board's first candidate, and its others unless that one fits."""
-    ask(plans.pending[0] for plans in boards)
+    answer_requests(plans.pending[0] for plans in boards)
     unsure = (x for x in boards if fit(x.board, x.planned).verdict is not Verdict.FITS)
-    ask(request for plans in unsure for request in plans.pending)
+    answer_requests(request for plans in unsure for request in plans.pending)
 
 
 def _batch_by_compiler(requests: Sequence[_EstimateRequest]) -> list[list[_EstimateRequest]]:
