@@ -17,9 +17,9 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.reports import summary
 from tinymlaas.reports.layer_names import rename_layers
 from tinymlaas.reports.layer_times import describe_scaling, scale_to_stated_time
-from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
+from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells, sanitise
 from tinymlaas.reports.tables import ReportTable
-from tinymlaas.reports.templating import Templates, sanitise
+from tinymlaas.reports.templating import Templates
 from tinymlaas.reports.training import list_training_tables
 from tinymlaas.running.profiles import profile_of
 

@@ -385,3 +385,11 @@ def estimate_error_lines(report: CandidateReport) -> Iterator[str]:
     ]
     if parts:
         yield f"estimated before compiling: {', '.join(parts)}"
+
+
+def sanitise(text: str) -> str:
+    """Return `text` with invisible and direction-changing characters written out."""
+    if text.isprintable():  # as nearly all is
+        return text
+    text = text.replace("\t", "    ")
+    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from tinymlaas.reports.templating import sanitise
+from tinymlaas.reports.report_text import sanitise
 
 
 class ReportTable(NamedTuple):

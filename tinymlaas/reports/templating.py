@@ -12,12 +12,12 @@ from markupsafe import Markup
 from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.results.report import NOT_APPLICABLE, name_of
 from tinymlaas.reports import report_text
+from tinymlaas.reports.report_text import sanitise
 from tinymlaas.system.template_cache import TemplateCache
 
 FOLDER = Path(__file__).parent
 STYLE_SHEET = FOLDER / "static" / "style.css"
 """The style that the report shares with the pages of a farm."""
-_TAB = "    "
 _SHORT_JOB_ID_CHARS = 12
 # The symbol for each state. U+FE0E asks for the plain glyph instead of an emoji.
 _SIGNS = {
@@ -78,14 +78,6 @@ class Templates:
     def render_page(self, name: str, **facts: Any) -> bytes:
         """Return the page that the template `name` makes of `facts`."""
         return self._known.get_template(name).render(**facts).encode()
-
-
-def sanitise(text: str) -> str:
-    """Return `text` with invisible and direction-changing characters written out."""
-    if text.isprintable():  # as nearly all is
-        return text
-    text = text.replace("\t", _TAB)
-    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
 def format_clock_time(time: datetime) -> str:

@@ -62,6 +62,10 @@ def test_compiling_loads_nothing_that_only_some_jobs_need() -> None:
     assert not {"multiprocessing", "tinymlaas.targets.platformio_ini"} & found
 
 
+def test_the_summary_in_a_terminal_loads_no_template_engine() -> None:
+    assert "jinja2" not in loaded("import tinymlaas.reports.summary")
+
+
 def test_a_build_without_samples_loads_no_reader_of_them() -> None:
     found = loaded("import tinymlaas.workers.build.build_stages")
     assert "tinymlaas.samples" not in found
