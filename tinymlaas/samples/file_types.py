@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import PurePath
 
 SIGNATURE_BYTES = 64
@@ -35,7 +36,11 @@ class FileType:
 
     def matches(self, start: bytes) -> bool:
         """Return whether a file that begins with `start` has this format."""
-        return bool(self.signature and re.match(self.signature, start[:SIGNATURE_BYTES], re.DOTALL))
+        return bool(self.signature and self._pattern.match(start[:SIGNATURE_BYTES]))
+
+    @cached_property
+    def _pattern(self) -> re.Pattern[bytes]:
+        return re.compile(self.signature, re.DOTALL)
 
 
 def _advise_saving(array: str) -> str:

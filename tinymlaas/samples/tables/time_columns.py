@@ -9,9 +9,7 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.tables import headings
 from tinymlaas.samples.tables.column_patterns import is_rising, is_ticking
-from tinymlaas.samples.tables.parsed_table import (
-    Table,
-)
+from tinymlaas.samples.tables.parsed_table import Table
 
 
 def find_time_columns(table: Table) -> list[int]:
@@ -36,8 +34,9 @@ def find_by_time_unit(table: Table, among: Sequence[int]) -> list[int]:
 
 def _runs_like_time(values: Array) -> bool:
     steps = np.diff(values)
-    restarts = steps.all() and is_ticking(values)
-    return len(steps) > 1 and bool((steps > 0).all() or (steps < 0).all() or restarts)
+    if len(steps) < 2 or not steps.all():
+        return False
+    return bool((steps > 0).all() or (steps < 0).all() or is_ticking(values))  # it may restart
 
 
 def find_unusual_times(table: Table, used_columns: Collection[int | None]) -> list[int]:
