@@ -6,7 +6,8 @@
 Each set gives its first log, if that has a whole reading in each row.
 A log is read rightly if every axis is among the numeric columns, with all its readings.
 It is misread if some axis is there with other values or rows.
-It is refused if the reader fails or leaves the axes as text.
+It is refused if the reader raises an error of its own, and so gives no column, or if it leaves
+the axes as text.
 """
 
 from __future__ import annotations
@@ -21,7 +22,9 @@ from tempfile import TemporaryDirectory
 import numpy as np
 
 from tests.fuzz.data_sets.mishaps import draw_case
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.tables.parsing import read_table
+from tinymlaas.samples.tables.table_text import NotATable
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 Columns = list[np.ndarray]
@@ -29,14 +32,20 @@ Columns = list[np.ndarray]
 
 def read_with_ours(path: Path) -> Columns:
     """Return the numeric columns that `train` would choose from."""
-    return list(read_table(ExcerptReader(Excerpt.whole(path.read_bytes())), log=True).values.T)
+    try:
+        return list(read_table(ExcerptReader(Excerpt.whole(path.read_bytes())), log=True).values.T)
+    except (NotATable, UsageError):
+        return []
 
 
 def read_with_duckdb(path: Path, *, skips_bad_rows: bool = False) -> Columns:
     """Return the columns to which DuckDB's sniffer gives a numeric type."""
     import duckdb
 
-    table = duckdb.read_csv(str(path), ignore_errors=skips_bad_rows).fetchnumpy()
+    try:
+        table = duckdb.read_csv(str(path), ignore_errors=skips_bad_rows).fetchnumpy()
+    except duckdb.Error:
+        return []
     numeric = (column for column in table.values() if column.dtype.kind in "if")
     return [np.ma.filled(column.astype(float), np.nan) for column in numeric]
 
@@ -48,7 +57,10 @@ def read_with_clevercsv(path: Path) -> Columns:
     """
     import clevercsv
 
-    rows = clevercsv.read_table(str(path))
+    try:
+        rows = clevercsv.read_table(str(path))
+    except (clevercsv.Error, clevercsv.exceptions.NoDetectionResult):
+        return []
     width = Counter(len(row) for row in rows if row).most_common(1)[0][0]
     columns = []
     for cells in zip(*(row for row in rows if len(row) == width and any(row)), strict=True):
@@ -68,10 +80,7 @@ READERS: dict[str, Callable[[Path], Columns]] = {
 
 def judge(reader: Callable[[Path], Columns], path: Path, axes: Columns) -> str:
     """Return whether the file with these true `axes` is read rightly, refused or misread."""
-    try:
-        columns = [column[~np.isnan(column)] for column in reader(path)]
-    except Exception:  # each library has errors of its own
-        return "refused"
+    columns = [column[~np.isnan(column)] for column in reader(path)]
 
     def is_whole(axis: np.ndarray) -> bool:
         return any(x.shape == axis.shape and np.allclose(x, axis) for x in columns)
