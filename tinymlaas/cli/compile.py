@@ -49,9 +49,9 @@ if TYPE_CHECKING:
     from tinymlaas.client.compilation import CompileOutcome
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.contract.device import DeviceProfile
-    from tinymlaas.contract.module.manifest import ModuleManifest
     from tinymlaas.contract.module.timing import ModuleProfile
     from tinymlaas.contract.results.report import CompileResult
+    from tinymlaas.module.archive import Archive
     from tinymlaas.verify.probe.connection import ProbeSetup
 
 # The timeout of one inference on a board. It grows to ten times the modelled time if that is more.
@@ -303,12 +303,14 @@ def _ota_warnings(result: CompileResult) -> list[str]:
 
 def _slot_warnings(result: CompileResult, board: DeviceProfile) -> list[str]:
     """Return a warning if an updatable module's weights fit no slot of the board's agent."""
-    if board.flash is None or not result.module or not _is_updatable(result):
+    from tinymlaas.module.record import is_updatable
+
+    archive = _read_module(result) if board.flash is not None else None
+    if archive is None or not is_updatable(archive):
         return []
     from tinymlaas.devices.export import warn_of_small_slots
-    from tinymlaas.module.archive import read_archive
 
-    return warn_of_small_slots(None, read_archive(Path(result.module).read_bytes()))
+    return warn_of_small_slots(None, archive)
 
 
 def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile | None:
@@ -433,30 +435,23 @@ def _show_briefly(
     exported: bool,
 ) -> None:
     """Print the main figures of a compiled module, and what to do with it next."""
+    from tinymlaas.module.record import is_updatable
     from tinymlaas.reports import summary
     from tinymlaas.reports.render import result as render_result
     from tinymlaas.reports.training import hide_detail_lines
 
-    facts = summary.brief(result, device, _read_manifest(result), misfits)
+    archive = _read_module(result)
+    facts = summary.brief(result, device, archive.manifest if archive else None, misfits)
     output.facts(hide_detail_lines(facts, result.training) if result.training else facts)
-    updatable = _is_updatable(result)
+    updatable = archive is not None and is_updatable(archive)
     for line in render_result.next_steps(result, device, exported=exported, updatable=updatable):
         output.line(line)
 
 
-def _is_updatable(result: CompileResult) -> bool:
-    from tinymlaas.module.archive import read_archive
-    from tinymlaas.module.record import read_record
-
-    if not result.module:
-        return False
-    return read_record(read_archive(Path(result.module).read_bytes())).updatable is not None
-
-
-def _read_manifest(result: CompileResult) -> ModuleManifest | None:
+def _read_module(result: CompileResult) -> Archive | None:
     from tinymlaas.module.archive import read_archive
 
-    return read_archive(Path(result.module).read_bytes()).manifest if result.module else None
+    return read_archive(Path(result.module).read_bytes()) if result.module else None
 
 
 def _show_details(
@@ -474,7 +469,8 @@ def _show_details(
         output.line(line)
     output.show(render.compile_result(result, board))
     output.facts(summary.winner_rows(result))
-    output.facts(summary.brief(result, device, _read_manifest(result), misfits))
+    archive = _read_module(result)
+    output.facts(summary.brief(result, device, archive.manifest if archive else None, misfits))
     if result.module:
         output.line(f"module      {result.module}")
         output.line(f"provenance  {result.module}.intoto.jsonl")

@@ -35,6 +35,16 @@ def has_record(archive: Archive) -> bool:
     return RECORD_PATH in archive.members
 
 
+def is_updatable(archive: Archive) -> bool:
+    """Return whether a verified module takes new weights.
+
+    Every compile asks this, and building the validator of a whole record takes over 10 ms.
+    """
+    if not has_record(archive):
+        return read_record(archive).updatable is not None
+    return json.loads(archive.members[RECORD_PATH]).get("updatable") is not None
+
+
 def class_names_of(record: ModuleRecord) -> UserClassNames:
     """Return a module's class names, with the model's original ones in the attribute `own`."""
     names = UserClassNames(record.classes)
