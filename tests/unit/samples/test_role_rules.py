@@ -163,12 +163,13 @@ def test_folders_that_recur_in_a_few_sessions_may_be_the_classes(tmp_path):
 
 @pytest.mark.parametrize("classes", ["ab", "01"])
 @pytest.mark.parametrize("heading", ["label", "class", "activity"])
-def test_y_is_an_axis_beside_x_if_another_column_has_the_labels(heading, classes, tmp_path):
+@pytest.mark.parametrize("axes", ["x,y", "y,z"])
+def test_y_is_an_axis_if_another_column_has_the_labels(axes, heading, classes, tmp_path):
     readings = np.random.default_rng(0).integers(0, 5, (200, 2))
     lines = [f"{x},{y},{classes[row // 50 % 2]}" for row, (x, y) in enumerate(readings)]
-    write(tmp_path / "pen.csv", f"x,y,{heading}", *lines)
+    write(tmp_path / "pen.csv", f"{axes},{heading}", *lines)
     data = read(tmp_path / "pen.csv")
-    assert (data.axes, data.classes) == (("x", "y"), tuple(classes))
+    assert (data.axes, data.classes) == (tuple(axes.split(",")), tuple(classes))
     spec = TensorSpec(name="position", shape=(1, 2), dtype="float32")
     file = UserFile.of((tmp_path / "pen.csv").read_bytes(), "pen.csv")
     loaded = load(ExcerptReader(file.whole()), file.name, ModelTensors([spec], any_labels=True))
