@@ -15,6 +15,7 @@ import soundfile
 from tests.fuzz import archives_, json_, protobuf_, seeds_, tflite_
 from tests.fuzz.bytes_ import BYTES, Mutation
 from tests.support.module import modules
+from tests.support.samples.loading import load_samples
 from tinymlaas.contract import wire
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.envelope import Event
@@ -26,7 +27,6 @@ from tinymlaas.models.summary import InspectedModel
 from tinymlaas.module import archive, archive_changes
 from tinymlaas.samples import check_file
 from tinymlaas.samples.formats.sound import read_sound
-from tinymlaas.samples.loading import load_samples
 from tinymlaas.sandbox import decoder, encoder, error_transfer
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import LocalSigner

@@ -187,17 +187,6 @@ class LoadResult:
         )
 
 
-def load_samples(
-    data: bytes, name: str, specs: Sequence[TensorSpec], limit: int | None = None
-) -> Samples:
-    """Read the first `limit` samples of a file's `data` for inputs of `specs`.
-
-    Raises:
-        UsageError: see `load`.
-    """
-    return load(ExcerptReader(Excerpt.whole(data)), name, ModelTensors(specs), limit).to_samples()
-
-
 def load_excerpt(
     excerpt: Excerpt,
     name: str,

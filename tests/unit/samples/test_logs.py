@@ -10,6 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.samples.loading import load_samples
 from tinymlaas import compute_features, read_features
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import front_end
@@ -19,7 +20,7 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples import ModelTensors
 from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.loading import load, load_excerpt, load_samples
+from tinymlaas.samples.loading import load, load_excerpt
 from tinymlaas.samples.recordings import load_recording_part
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 

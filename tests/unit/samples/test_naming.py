@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 
 from tests.support.samples.files import npy, npz, read, spec, values
+from tests.support.samples.loading import load_samples
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples import check_file
-from tinymlaas.samples.loading import load_samples
 
 
 def zipped(member: str) -> bytes:

@@ -7,6 +7,7 @@ import io
 import numpy as np
 import pytest
 
+from tests.support.samples.loading import load_samples
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -14,7 +15,6 @@ from tinymlaas.inputs.feature_files import compute_features, read_features
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples import ModelTensors
 from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.loading import load_samples
 from tinymlaas.samples.recordings import load_recording_part
 from tinymlaas.user_files.excerpts import Excerpt
 

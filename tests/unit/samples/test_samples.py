@@ -6,13 +6,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.samples.loading import load_samples
 from tinymlaas.cli import jobs as cli_jobs
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.predicted_classes import accuracy
 from tinymlaas.samples import check_file
-from tinymlaas.samples.loading import load_samples
 
 SPEC = TensorSpec(name="image", shape=(1, 2, 2), dtype=DType.FLOAT32)
 

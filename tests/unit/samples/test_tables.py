@@ -8,9 +8,10 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.support.samples.files import read, spec, values
+from tests.support.samples.loading import load_samples
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.samples.loading import check_file, load_samples
+from tinymlaas.samples.loading import check_file
 
 NUMBERS = np.array([[0.5, -1.25, 3, 1000], [2.125, 0, 0.001, 12.5], [7, 8, 9, 10]])
 LABELS = [2, 0, 1]

@@ -9,12 +9,12 @@ import numpy as np
 import pandas as pd
 import pytest
 
+from tests.support.samples.loading import load_samples
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.running.trained_modules import predict_recordings
 from tinymlaas.samples.formats.python_objects import encode_npz
-from tinymlaas.samples.loading import load_samples
 from tinymlaas.samples.training_sets.given_recordings import name_classes, read_recordings
 from tinymlaas.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.training_sets.whole_data_set import DataSet

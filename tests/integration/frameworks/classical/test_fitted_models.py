@@ -14,6 +14,7 @@ import pytest
 
 import tinymlaas
 from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tests.support.samples.loading import load_samples
 from tinymlaas.client.orders import make_http_order
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
@@ -26,7 +27,6 @@ from tinymlaas.inputs.model_files import read_model, serialise_model
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.loading import load_samples
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):
