@@ -251,9 +251,9 @@ class KnownPools:
     says so.
 
     A stored description is *unconfirmed* unless it is authentic, and a scheduler of our version has
-    heard it from a worker. Jobs wake such a pool and wait, until it is *overdue*. A busy worker of
-    another version may be finishing its last task before an upgrade. So what it says holds only
-    while the pool has workers.
+    heard it from a worker. Jobs wake such a pool and wait. Once it is *overdue*, only those wait on
+    that have a task for it. A busy worker of another version may be finishing its last task before
+    an upgrade. So what it says holds only while the pool has workers.
     """
 
     def __init__(
@@ -441,10 +441,15 @@ class KnownPools:
         return WorkItem.of(task, pool, self.service_version(pool))
 
     def service_version(self, pool: str) -> str:
-        """Return the version of our software that the workers of `pool` run."""
+        """Return the version of our software that the workers of `pool` run.
+
+        The version selects stored results. So an unconfirmed one is never used, however long the
+        pool takes to wake: an earlier release's results may be wrong.
+        """
         description = self._descriptions.get(pool)
-        is_waking = pool in self._unconfirmed and pool not in self._overdue
-        return self._own if description is None or is_waking else description.service
+        if description is None or pool in self._unconfirmed:
+            return self._own
+        return description.service
 
     def runs_own_version(self, pool: str, workers: LiveWorkers) -> bool:
         """Return whether all `workers` of `pool` run the scheduler's version, and know its fields.

@@ -26,7 +26,7 @@ from typing import NamedTuple, TypeVar
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskEnd, TaskStatus
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.contract.results.history import RaceRecord
@@ -265,8 +265,6 @@ class Lifecycle:
         """Check planned jobs' time limits and pools, move them on, and plan waiting jobs."""
         for overdue in self._shared.pools.mark_overdue(self._shared.clock.seconds()):
             self._shared.effects.append(StorePool(overdue))
-            if overdue.pool == PREPARE_POOL:
-                self._use_earlier_inspections()
         for job in self._shared.planning_queue.planned_jobs():
             with self._shared.current.mark_in_progress(job.key):
                 _present_phase(job).tick()
@@ -275,12 +273,6 @@ class Lifecycle:
                     _present_phase(job).park_if_stalled()
         self._requeue_surplus()
         self.plan_waiting_jobs()
-
-    def _use_earlier_inspections(self) -> None:
-        """Have jobs that wait for their model look it up under the pool's stored version."""
-        for job in self._shared.planning_queue.planned_jobs():
-            if job.phase in (Phase.CHECKING_ORDER, Phase.PREPARING_MODEL):
-                plan_of(job).is_outdated = True
 
     def _requeue_surplus(self) -> None:
         """Requeue a tenant's active jobs that exceed its share and so delay other tenants."""

@@ -233,8 +233,8 @@ class Code(Enum):
         "compiler has changed since, ask the farm's operator to start a worker, and compile again"
     )
     POOL_NOT_WOKEN = _Warns(
-        "no worker of pool {pool} has started, so this result may be that of an earlier release: "
-        "ask the farm's operator to start one, and compile again"
+        "no worker of pool {pool} has started, so its compiler is known only as an earlier release "
+        "described it: ask the farm's operator to start one, and compile again"
     )
     NO_SANDBOX = _Warns(
         "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"

@@ -119,24 +119,36 @@ def test_an_unconfirmed_description_refuses_nothing(world: Upgrading) -> None:
     assert world.build_of("after")
 
 
-def test_a_job_goes_on_with_a_note_if_no_pool_wakes(world: Upgrading) -> None:
+@pytest.mark.parametrize("workers", [NEW, SERVICE])
+@pytest.mark.parametrize("sleeper", ["cc", PREPARE_POOL])
+def test_a_pool_that_does_not_wake_gives_no_result_of_the_earlier_release(
+    world: Upgrading, sleeper: str, workers: str
+) -> None:
     world.restart_asleep(NEW)
+    awake_pool = "cc" if sleeper == PREPARE_POOL else PREPARE_POOL
+    world.workers = [Worker(awake_pool, awake_pool, service=SERVICE)]
     world.send("after")
-    wait(world, 310, step=10)
+    wait(world, 400, step=5)
     world.send("next")
+    assert (len(world.events), world.woken_pools()) == (1, {sleeper})
+    world.workers.clear()
+    world.start_workers(workers)
     for job in ("after", "next"):
-        assert world.build_of(job) == world.build_of("before")
-        assert Code.POOL_NOT_WOKEN(pool="cc") in world.records["a", job].notes
+        assert (world.build_of(job) == world.build_of("before")) == (workers == SERVICE)
+        assert not world.records["a", job].notes
 
 
 def test_a_dead_pool_is_waited_for_once_by_each_release(world: Upgrading) -> None:
+    world.inspected_by = NEW
     world.restart_asleep(NEW)
-    world.send("after")
+    world.submit(request("a", "after", compiler="cc/added"))
     wait(world, 310, step=10)
     world.restart_asleep(NEW)
-    world.send("takeover")
-    assert Code.POOL_NOT_WOKEN(pool="cc") in world.records["a", "takeover"].notes
-    assert world.woken_pools() == {"cc", PREPARE_POOL}
+    world.submit(request("a", "takeover", compiler="cc/added"))
+    world.settle()
+    for job in ("after", "takeover"):
+        assert world.records["a", job].data.state is JobState.FAILED
+        assert Code.POOL_NOT_WOKEN(pool="cc") in world.records["a", job].data.reasons
     world.restart_asleep("service-3")
     world.send("upgrade")
     wait(world, 200, step=10)
@@ -172,11 +184,12 @@ def test_a_cancelled_job_leaves_nothing_in_a_dead_pool(world: Upgrading, release
     assert "cc" in world.woken_pools()
 
 
-def test_wake_up_calls_end_with_a_job_that_is_served_from_the_store(world: Upgrading) -> None:
+def test_wake_up_calls_end_with_a_job_that_needs_no_build(world: Upgrading) -> None:
+    world.inspected_by = NEW
     world.restart_asleep(NEW)
-    world.send("after")
+    world.submit(request("a", "after", compiler="cc/added"))
     wait(world, 400, step=10)
-    assert world.build_of("after")
+    assert ("a", "after") in world.records
     assert not world.woken_pools()
 
 

@@ -367,6 +367,4 @@ class Client:
         assert envelope in self._bucket, f"the module of {name} has no signature"
         model, release = self._bucket[path].body.decode().split()
         assert model == self.job.model, f"{name} has the module of another model"
-        is_outdated = release < min(self._releases)
-        is_told = "pool-not-woken" in (event.get("notecodes") or "")
-        assert is_told or not is_outdated, f"{name} has a module from before the upgrade"
+        assert release >= min(self._releases), f"{name} has a module from before the upgrade"

@@ -226,7 +226,8 @@ def upgrade_while_asleep(rng: random.Random, schedule: Schedule) -> Schedule:
         Fault(10.0, sleep_seconds, Kind.SLEEP, rng.choice(("cc", EVERYBODY))),
         Fault(upgraded_at, 1.0, Kind.UPGRADE, EVERYBODY),
     )
-    return replace(schedule, jobs=(first, later), faults=faults)
+    policy = {**schedule.policy, "wake_seconds": 10.0}  # so that the longer sleeps outlast it
+    return replace(schedule, jobs=(first, later), faults=faults, policy=policy)
 
 
 def crowd_the_workers(rng: random.Random, schedule: Schedule) -> Schedule:
