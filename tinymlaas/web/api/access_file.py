@@ -18,6 +18,7 @@ scopes = ["jobs:write"]
 
 from __future__ import annotations
 
+import contextlib
 import json
 import re
 import secrets
@@ -48,6 +49,7 @@ from tinymlaas.contract.wire import format_error
 from tinymlaas.system.host import is_loopback
 
 _TOKEN_NAME = "[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}"  # noqa: S105 - a pattern
+_ENTRY_START = re.compile(rb"^(?=[ \t]*\[\[)", re.MULTILINE)
 AREAS = ("jobs", "devices", "rollouts", "webhooks")
 SCOPES = tuple(f"{area}:{verb}" for area in AREAS for verb in ("read", "write"))
 OWN_CLUSTER = "kubernetes"
@@ -217,6 +219,25 @@ def read_access(path: Path) -> AccessFile:
         UsageError: it cannot be read or has mistakes.
     """
     return _parse(_read(path), path)
+
+
+def read_valid_entries(path: Path) -> tuple[set[TokenEntry], list[OidcRule]]:
+    """Return the entries of an invalid access file that are valid by themselves.
+
+    A mistake may have cut one short, so they only show which known entries still stand there.
+    """
+    tokens = set[TokenEntry]()
+    rules = list[OidcRule]()
+    try:
+        content = _read(path)
+    except UsageError:
+        return tokens, rules
+    for entry_text in _ENTRY_START.split(content):
+        with contextlib.suppress(UsageError):
+            access = _parse(entry_text, path)
+            tokens.update(access.tokens)
+            rules += access.oidc
+    return tokens, rules
 
 
 def _read(path: Path) -> bytes:

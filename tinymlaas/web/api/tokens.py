@@ -25,6 +25,7 @@ from tinymlaas.web.api.access_file import (
     OidcRule,
     predates_tenant,
     read_access,
+    read_valid_entries,
 )
 from tinymlaas.web.api.grant import BadToken, Grant
 from tinymlaas.web.api.own_cluster import resolve_kubernetes_rule
@@ -65,6 +66,10 @@ class Tokens:
         self._grants = self._fixed
         self._seen: object = None  # the access file's stamp when it was last read
         self._checked_at = float("-inf")
+        self._is_file_invalid = False
+        # The last valid contents of the file, and its rules with their issuers resolved.
+        self._access = AccessFile()
+        self._resolved_rules: tuple[OidcRule, ...] = ()
         self.oidc: tuple[OidcRule, ...] = ()
 
     @property
@@ -102,6 +107,8 @@ class Tokens:
             for entry in access.tokens
             if predates_tenant(entry, self.readded.get(entry.tenant))
         }
+        self._access = access
+        self._resolved_rules = rules
         self.oidc = rules
 
     def find_grant(self, token: str) -> Grant | None:
@@ -132,13 +139,41 @@ class Tokens:
         if self._file is None or time.monotonic() - self._checked_at < LOOK_SECONDS:
             return
         self._checked_at = time.monotonic()
-        if self._access_file_stamp() != self._seen:
-            try:
-                self.load()
-            except UsageError as error:  # one slip must not lock every tenant out
-                _log.error("the access file's change is ignored", extra={"reason": str(error)})
-            else:
-                _log.info("the access file was read again")
+        has_changed = self._access_file_stamp() != self._seen
+        # An invalid file is read again and again, since its fault may lie outside it.
+        if not has_changed and not self._is_file_invalid:
+            return
+        try:
+            self.load()
+        except UsageError as error:
+            self._is_file_invalid = True
+            self._withdraw_changed_entries(self._file)
+            if has_changed:
+                _log.error(
+                    "the access file is invalid, so only its unchanged entries hold",
+                    extra={"reason": str(error)},
+                )
+        else:
+            self._is_file_invalid = False
+            _log.info("the access file was read again")
+
+    def _withdraw_changed_entries(self, file: Path) -> None:
+        """Stop admitting by the entries that the invalid `file` no longer has as they were.
+
+        One slip must neither lock every tenant out, nor keep a revoked token alive.
+        """
+        tokens, rules = read_valid_entries(file)
+        digests = {entry.sha256 for entry in self._access.tokens if entry not in tokens}
+        self._grants = {
+            digest: grant for digest, grant in self._grants.items() if digest not in digests
+        }
+        # The first rule that matches decides, so without it a wider one of its issuer might.
+        issuers = {
+            resolved_rule.issuer
+            for rule, resolved_rule in zip(self._access.oidc, self._resolved_rules, strict=True)
+            if rule not in rules
+        }
+        self.oidc = tuple(rule for rule in self.oidc if rule.issuer not in issuers)
 
 
 def parse_bearer_token(authorization: str) -> str:

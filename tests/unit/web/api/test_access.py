@@ -96,7 +96,7 @@ def test_tokens_expire_and_are_revoked_without_a_restart(
     }
     second = Http(url, made(file, "page", "--scope", "jobs:read", "--expires", "never"))
     second("GET", "/v1/token", 200)
-    file.write_text("[[tokens]\n")
+    file.write_text(f"{file.read_text()}[[tokens]\n")
     second("GET", "/v1/token", 200)
     file.write_text(only_first.replace("2999-01-01T01:00:00Z", "2001-02-03"), "utf-8-sig")
     refused = second("GET", "/v1/token", 401)
@@ -252,6 +252,78 @@ def test_a_tenant_that_was_added_again_has_none_of_its_former_access(
         assert "before its tenant was removed" in Http(url, token).reason("GET", "/v1/token", 401)
     for token in (new_token, ACME, provider.token(sub="new"), provider.token(org="lab")):
         Http(url, token)("GET", "/v1/token", 200)
+
+
+def write_token_entry(token: str) -> str:
+    digest = hashlib.sha256(token.encode()).hexdigest()
+    return (
+        f'[[tokens]]\ntenant = "acme"\nname = "ci"\nsha256 = "{digest}"\n'
+        'scopes = ["jobs:read", "devices:read"]\n'
+    )
+
+
+@pytest.mark.parametrize("mistake", ["[[tokens]\n", '[[tokens]]\nnmae = "x"\n', "[[oidc]]\n\xff\n"])
+@pytest.mark.parametrize(
+    ("pattern", "replacement"),
+    [("(?s).+", ""), ("(?m)^", "# "), (', "devices:read"', ""), (r"\Z", "expires = 2001-13-01\n")],
+    ids=["deleted", "commented out", "narrowed", "misspelt"],
+)
+def test_a_revocation_holds_although_the_file_has_a_mistake(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, mistake: str, pattern: str, replacement: str
+) -> None:
+    monkeypatch.setattr(tokens, "LOOK_SECONDS", 0)
+    file = tmp_path / "access.toml"
+    revoked_entry, other_entry, new_entry = map(write_token_entry, (ACME, "other", "new"))
+    file.write_text(revoked_entry + other_entry)
+    # The file narrows this token of the environment, which must not get all scopes back.
+    known_tokens = tokens.from_environment(
+        {tokens.TOKENS_VARIABLE: f"acme={ACME}", tokens.ACCESS_VARIABLE: str(file)}
+    )
+    known_tokens.load()
+
+    def list_admitted() -> list[str]:
+        return [token for token in (ACME, "other", "new") if known_tokens.find_grant(token)]
+
+    edited_entry = re.sub(pattern, replacement, revoked_entry)
+    file.write_text(f"{edited_entry}\n{mistake}{other_entry}{new_entry}", "latin-1")
+    assert list_admitted() == ["other"]
+    file.unlink()
+    assert list_admitted() == []
+    file.write_text(revoked_entry + other_entry + new_entry)
+    assert list_admitted() == [ACME, "other", "new"]
+
+
+def test_tokens_return_after_a_read_that_has_failed_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tokens, "LOOK_SECONDS", 0)
+    file = tmp_path / "access.toml"
+    file.write_text(write_token_entry("first"))
+    known_tokens = tokens.Tokens(file=file)
+    known_tokens.load()
+    file.write_text(write_token_entry("second"))
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "read_bytes", Mock(side_effect=OSError("too many open files")))
+        assert known_tokens.find_grant("first") is None
+    assert known_tokens.find_grant("second")
+
+
+def test_a_rule_with_a_mistake_passes_its_tokens_to_no_wider_rule(
+    provider: Provider, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tokens, "LOOK_SECONDS", 0)
+    file = tmp_path / "access.toml"
+    rule = f'[[oidc]]\nissuer = "{provider.url}"\naudience = "farm"\ntenant = "acme"\n'
+    rules = (
+        f'{rule}scopes = ["jobs:read"]\n[oidc.claims]\nsub = "guest"\n'
+        f'{rule}scopes = ["jobs:write"]\nclaims = {{ sub = "*" }}\n'
+    )
+    file.write_text(rules)
+    guest = Http(served(Mock(), access=file), provider.token(sub="guest"))
+    file.write_text(f"{rules}[[tokens]\n")
+    assert guest("GET", "/v1/token", 200).json()["scopes"] == ["jobs:read"]
+    file.write_text(rules.replace("jobs:read", "job:read"))
+    guest("GET", "/v1/token", 401)
 
 
 def test_keys_are_rotated_and_outlast_an_outage(provider: Provider) -> None:
