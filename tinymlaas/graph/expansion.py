@@ -34,6 +34,12 @@ from tinymlaas.graph.substitutes import clip, concat, erf, multiply, plus
 _LOGARITHM = (0.83742, 0.0209, 0.55898, 0.99659)
 """The coefficients of u⁴ to u in −log(1 − u), fitted by least squares from 0 to ½."""
 _MAX_FLOAT = float(np.finfo(FLOAT).max)
+# The operators whose last result holds positions of elements.
+_POSITION_FINDERS = ("ARG_MAX", "ARG_MIN", "SUPPRESSION", "TOP_K")
+# The operators whose result is negative only if an operand is.
+_SIGN_KEEPERS = ("ADD", "CONCATENATION", "DIV", "MAXIMUM", "MINIMUM", "MUL", "PACK", "PADV2")
+# The same holds for these and for moves, but only of the first operand: the others are positions.
+_FIRST_SIGN_KEEPERS = ("CAST", "GATHER", "REDUCE_MAX", "REDUCE_MIN", "SUM", "TAKE", "TAKE_ND")
 
 
 def expand_to_tflite(graph: Graph) -> Graph:
@@ -61,6 +67,39 @@ def wrap_negative_indices(graph: Graph, operator: Operator) -> Tensor | None:
     signs = graph.add("MAXIMUM", negatives, constant(-1, dtype))
     wrapped = graph.add("ADD", positions, graph.add("MUL", signs, constant(-sizes, dtype)))
     return graph.add_copy(operator, [table, wrapped], operator.outputs[0].shape)
+
+
+def wrap_computed_negative_indices(graph: Graph, operator: Operator) -> Tensor | None:
+    """Apply `wrap_negative_indices` only where the model itself can make an index negative.
+
+    Indices that are inputs, such as an embedding's tokens, then cost no further layers.
+    """
+    if operator.name in ("TAKE", "TAKE_ND") and _can_become_negative(graph, operator.inputs[1]):
+        return wrap_negative_indices(graph, operator)
+    return None
+
+
+def _can_become_negative(graph: Graph, positions: Tensor) -> bool:
+    """Return whether `positions` may be negative although no integer input of the model is."""
+    sources = [positions]
+    for x in sources:  # grows in the loop
+        producer = graph.writers.get(x)
+        if x.dtype.kind == "f" or (x.data is not None and (x.data < 0).any()):
+            return True
+        if producer is None or x.dtype.kind in "bu":
+            continue
+        if producer.name in _POSITION_FINDERS and x is producer.outputs[-1]:
+            continue
+        if producer.name == "FLOOR_MOD":  # the result has the sign of the divisor
+            operands = producer.inputs[1:]
+        elif producer.name in _SIGN_KEEPERS:
+            operands = producer.inputs
+        elif producer.name in _FIRST_SIGN_KEEPERS or traits(producer.name).moves:
+            operands = producer.inputs[:1]
+        else:
+            return True
+        sources += [operand for operand in operands if operand not in sources]
+    return False
 
 
 def _dispatch_by_operator(table: dict[str, Rule]) -> Rule:

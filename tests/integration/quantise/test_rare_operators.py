@@ -5,12 +5,17 @@ from pathlib import Path
 import numpy as np
 import onnx
 import pytest
+from onnx.reference import ReferenceEvaluator
 
 from tests.integration.workers.compilers.tvm.node_cases import collect
 from tests.support.quantisation_errors import signal_to_noise_db
 from tests.support.samples.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.results.quantisation import Activations
+from tinymlaas.graph.from_onnx.reading import translate
+from tinymlaas.models.reference import open_reference
+from tinymlaas.quantise.deviation import with_real_values
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 # The result's type and the nodes, from x of 2×3×4, a float s, and k of 2×1×1 with numbers -2 to 1.
@@ -45,19 +50,25 @@ CASES = {
 }
 CONSTANTS = """int64[1] one = {1}, int64[1] two = {2}, int64[1] four = {4}, int64[2] both = {0, 1},
     int64[2] last = {1, 2}, int64[2] pads = {1, 1}, int64[3] row = {1, 1, 4},
-    int64[3] narrow = {2, 3, 2}, float[3] scales = {1, 1, 1.6}"""
+    int64[3] narrow = {2, 3, 2}, float[3] scales = {1, 1, 1.6}, int64[1] minus_one = {-1}"""
+
+
+def model_of(result, nodes):
+    return onnx.parser.parse_model(
+        f"""<ir_version: 10, opset_import: ["": 24]>
+        g (float[2,3,4] x, float s, int64[2,1,1] k) => ({result} y) <{CONSTANTS}> {{ {nodes} }}"""
+    ).SerializeToString()
+
+
+def quantise_on_samples(model, activations=Activations.INT8, indices=(-2, 2)):
+    random = np.random.default_rng(0)
+    x, s = random.normal(size=(8, 2, 3, 4)), random.normal(size=8)
+    samples = npz(x=x, s=s, k=random.integers(*indices, (8, 2, 1, 1)))
+    return quantise(QuantisationRequest(model, "m", samples, "c.npz", activations), Path())
 
 
 def report_of(result, nodes, activations=Activations.INT8):
-    model = onnx.parser.parse_model(
-        f"""<ir_version: 10, opset_import: ["": 24]>
-        g (float[2,3,4] x, float s, int64[2,1,1] k) => ({result} y) <{CONSTANTS}> {{ {nodes} }}"""
-    )
-    random = np.random.default_rng(0)
-    x, s = random.normal(size=(8, 2, 3, 4)), random.normal(size=8)
-    samples = npz(x=x, s=s, k=random.integers(-2, 2, (8, 2, 1, 1)))
-    request = QuantisationRequest(model.SerializeToString(), "m", samples, "c.npz", activations)
-    return quantise(request, Path()).report
+    return quantise_on_samples(model_of(result, nodes), activations).report
 
 
 @pytest.mark.parametrize("activations", list(Activations))
@@ -70,6 +81,44 @@ def test_gather_is_refused_if_the_samples_give_it_a_negative_index():
     """TFLite's GATHER does not count from the end, so it would read another row."""
     with pytest.raises(UnsupportedModel, match="gather index out of bounds"):
         report_of("float[2,2,1,1,4]", "y = Gather<axis=1>(x, k)")
+
+
+@pytest.mark.parametrize(
+    ("result", "nodes"),
+    [
+        ("float[2,2,1,1,4]", "at = Sub(k, one) y = Gather<axis=1>(x, at)"),
+        ("float[2,1,3,4]", "at = Add(k, minus_one) y = GatherND(x, at)"),
+        (
+            "float[2,2,1,1,4]",
+            "n = Cast<to=6>(k) m = Cast<to=6>(one) at = Sub(n, m) y = Gather<axis=1>(x, at)",
+        ),
+    ],
+    ids=["Gather", "GatherND", "int32"],
+)
+def test_a_computed_index_counts_from_the_end_although_no_sample_shows_that(result, nodes):
+    model = model_of(result, nodes)
+    quantised = quantise_on_samples(model, indices=(1, 3))
+    x = np.linspace(-1, 1, 24, dtype="f4").reshape(2, 3, 4)
+    inputs = {"x": x, "s": np.zeros((), "f4"), "k": np.array([0, 1]).reshape(2, 1, 1)}
+    (expected,) = ReferenceEvaluator(model).run(None, inputs)
+    reference = open_reference(quantised.model, ModelFormat.TFLITE)
+    run = with_real_values(reference.run, quantised.report.inputs, quantised.report.outputs)
+    (output,) = run([inputs[spec.name] for spec in quantised.report.inputs])
+    np.testing.assert_allclose(output.reshape(expected.shape), expected, atol=0.03)
+
+
+@pytest.mark.parametrize(
+    "nodes",
+    [
+        "y = Gather<axis=1>(x, k)",
+        "at = Cast<to=6>(k) y = Gather<axis=1>(x, at)",
+        "n = Sub(k, one) at = Mod(n, two) y = Gather<axis=1>(x, at)",
+        "m = ReduceMax(x, last) v, at = TopK<axis=0>(m, two) y = Gather<axis=1>(x, at)",
+    ],
+)
+def test_an_index_that_the_model_cannot_make_negative_costs_no_layers(nodes):
+    graph = translate(model_of("float[2,2,1,1,4]", nodes))
+    assert "MINIMUM" not in [operator.name for operator in graph.operators]
 
 
 def test_class_index_output_uses_a_type_supported_on_microcontrollers():

@@ -146,6 +146,8 @@ def _translate_nodes(rewriter: Rewriter, done: str, form: str) -> Graph:
         graph = graph.subgraph(graph.outputs)
         if done == "converted":
             graph = graph.apply_rule(expansion.wrap_negative_indices)
+        else:
+            graph = graph.apply_rule(expansion.wrap_computed_negative_indices)
         graph = expansion.expand_to_tflite(graph)
         faults = [
             (
