@@ -20,6 +20,7 @@ from tests.support.compiler.operators.arm_cases import (
     deep_transpose_conv,
     drawn,
     in_groups,
+    short_softmax,
 )
 from tests.support.compiler.operators.random_cases import describe, merged, values
 from tests.support.compiler.operators.running import Oracle
@@ -63,9 +64,9 @@ CASES = [
     (wide.add, "arm_elementwise_add_s16", 4),
     (wide.mul, "arm_elementwise_mul_s16", 4),
     (wide.pool, "arm_avgpool_s16", 4),
-    (wide.softmax, "arm_softmax_s16", 4),
+    (short_softmax, "arm_softmax_s16", 4),
     (wide.lstm, "arm_nn_vec_mat_mul_result_acc_s16", 6),
-    *((case, "", 4) for case in (wide.relu, wide.logistic, wide.tanh)),
+    *((case, "", 4) for case in (wide.relu, wide.logistic, wide.tanh, wide.softmax)),
     (weighted.matmul, "arm_batch_matmul_s", 7),
 ]
 

@@ -5,6 +5,7 @@ from functools import cache
 
 from hypothesis import strategies as st
 
+from tests.support.compiler.operators import random_int16
 from tests.support.compiler.operators import random_single_input_operators as single
 from tests.support.compiler.operators.random_cases import draw
 from tests.support.compiler.operators.schema import Model
@@ -16,6 +17,11 @@ _DRAWN, _APART, _RUNS = 60, 5, 4  # cases that are drawn in a row are alike
 def deep_transpose_conv(draw: st.DrawFn, model: Model) -> None:
     """Beyond 16 channels Arm has another algorithm."""
     single.transpose_conv(draw, model, more_depth=16)
+
+
+def short_softmax(draw: st.DrawFn, model: Model) -> None:
+    """Arm's int16 kernel is called only for the rows that cannot overflow it."""
+    random_int16.softmax(draw, model, sizes=(2, 8))
 
 
 @cache

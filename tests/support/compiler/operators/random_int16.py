@@ -218,8 +218,8 @@ def tanh(draw: st.DrawFn, model: Model) -> None:
     _unary(draw, model, "TANH", UNIT, one=draw(_powers))
 
 
-def softmax(draw: st.DrawFn, model: Model) -> None:
-    shape = (*draw(st.lists(st.integers(1, 5), max_size=2)), draw(st.integers(1, 300)))
+def softmax(draw: st.DrawFn, model: Model, sizes: tuple[int, int] = (1, 300)) -> None:
+    shape = (*draw(st.lists(st.integers(1, 5), max_size=2)), draw(st.integers(*sizes)))
     source = model.input(T(shape, "int16", draw(scales)))
     options = SoftmaxOptions(draw(st.sampled_from([1.0, 1.0, 0.5, 2.0])))
     model.outputs.append(model.op("SOFTMAX", (source,), T(shape, "int16", UNIT), options))

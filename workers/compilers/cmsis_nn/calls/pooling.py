@@ -19,6 +19,10 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
     pointer_at,
 )
 
+# arm_softmax_s16 rounds its normalised sum in 32 bits. That overflows for a sum just below a power
+# of two from 2¹⁸ on, and doubles the row's results. Eight terms below 2¹⁵ never get there.
+_MAX_SOFTMAX_S16_SIZE = 8
+
 
 def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
     """Generate a CMSIS-NN pooling call for each image, since older releases take no batch."""
@@ -62,6 +66,10 @@ def softmax_s16(layer: layers.SoftmaxS16Layer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an int16 softmax, using TFLite's lookup tables."""
     if layer.size == 1:
         raise NoKernel("arm_softmax_s16 overflows for rows of one element")
+    if layer.size > _MAX_SOFTMAX_S16_SIZE:
+        raise NoKernel(
+            f"arm_softmax_s16 can overflow for rows of over {_MAX_SOFTMAX_S16_SIZE} elements"
+        )
     numbers = f"{layer.rows}, {layer.size}, {layer.multiplier}, {layer.shift}"
     # The C names of the two arrays below: the tables of the exponential and of the reciprocal.
     tables = braces(f"{site.function}_e", f"{site.function}_r")

@@ -25,7 +25,7 @@ from tests.support.workers.compilers.cmsis_nn.stand_in_tree import (
 )
 from tests.support.workers.compilers.native.small_tasks import task_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
-from tinymlaas.compiler.layers import DenseLayer, Requantisation
+from tinymlaas.compiler.layers import DenseLayer, Requantisation, SoftmaxS16Layer
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Core, Mve
 from tinymlaas.contract.errors import ToolchainError, UnsupportedModel, UsageError
@@ -143,6 +143,15 @@ def test_a_padding_that_arms_wrappers_get_wrong_goes_to_its_general_kernels(tree
     data = merged([padded(*case) for _, case in PADDINGS]).to_bytes()
     live = build(data, "net_run", m55, Switches(), CmsisNnTree(tree)).built.module.live_steps()
     assert ["wrapper" in code.external[0] for _, _, code in live] == [it for it, _ in PADDINGS]
+
+
+# Source/SoftmaxFunctions/arm_softmax_s16.c of CMSIS-NN v7.0.0, where it computes shifted_sum
+@pytest.mark.parametrize(("size", "is_arms"), [(1, False), (2, True), (8, True), (9, False)])
+def test_an_int16_softmax_that_could_overflow_gets_our_kernel(tree: Path, size, is_arms) -> None:
+    (tree / "Source" / "softmax.c").write_text("void arm_softmax_s16(void) {}\n")
+    layer = SoftmaxS16Layer(1, size, 1 << 30, 1)
+    (code,) = generate([layer], "net", KernelContext(HOST), CmsisNnTree(tree)).codes
+    assert ("arm_softmax_s16" in code.external) == is_arms
 
 
 def test_layers_without_a_cmsis_nn_kernel_are_named(
