@@ -125,6 +125,9 @@ def _load_xgboost(data: bytes) -> Any:
         return booster
     model = kind(n_jobs=1)
     model.load_model(bytearray(data))
+    # XGBoost 1 saved the value that stands for a missing one, but later releases do not load it.
+    if (missing := json.loads(saved_by).get("missing")) is not None:
+        model.missing = missing
     return model
 
 

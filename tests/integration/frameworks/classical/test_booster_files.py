@@ -65,6 +65,17 @@ def test_a_lightgbm_file_in_a_windows_code_page_keeps_its_names(saved):
     assert ",".join(NAMES).encode() in convert_file(data, "m", NO_SAMPLES).model
 
 
+def test_a_file_of_xgboost_1_keeps_its_missing_value():
+    """`XGBModel.save_model` of 1.7.6 puts the estimator's parameters into this attribute."""
+    rows = np.where((np.median(Y) < Y)[:, None], np.float32(-999), X)
+    model = xgboost.XGBRegressor(n_estimators=3, max_depth=2, n_jobs=1, missing=-999).fit(rows, Y)
+    booster = model.get_booster()
+    booster.set_attr(scikit_learn='{"missing": -999, "_estimator_type": "regressor"}')
+    conversion = convert_file(bytes(booster.save_raw("json")), "m", NO_SAMPLES)
+    (output,) = run_outputs(conversion.model, rows)
+    np.testing.assert_allclose(output.ravel(), model.predict(rows), atol=1e-5)
+
+
 def test_no_part_of_a_lightgbm_file_is_taken_for_the_whole(saved):
     data = saved["txt"][0]
     ends = [each.end() for each in re.finditer(rb"\n", data[: data.index(b"end of parameters")])]
