@@ -14,7 +14,6 @@ import json
 import shutil
 import subprocess
 import tempfile
-import warnings
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from math import prod
@@ -24,7 +23,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
-_LLVMPIPE_ITERATIONS = 65535  # LP_MAX_TGSI_LOOP_ITERATIONS in Mesa, for all loops of a kernel
+LLVMPIPE_ITERATIONS = 65535  # LP_MAX_TGSI_LOOP_ITERATIONS in Mesa, for all loops of a kernel
 # What a module's C calls in place of the network: it leads back to Python.
 _CALLBACK = """
 #include <stdint.h>
@@ -39,10 +38,7 @@ class GpuError(RuntimeError):
 
 
 class Module:
-    """A module on a `device`, which is `software` if the CPU only imitates a GPU.
-
-    `caveat` says why this device may give wrong outputs, or is empty. It is also a warning.
-    """
+    """A module on a `device`, which is `software` if the CPU only imitates a GPU."""
 
     def __init__(self, folder: str | Path, api: str = "webgpu") -> None:
         """Load the module in `folder`.
@@ -63,9 +59,6 @@ class Module:
             self.reset()
         self.device: str = self._runner.device
         self.software: bool = self._runner.software
-        self.caveat: str = self._runner.caveat
-        if self.caveat:
-            warnings.warn(self.caveat, RuntimeWarning, stacklevel=2)
 
     def __call__(self, *inputs: ArrayLike) -> list[NDArray[Any]]:
         """Run one inference. A quantised input takes its integers, not real numbers."""
@@ -157,8 +150,6 @@ def _wrap_device_errors() -> Iterator[None]:
 
 
 class _WebGpu:
-    caveat = ""
-
     @_wrap_device_errors()
     def __init__(self, folder: Path, _: str, arena: NDArray[np.uint8]) -> None:
         import wgpu
@@ -172,9 +163,9 @@ class _WebGpu:
         self._arena = arena
         files = folder / "src" / "gpu"
         self._plan = _load_plan(folder)
-        if "llvmpipe" in self.device and self._plan.get("iterations", 0) > _LLVMPIPE_ITERATIONS:
-            self.caveat = (
-                f"llvmpipe may cut loops short after {_LLVMPIPE_ITERATIONS:,} iterations, and a "
+        if "llvmpipe" in self.device and self._plan.get("iterations", 0) > LLVMPIPE_ITERATIONS:
+            raise GpuError(
+                f"llvmpipe cuts loops short after {LLVMPIPE_ITERATIONS:,} iterations, and a "
                 f"layer of this model has {self._plan['iterations']:,}: run it on a GPU"
             )
         self._gpu = gpu = adapter.request_device_sync()
@@ -220,7 +211,6 @@ class _WebGpu:
 
 class _Cuda:
     software = False
-    caveat = ""
 
     def __init__(self, folder: Path, name: str, arena: NDArray[np.uint8]) -> None:
         nvcc = shutil.which("nvcc") or shutil.which("/usr/local/cuda/bin/nvcc")

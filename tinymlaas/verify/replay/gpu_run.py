@@ -7,7 +7,7 @@ import warnings
 from statistics import median
 
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import Level, Verification
 from tinymlaas.models.library_output import suppress_output
 from tinymlaas.module.archive import Archive
@@ -39,7 +39,7 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
         with guardian.scratch_folder("gpu") as folder:
             manifest = {"manifest.json": archive.manifest.model_dump_json().encode()}
             job_files.write(folder, {**archive.members, **manifest})
-            # Drivers complain of a missing display; a caveat matters only if the outputs differ.
+            # Drivers complain of a missing display.
             with suppress_output(), warnings.catch_warnings(action="ignore"):
                 module = Module(folder, api)
         for sample in split_samples(golden.inputs, golden.samples):
@@ -58,9 +58,4 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
         level=Level.SIMULATED if module.software else Level.MEASURED,
         milliseconds=None if module.software else 1e3 * median(seconds),
     )
-    try:
-        return verify_golden(archive, golden, run)
-    except VerificationError:
-        if module.caveat:
-            raise UsageError(f"the outputs differ, but {module.caveat}") from None
-        raise
+    return verify_golden(archive, golden, run)

@@ -33,6 +33,7 @@ def generate_files(
     """
     shader = _generate_wgsl(launches.kernels)
     constants = bytes(launches.constants.data)
+    iterations = max(kernel.iterations for kernel in launches.kernels)
     # `launches.ends` has the word offsets at which the inputs and then the outputs begin, and
     # lastly their end. A word has 4 bytes.
     plan = {
@@ -40,7 +41,7 @@ def generate_files(
         "input_bytes": 4 * launches.ends[inputs],
         "output_bytes": 4 * (launches.ends[-1] - launches.ends[inputs]),
         "launches": [(kernel.name, kernel.blocks) for kernel in launches.kernels],
-        "iterations": max(kernel.iterations for kernel in launches.kernels),
+        "iterations": iterations,
     }
     if core is not None:
         plan |= {"core": core, "network": prefix}
@@ -62,7 +63,11 @@ def generate_files(
         f"{name}_plan.h": filled("plan.h", constants=array),
         f"{name}_cpu.c": filled("cpu.c"),
         "gpu/cuda.cu": filled("cuda.cu"),
-        "gpu/webgpu.c": filled("webgpu.c", shader=map(json.dumps, shader.splitlines(True))),
+        "gpu/webgpu.c": filled(
+            "webgpu.c",
+            shader=map(json.dumps, shader.splitlines(True)),
+            has_long_loops=iterations > gpu_runner.LLVMPIPE_ITERATIONS,
+        ),
         "gpu/kernels.wgsl": shader,
         "gpu/plan.json": json.dumps(plan),
         "gpu/run.py": Path(gpu_runner.__file__).read_text(),

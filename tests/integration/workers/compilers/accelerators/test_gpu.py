@@ -66,20 +66,30 @@ def test_gpu_module_is_executed_only_on_a_real_gpu(cli: Cli) -> None:
     assert ("executed" in said) == ("ms per inference" in said) == ("llvmpipe" not in said)
 
 
-@pytest.mark.slow
-def test_a_module_is_not_blamed_for_the_loops_that_llvmpipe_cuts_short(cli: Cli) -> None:
-    """Mesa's limit is LP_MAX_TGSI_LOOP_ITERATIONS; other devices give the right outputs."""
-    (cli.home / "long.tflite").write_bytes(GRAPHS["long_rows"].to_bytes())
-    made = cli("compile", "long.tflite", "--board", "gpu", "--json").json
-    ran = cli("verify", made["module"], "--gpu", "webgpu")
-    assert ran.status == 0 or "a layer of this model has 70,001: run it on a GPU" in ran.err
-
-
-def test_webgpu_c_runner_runs_the_module(cli: Cli) -> None:
+def build_webgpu_runner(folder: Path) -> None:
     native = Path(str(files("wgpu"))) / "resources"
     command = ["gcc", "-std=c11", "-Wall", "-Wextra", "-Werror", "-Iinclude", f"-I{native}"]
     command += ["main.c", "src/net_module.c", "src/gpu/webgpu.c", *native.glob("libwgpu*.so")]
-    subprocess.run(command, cwd=cli.home, check=True)
+    subprocess.run(command, cwd=folder, check=True)
+
+
+@pytest.mark.slow
+def test_no_runner_takes_llvmpipe_for_loops_that_it_cuts_short(cli: Cli, tmp_path: Path) -> None:
+    """Mesa's limit is LP_MAX_TGSI_LOOP_ITERATIONS; other devices give the right outputs."""
+    (tmp_path / "net.tflite").write_bytes(GRAPHS["long_rows"].to_bytes())
+    (tmp_path / "main.c").write_text(MAIN)
+    cli("compile", str(tmp_path / "net.tflite"), "--board", "gpu", "-o", str(tmp_path / ZIP))
+    is_llvmpipe = "llvmpipe" in cli("verify", ZIP, "--gpu", "webgpu").out
+    ran = cli("verify", str(tmp_path / ZIP), "--gpu", "webgpu")
+    assert (ran.status != 0) == is_llvmpipe
+    assert ("a layer of this model has 70,001: run it on a GPU" in ran.err) == is_llvmpipe
+    zipfile.ZipFile(tmp_path / ZIP).extractall(tmp_path)
+    build_webgpu_runner(tmp_path)
+    assert subprocess.run([tmp_path / "a.out"], input=b"", check=False).returncode == is_llvmpipe
+
+
+def test_webgpu_c_runner_runs_the_module(cli: Cli) -> None:
+    build_webgpu_runner(cli.home)
     images = np.stack([IMAGE, ~IMAGE])
     got = subprocess.check_output([cli.home / "a.out"], input=images.tobytes())
     assert got == b"".join(Oracle(MODEL).run([image], 1)[0].tobytes() for image in images)
