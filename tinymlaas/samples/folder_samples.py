@@ -28,7 +28,7 @@ from tinymlaas.samples.folders.sample_folders import (
 from tinymlaas.samples.formats.clips import LENGTHS, RATE, audio_to_int16
 from tinymlaas.samples.formats.pictures import LEFT_OUT, NAMES, SIZES
 from tinymlaas.samples.formats.python_objects import encode_npz
-from tinymlaas.samples.formats.sound import STEREO, SoundFiles
+from tinymlaas.samples.formats.sound import SoundFiles
 from tinymlaas.samples.loading import MAX_OUT_BYTES, MAX_SAMPLES_BYTES
 from tinymlaas.samples.naming import ANONYMOUS, CHANNELS, GROUPS, LABELS, NOTES, OMISSIONS, PICTURES
 from tinymlaas.samples.training_sets.file_listing import open_folder
@@ -153,7 +153,7 @@ def _pack_sounds(folder: Folder, *, padded: bool) -> dict[str, Any]:
     arrays: dict[str, Any] = {ANONYMOUS: steps, RATE: rates[0] if padded else rates}
     if not padded or np.ptp(lengths):
         arrays[LENGTHS] = lengths
-    if (channels := max(file.channels for file in folder.files)) > STEREO:
+    if (channels := max(file.channels for file in folder.files)) > 1:
         arrays[CHANNELS] = channels
     return arrays
 

@@ -147,7 +147,7 @@ class ModelTensors:
 
     @property
     def averages_channels(self) -> bool:
-        """Whether the user allows to average more than two channels of a sound file."""
+        """Whether the user allows to average channels that may be a sensor's axes."""
         return self.sensor is not None and self.sensor.averages_channels
 
     @property

@@ -41,7 +41,7 @@ NOTES = "folder_notes"
 OMISSIONS = "folder_omissions"
 """The array with a packed folder's `LeftOut`, as JSON."""
 CHANNELS = "wav_channels"
-"""The array with the most channels that were averaged in a packed folder, if these are over two."""
+"""The array with the most channels that were averaged in a packed folder, but for stereo sound."""
 FOLDERS_NAME_CLASSES = "folders name its classes: compile with --labels, in the model's order"
 # The usual names of an array of samples, and of an array of labels.
 _DATA = ("x", "x_test", "x_train", "x_val", "x_valid", "data", "arr_0")

@@ -65,13 +65,13 @@ def refusal_of(call, *arguments, **keywords):
     return caught.value.reasons[0]
 
 
-def write_sounds(folder, names=CLASSES, channels=1):
+def write_sounds(folder, names=CLASSES, channels=1, rate=8000):
     random = np.random.default_rng(0)
     for name in names:
         (folder / name).mkdir(parents=True)
         for number in range(2):
             samples = random.integers(-9999, 9999, (STEPS, channels), np.int16)
-            wavfile.write(folder / name / f"{number}.wav", 8000, samples)
+            wavfile.write(folder / name / f"{number}.wav", rate, samples)
     return folder
 
 
@@ -184,15 +184,17 @@ def test_folders_of_sounds_and_pictures_state_what_they_lack(tmp_path):
     assert folder.left_out == LeftOut(files=2, classes=("wave",))
 
 
-@pytest.mark.parametrize("channels", [2, 3])
-def test_more_than_two_channels_are_averaged_only_on_request(channels, tmp_path):
-    write_sounds(tmp_path, channels=channels)
+@pytest.mark.parametrize(
+    ("channels", "rate", "may_be_axes"), [(2, 8000, False), (2, 6667, True), (3, 8000, True)]
+)
+def test_only_stereo_sound_is_averaged_unasked(channels, rate, may_be_axes, tmp_path):
+    write_sounds(tmp_path, channels=channels, rate=rate)
     path = tmp_path / "idle/0.wav"
-    if channels > 2:
+    if may_be_axes:
         reasons = [refusal_of(load_path, x, describe_model((1, STEPS))) for x in (path, tmp_path)]
         reasons.append(refusal_of(read_training, tmp_path))
         assert {reason.code for reason in reasons} == {"many-channels"}
-    allowed = {"averages_channels": channels > 2}
+    allowed = {"averages_channels": may_be_axes}
     mean = wavfile.read(io.BytesIO(path.read_bytes()))[1].mean(axis=1) / 32768
     for source in (path, tmp_path):
         loaded = load_path(source, describe_model((1, STEPS), **allowed))

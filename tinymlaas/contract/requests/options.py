@@ -443,7 +443,7 @@ class Options:
         "", SAMPLE_FILES, on_off, affects="build", wire_type=bool,
     )
     average_channels: bool = _option(
-        False, "Average the channels of sound files that have more than two.",
+        False, "Average the channels of sound files, even if they may be a sensor's axes.",
         "", SAMPLE_FILES, on_off, affects="build", wire_type=bool,
     )
     heads: HeadKeys | None = _option(

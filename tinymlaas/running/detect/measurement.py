@@ -73,7 +73,7 @@ class DetectorRequest:
         index: The table of the takes in the recordings.
         group_column: The column of a log that tells its recordings apart.
         file_pattern: Selects and labels the files of a folder.
-        average_channels: Whether more than two channels of a sound file may be averaged.
+        average_channels: Whether to average channels that may be a sensor's axes.
     """
 
     recordings: Sequence[Path | UserFile]

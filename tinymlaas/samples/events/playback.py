@@ -76,7 +76,9 @@ class Player:
         for index, source in enumerate(sources):
             if file_types.SOUND.has_suffix(source.path):
                 with self._sounds.open(source.path) as wav:
-                    check_channels(source.name, wav.channels, may_average=tensors.averages_channels)
+                    check_channels(
+                        source.name, wav.possible_axes, may_average=tensors.averages_channels
+                    )
                     self._wavs[index] = wav.rate, (source.part or wav).frames
         logs = [source for index, source in enumerate(sources) if index not in self._wavs]
         self._batches = list(_batch_logs(logs))

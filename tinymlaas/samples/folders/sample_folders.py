@@ -58,7 +58,10 @@ _MAX_NAMED = 5  # of the files that cannot be read
 
 
 class SoundEntry(NamedTuple):
-    """A sound file, its rate in Hz, and the number of `frames` to read from frame `first` on."""
+    """A sound file, its rate in Hz, and the number of `frames` to read from frame `first` on.
+
+    Its `channels` count only if they may be a sensor's axes, as in `Sound.possible_axes`.
+    """
 
     path: Path
     rate: int
@@ -97,7 +100,8 @@ class Folder:
             try:
                 # A note is packed, and the same files must give the same bytes in any place.
                 with sounds.open(file, name_inside(path, file)) as wav:
-                    entries.append(SoundEntry(file, wav.rate, wav.frames, channels=wav.channels))
+                    entry = SoundEntry(file, wav.rate, wav.frames, channels=wav.possible_axes)
+                    entries.append(entry)
             except UsageError as error:
                 notes.append(bad_files.leave_out(error, file.parent))
         overflow_notes = (

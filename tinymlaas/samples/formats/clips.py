@@ -74,7 +74,7 @@ class Clips(ABC):
     unlabelled = ""
     starts: Array | None = None
     total = 0
-    channels = 1
+    channels = 1  # those that may be a sensor's axes, as in `Sound.possible_axes`
 
     def __init__(self, name: str, rates: Sequence[int], count: int, length: int) -> None:
         """Store the audio file's `name` for messages, and the sample `rates` that occur in it."""
@@ -153,7 +153,7 @@ class CutRecording(Clips):
         length = length or wav.frames
         super().__init__(wav.name, [wav.rate], -(-wav.frames // length), length)
         self._wav = wav
-        self.channels = wav.channels
+        self.channels = wav.possible_axes
         # The number of the first clip to read, and the samples of silence before the recording.
         self._first = 0
         self._silence = 0

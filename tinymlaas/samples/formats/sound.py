@@ -20,7 +20,8 @@ from tinymlaas.samples.formats.compressed_sound import Decoded
 from tinymlaas.samples.formats.wav import SeekableFile, open_uncompressed
 from tinymlaas.samples.resampling import Resampler
 
-STEREO = 2
+_STEREO = 2
+_MIN_AUDIO_RATE = 8000  # that of telephony, the lowest that sound is usually recorded at
 _AT_ONCE = 1 << 21  # samples of all channels
 # The compressed files that go into the sandbox together, since a call takes longer than a clip.
 _MAX_BATCH_BYTES = 4 << 20
@@ -42,10 +43,10 @@ def is_sound_file(path: Path) -> bool:
         return False
 
 
-def check_channels(name: str, channels: int, *, may_average: bool) -> None:
-    """Refuse to average more than two `channels` unasked: they may be the axes of a sensor."""
-    if channels > STEREO and not may_average:
-        raise UsageError(about_file(name, Code.MANY_CHANNELS(channels=channels)))
+def check_channels(name: str, possible_axes: int, *, may_average: bool) -> None:
+    """Refuse to average channels unasked that may be a sensor's axes; see `Sound.possible_axes`."""
+    if possible_axes > 1 and not may_average:
+        raise UsageError(about_file(name, Code.MANY_CHANNELS(channels=possible_axes)))
 
 
 def resampled_note(rate: int, target_rate: float) -> str:
@@ -73,6 +74,11 @@ class Sound:
     frames: int
     read_mono: Callable[[int, int], Array]
     block_frames: int = 0
+
+    @property
+    def possible_axes(self) -> int:
+        """The number of its channels, or 1 if they are ordinary stereo sound."""
+        return 1 if self.channels == _STEREO and self.rate >= _MIN_AUDIO_RATE else self.channels
 
     def read_resampled(self, rate: float | None = None, max_samples: int | None = None) -> Array:
         """Return up to `max_samples` of mono audio, resampled to `rate` if it is given.

@@ -82,7 +82,7 @@ class ReadOptions:
             that would stop it then becomes a note.
         ignores_split: Whether the user's split into training and test does not count.
         leaves_out_classes: Whether a training may go on without classes that have no recordings.
-        averages_channels: Whether more than two channels of a sound file may be averaged.
+        averages_channels: Whether to average channels that may be a sensor's axes.
         model: The model that the logs are for, if there is one already.
     """
 
@@ -447,7 +447,9 @@ class RecordingReader:
     def _read_wav(self, file: DataFile, max_samples: int | None) -> Log:
         """Read up to `max_samples` of a sound file as a log of one axis, at the data set's rate."""
         with self._sounds.open(file.path) as wav:
-            check_channels(file.name, wav.channels, may_average=self._options.averages_channels)
+            check_channels(
+                file.name, wav.possible_axes, may_average=self._options.averages_channels
+            )
             samples = wav.read_resampled(self.rate, max_samples)
             original = None
             if self.rate and wav.rate != self.rate:
