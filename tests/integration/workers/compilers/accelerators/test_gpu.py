@@ -78,7 +78,7 @@ def test_no_runner_takes_llvmpipe_for_loops_that_it_cuts_short(cli: Cli, tmp_pat
     """Mesa's limit is LP_MAX_TGSI_LOOP_ITERATIONS; other devices give the right outputs."""
     (tmp_path / "net.tflite").write_bytes(GRAPHS["long_rows"].to_bytes())
     (tmp_path / "main.c").write_text(MAIN)
-    cli("compile", str(tmp_path / "net.tflite"), "--board", "gpu", "-o", str(tmp_path / ZIP))
+    cli("compile", str(tmp_path / "net.tflite"), "--board", "gpu", "-o", str(tmp_path))
     is_llvmpipe = "llvmpipe" in cli("verify", ZIP, "--gpu", "webgpu").out
     ran = cli("verify", str(tmp_path / ZIP), "--gpu", "webgpu")
     assert (ran.status != 0) == is_llvmpipe
