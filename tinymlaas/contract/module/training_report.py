@@ -163,7 +163,7 @@ class TrainingReport(Model):
     - `known_groups`: the accuracy, or the share of events found, on later recordings of the named
       groups that a model has learnt from.
     - `doubt`: the main reason why the figures may not hold on a device.
-    - `doubts`: all such reasons, beginning with `doubt`. Reports before 0.6.0 lack it.
+    - `doubts`: all such reasons, beginning with `doubt`. An old report may lack it.
     - `record_next`: the recordings that would help most.
     - `padding`: what fills a window after a short recording: zeros, or the last reading.
     - `whole_takes`: short takes were trained and tested with simulated rest around them.
@@ -173,7 +173,7 @@ class TrainingReport(Model):
     - `left_out`: what the user gave, and neither the training nor the test has used.
     - `ignored_split`: the user's own split into training and test did not count.
     - `untested`: the user has asked for no test, so there are no figures, and `learnt` is false.
-    - `preview`: a little of the user's data. Only a job's result has it, and modules before 0.6.0.
+    - `preview`: a little of the user's data. Only a job's result has it, and some old modules.
     """
 
     candidates: tuple[TrainingCandidate, ...]
