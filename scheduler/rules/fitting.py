@@ -269,14 +269,13 @@ class _MemoryCapacity:
         if plans_memory(answer.candidate):
             max_sizes = (max_flash_bytes(estimate), max_ram_bytes(estimate, self.core))
             return Verdict.FITS if _usage(max_sizes, self.largest) <= 1 else Verdict.TIGHT
-        sizes = (
-            estimate.flash_bytes + _LIBRARY_BYTES,
-            estimate.ram_bytes + stack_reserve(self.core),
-        )
-        if _usage(sizes, self.largest) <= 1 - ESTIMATE_ERROR:
+        stack_bytes = stack_reserve(self.core)  # by which its guess of the stack may be off
+        max_sizes = (estimate.flash_bytes + _LIBRARY_BYTES, estimate.ram_bytes + stack_bytes)
+        if _usage(max_sizes, self.largest) <= 1 - ESTIMATE_ERROR:
             return Verdict.FITS
-        likely = self.used_fraction(estimate) <= 1 + ESTIMATE_ERROR
-        return Verdict.TIGHT if likely else Verdict.UNLIKELY
+        min_sizes = (estimate.flash_bytes, estimate.ram_bytes - stack_bytes)
+        is_likely = _usage(min_sizes, self.total) <= 1 + ESTIMATE_ERROR
+        return Verdict.TIGHT if is_likely else Verdict.UNLIKELY
 
     def shortage_reasons(self, estimate: Estimate) -> tuple[str, ...]:
         """Return a reason for each kind of memory that is too small."""

@@ -96,7 +96,8 @@ def test_fit_counts_a_cameras_frame(cli: Cli, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "seed", [1, *(pytest.param(n, marks=pytest.mark.slow) for n in (*range(2, 9), 7120, 7268))]
+    "seed",
+    [1, *(pytest.param(n, marks=pytest.mark.slow) for n in (*range(2, 9), 7120, 7268, 31042))],
 )
 def test_fit_agrees_with_compile_near_a_boards_limit(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -50,6 +50,8 @@ def said(flash: int, ram: int, name: str = "cc") -> CandidateEstimate:
         (100_000, 1, Verdict.TIGHT),
         (115_000, 115_000, Verdict.TIGHT),
         (115_001, 1, Verdict.UNLIKELY),
+        (1, 115_000 + 512, Verdict.TIGHT),
+        (1, 115_001 + 512, Verdict.UNLIKELY),
         (1, 200_001, Verdict.UNLIKELY),
         (200_002, 1, Verdict.NO),
         (1, 200_002, Verdict.NO),
