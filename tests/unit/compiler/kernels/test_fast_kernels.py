@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import gc
+import weakref
 from dataclasses import replace
 
 import numpy as np
@@ -10,6 +12,7 @@ import pytest
 from tests.support.compiler.kernels import firmware, random_layers, reference
 from tests.support.compiler.kernels.windows import scaled
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
+from tinymlaas.compiler.kernels.common.any_weights import fold_layer
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, DepthwiseLayer, Requantisation
 
@@ -115,3 +118,14 @@ def test_fast_kernels_handle_the_largest_sums_rows_and_offsets(tmp_path):
         kernel = fast_kernel(layer, f"k{number}", KernelContext(M4, budget=AMPLE))
         cases.append(_case(rng, layer, kernel, (given.reshape(layer.input_shape),)))
     _check(cases, "m4", tmp_path)
+
+
+def test_a_product_is_packed_once_and_is_freed_with_its_layer():
+    layer = _3x3(np.random.default_rng(0), ConvLayer, 8, 8, (1, 1))
+    context = KernelContext(M4, budget=ScratchBudget(1 << 16, 1 << 16, winograd=False))
+    first, second = (fast_kernel(layer, "k", context).constants[0] for _ in range(2))
+    assert first is second
+    references = [weakref.ref(first), weakref.ref(fold_layer(layer, context))]
+    del layer, first, second
+    gc.collect()
+    assert [pointer() for pointer in references] == [None, None]

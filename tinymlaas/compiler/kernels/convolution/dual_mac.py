@@ -11,7 +11,7 @@ at run time; see `packers.weight_pairs`.
 
 from __future__ import annotations
 
-from functools import lru_cache
+from weakref import WeakKeyDictionary
 
 import numpy as np
 
@@ -45,10 +45,11 @@ _MAX_NEAR_CHANNELS = 1023
 _MAX_CHANNELS = 0xFFFF  # one instruction loads their number
 MAX_SHARED_TAPS = 0xFFFF // 8
 """Of two quads whose columns overlap. One instruction loads the bytes of their shared columns."""
-
-
 # The planner of memory asks for the same product with each scratch budget and height of strips.
-@lru_cache(128)
+# A layer's products, by their other arguments, are kept only as long as the layer.
+_products = WeakKeyDictionary[FoldedLayer, dict[tuple[object, ...], Product | None]]()
+
+
 def write_product(
     folded: FoldedLayer, run: int, function: str, isa: Isa, *, brief: bool, step: int
 ) -> Product | None:
@@ -62,6 +63,17 @@ def write_product(
     """
     if isinstance(folded, StandIn):
         return _write_for_any_weights(folded, run, isa, function, brief=brief, step=step)
+    products = _products.setdefault(folded, {})
+    key = (run, function, isa, brief, step)
+    if key not in products:
+        products[key] = _write_for_known_weights(folded, run, isa, function, brief=brief, step=step)
+    return products[key]
+
+
+def _write_for_known_weights(
+    folded: FoldedLayer, run: int, isa: Isa, function: str, *, brief: bool, step: int
+) -> Product | None:
+    """Return the product in the fastest form that the layer's weights and scales allow."""
     weights = order_taps(folded.weights, run)
     wrapped = pairs.find_wrapped_weights(weights)
     if pairs.is_mostly_wrapped(wrapped):
