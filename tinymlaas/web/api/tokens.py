@@ -6,7 +6,7 @@ import logging
 import os
 import re
 import time
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime
 from pathlib import Path
 
@@ -167,13 +167,24 @@ class Tokens:
         self._grants = {
             digest: grant for digest, grant in self._grants.items() if digest not in digests
         }
-        # The first rule that matches decides, so without it a wider one of its issuer might.
         issuers = {
             resolved_rule.issuer
             for rule, resolved_rule in zip(self._access.oidc, self._resolved_rules, strict=True)
-            if rule not in rules
+            if not _begins_with_same_rules(rules, self._access.oidc, rule.issuer)
         }
         self.oidc = tuple(rule for rule in self.oidc if rule.issuer not in issuers)
+
+
+def _begins_with_same_rules(
+    rules: Sequence[OidcRule], former_rules: Sequence[OidcRule], issuer: str
+) -> bool:
+    """Return whether the `rules` of `issuer` begin with all of its `former_rules`, in their order.
+
+    The first rule that matches decides, so a rule is also narrowed by one that is put before it.
+    """
+    own_rules = [rule for rule in rules if rule.issuer == issuer]
+    own_former_rules = [rule for rule in former_rules if rule.issuer == issuer]
+    return own_rules[: len(own_former_rules)] == own_former_rules
 
 
 def parse_bearer_token(authorization: str) -> str:

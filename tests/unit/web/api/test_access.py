@@ -326,6 +326,27 @@ def test_a_rule_with_a_mistake_passes_its_tokens_to_no_wider_rule(
     guest("GET", "/v1/token", 401)
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "holds"), [("w", "nw", False), ("wn", "nw", False), ("w", "wn", True)]
+)
+def test_a_rule_that_is_put_before_a_wider_one_suspends_that_in_an_invalid_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, before: str, after: str, holds: bool
+) -> None:
+    monkeypatch.setattr(tokens, "LOOK_SECONDS", 0)
+    file = tmp_path / "access.toml"
+    start = '[[oidc]]\nissuer = "https://id.example"\naudience = "farm"\ntenant = "acme"\n'
+    narrow_and_wide = {
+        "n": f'{start}scopes = ["jobs:read"]\nclaims = {{ sub = "guest" }}\n',
+        "w": f'{start}scopes = ["jobs:write"]\nclaims = {{ sub = "*" }}\n',
+    }
+    file.write_text("".join(narrow_and_wide[letter] for letter in before))
+    known_tokens = tokens.Tokens(file=file)
+    known_tokens.load()
+    file.write_text("".join(narrow_and_wide[letter] for letter in after) + "[[tokens]\n")
+    known_tokens.find_grant("any")
+    assert len(known_tokens.oidc) == holds
+
+
 def test_keys_are_rotated_and_outlast_an_outage(provider: Provider) -> None:
     clock = Mock(return_value=0.0)
     anybody = {"tenant_claim": "org", "claims": {"sub": "*"}}
