@@ -226,7 +226,7 @@ def _format_sizes(report: CandidateReport) -> str:
 def suggest_max_loss(plan: Plan, result: CompileResult) -> tuple[str, ...]:
     """Return a note that suggests ``--max-loss`` if a job failed only because of size limits."""
     stays_float = any(row.summary and row.summary.stays_float for row in plan.table)
-    if stays_float or plan.order.against_max_loss or _is_beyond_compression(plan):
+    if stays_float or not plan.order.can_take_max_loss or _is_beyond_compression(plan):
         return ()
     return (suggest_compressing(),) if needs_smaller_model(result, plan.order.race.limits) else ()
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.support.web.status.facts import order
 from tinymlaas.contract.requests.combinations import (
     IMAGE_FEATURES,
     RULES,
@@ -32,3 +33,9 @@ def test_a_rule_needs_all_its_options_and_none_of_its_exceptions() -> None:
     assert find_refusal(given, "scheduler") is None
     assert find_refusal(given - {"sequence"}, "order") is None
     assert find_refusal(given | {"state"}, "order") is None
+
+
+@pytest.mark.parametrize("option", ["updatable", "sequence"])
+def test_compression_is_not_for_an_order_that_would_then_be_refused(option: str) -> None:
+    assert order().can_take_max_loss
+    assert not order().model_copy(update={option: True}).can_take_max_loss

@@ -376,9 +376,10 @@ class CompileOrder(OrderOptions):
         return self.wants_fastest or self.student is not None
 
     @property
-    def against_max_loss(self) -> str | None:
-        """The name of the order's field that cannot be combined with ``max_loss``, or None."""
-        return "sequence" if self.sequence and self.streaming is None else None
+    def can_take_max_loss(self) -> bool:
+        """Whether ``max_loss`` and its samples can be combined with the order's options."""
+        option_names = self.given_options() | {"max_loss", "calibration", "data"}
+        return not (find_refusal(option_names, "order") or find_refusal(option_names, "scheduler"))
 
     @property
     def criteria(self) -> Criteria:
