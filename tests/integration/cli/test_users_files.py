@@ -76,6 +76,10 @@ def test_features_write_keeps_the_users_arrays(cli: Cli) -> None:
     takes, _ = write_takes(cli.home)
     command = ("features", "write", "motion.toml", takes / "train")
     check_only_own_file_is_replaced(cli, "train.npz", *command)
+    recording = takes / "train" / "more.npz"
+    recording.write_bytes(b"the user's")
+    assert "it is an input" in cli(*command, "-o", recording).err
+    assert recording.read_bytes() == b"the user's"
     assert len(np.load(cli.home / "train.npz")["labels"]) == 72
     with zipfile.ZipFile(cli.home / "train.npz") as arrays:
         assert arrays.comment.startswith(b"# tinymlaas")

@@ -23,6 +23,7 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.inputs.data_set_summary import load_index, to_read_options
 from tinymlaas.inputs.feature_files import signal_features
+from tinymlaas.outputs.delivery import check_file
 from tinymlaas.system import guardian, seals
 
 if TYPE_CHECKING:
@@ -72,6 +73,7 @@ def write_features(
     )
     if target.is_dir() or target.suffix.lower() != ".npz":
         raise UsageError(f"cannot write {target}: give the name of a file that ends in .npz")
+    check_file(target, [folder])
     with unpack_if_zipped(Path(folder)) as source:
         clips = _ClipFeatures(feature_settings, source, options)
         try:
