@@ -26,3 +26,13 @@ def test_folders_give_the_classes_and_files_the_groups(
     assert not data.has_stated_groups
     roles = {column.name: column.role for column in data.columns}
     assert roles == dict.fromkeys("xyz", "input") | {heading: "unused", "subject": "unused"}
+
+
+def test_y_is_an_input_if_no_column_has_labels(tmp_path: Path) -> None:
+    for number in range(8):
+        path = tmp_path / ("idle", "walk")[number % 2] / f"{number}.csv"
+        readings = noise(number)
+        readings[:, 2] = readings[:, 2] > 0
+        write(path, "p,q,y", *to_lines(readings))
+    data = read(tmp_path, label_column="none")
+    assert (data.classes, data.axes) == (("idle", "walk"), ("p", "q", "y"))

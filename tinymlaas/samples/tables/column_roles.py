@@ -247,12 +247,12 @@ def _assign_roles(table: Table, times: list[int], width: int | None, *, log: boo
 def _has_axis_y(table: Table, *, log: bool) -> bool:
     """Return whether the column y is a sensor's axis, and so not a column of labels.
 
-    It is if there is a column x or z, and another has the labels. Otherwise a `log` needs both x
-    and z, and in a table of samples y must be between them.
+    It is if the user says that no column has labels, or if there is a column x or z and another has
+    the labels. Otherwise a `log` needs both x and z, and in a table y must be between them.
     """
     axes = "".join(name for name in map(str.casefold, table.columns) if name in ("x", "y", "z"))
     has_other_labels = table.words is not None or any(map(headings.may_be_label, table.columns))
-    if has_other_labels and ("x" in axes or "z" in axes):
+    if table.lacks_labels or (has_other_labels and ("x" in axes or "z" in axes)):
         return True
     return set(axes) == set("xyz") if log else axes in ("xyz", "zyx")
 

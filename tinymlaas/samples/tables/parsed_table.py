@@ -27,6 +27,7 @@ class Table:
         groups: The cells of the group column.
         are_labels_settled: Whether `words` are the labels even if another column has a heading like
             "label". They may then be numbers.
+        lacks_labels: Whether the user says that no column has labels.
         lacking: A message for each column that the user named and the table lacks.
         takes: Each row's take (repetition), if a log has several.
         is_sound: Whether the file declares its values to be 16-bit audio.
@@ -49,6 +50,7 @@ class Table:
     clock: TimeColumn | None = None
     groups: Array | None = None
     are_labels_settled: bool = False
+    lacks_labels: bool = False
     lacking: tuple[str, ...] = ()
     takes: Array | None = None
     is_sound: bool = False

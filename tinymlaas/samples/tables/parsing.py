@@ -326,6 +326,7 @@ def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
     table = replace(
         table,
         groups=groups,
+        lacks_labels=roles.lacks_labels,
         lacking=roles.lacking,
         has_subjects=has_subjects,
         label_column=form.name_column(roles.label),

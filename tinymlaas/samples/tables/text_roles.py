@@ -27,13 +27,16 @@ class TextRoles:
         group: The index of the group column, if any.
         is_label_named: Whether the user named the label column.
         lacking: An error message for each column that the user named and the table lacks.
+        lacks_labels: Whether the user says that no column has labels.
+        lacks_groups: The same for groups.
     """
 
     label: int | None = None
     group: int | None = None
     is_label_named: bool = False
     lacking: tuple[str, ...] = ()
-    lacks_groups: bool = False  # as the user says
+    lacks_labels: bool = False
+    lacks_groups: bool = False
 
 
 def find_text_roles(
@@ -84,7 +87,14 @@ def find_text_roles(
     if group is None and names and selection.group != NO_COLUMN:
         position = headings.find_group_heading([names[column] for column in unassigned_columns])
         group = None if position is None else unassigned_columns[position]
-    return TextRoles(label, group, is_named, problems, selection.group == NO_COLUMN)
+    return TextRoles(
+        label,
+        group,
+        is_named,
+        problems,
+        lacks_labels=selection.label == NO_COLUMN,
+        lacks_groups=selection.group == NO_COLUMN,
+    )
 
 
 def list_denied_columns(names: Sequence[str], selection: ColumnSelection) -> list[int]:
