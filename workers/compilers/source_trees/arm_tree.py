@@ -26,6 +26,9 @@ _REVISION = re.compile(r"\$Revision:\s*V\.?\s*(\d+)\.(\d+)\.(\d+)")
 ROOT_VARIABLE = "TINYMLAAS_CMSIS_NN_ROOT"
 # The folder of a module into which Arm's sources are copied.
 FOLDER = "cmsis_nn"
+# arm_softmax_s16 rounds its normalised sum in 32 bits. That overflows for a sum just below a power
+# of two from 2¹⁸ on, and doubles the row's results. Eight terms below 2¹⁵ never get there.
+MAX_SOFTMAX_S16_SIZE = 8
 # The advice for a user who has no tree.
 HOW = (
     f"set {ROOT_VARIABLE} to a checkout of github.com/ARM-software/CMSIS-NN, or to a Zephyr "

@@ -11,6 +11,7 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Operator, from_tflite
+from tinymlaas.workers.compilers.source_trees.arm_tree import MAX_SOFTMAX_S16_SIZE
 
 _INSTEAD = "use --compiler native or tflm/reference"
 _LSTM = "UNIDIRECTIONAL_SEQUENCE_LSTM"
@@ -21,7 +22,7 @@ _INTEGERS = (DType.INT8, DType.INT16)
 
 
 def decline_wrong_layers(model: bytes) -> None:
-    """Check that TFLM with Arm's kernels can compute a model's recurrent layers.
+    """Check that TFLM with Arm's kernels can compute a model's recurrent layers and softmaxes.
 
     Raises:
         UnsupportedModel: it cannot; there is a reason for each layer.
@@ -51,13 +52,19 @@ def _find_fault(operator: Operator) -> str | None:
             if is_scale_too_small
             else None
         )
-    if operator.name != "SVDF":
-        return None
+    if operator.name == "SOFTMAX":
+        scores = operator.inputs[0]
+        if scores.element_type is DType.INT16 and scores.shape[-1] > MAX_SOFTMAX_S16_SIZE:
+            return f"can double an int16 row of over {MAX_SOFTMAX_S16_SIZE} elements"
+    return _find_svdf_fault(operator) if operator.name == "SVDF" else None
+
+
+def _find_svdf_fault(svdf: Operator) -> str | None:
     # An SVDF's inputs are data, feature weights, time weights, bias and state.
-    state = operator.inputs[4]
+    state = svdf.inputs[4]
     if state.affine is not None and state.affine.zero_point:
         return "ignores the zero point of its state"
-    if state.element_type is DType.INT8 and _can_saturate_state(operator):
+    if state.element_type is DType.INT8 and _can_saturate_state(svdf):
         return "lets its int8 state wrap where it should saturate"
     return None
 

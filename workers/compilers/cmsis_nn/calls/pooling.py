@@ -18,10 +18,7 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
     in_loops,
     pointer_at,
 )
-
-# arm_softmax_s16 rounds its normalised sum in 32 bits. That overflows for a sum just below a power
-# of two from 2¹⁸ on, and doubles the row's results. Eight terms below 2¹⁵ never get there.
-_MAX_SOFTMAX_S16_SIZE = 8
+from tinymlaas.workers.compilers.source_trees.arm_tree import MAX_SOFTMAX_S16_SIZE
 
 
 def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
@@ -66,9 +63,9 @@ def softmax_s16(layer: layers.SoftmaxS16Layer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an int16 softmax, using TFLite's lookup tables."""
     if layer.size == 1:
         raise NoKernel("arm_softmax_s16 overflows for rows of one element")
-    if layer.size > _MAX_SOFTMAX_S16_SIZE:
+    if layer.size > MAX_SOFTMAX_S16_SIZE:
         raise NoKernel(
-            f"arm_softmax_s16 can overflow for rows of over {_MAX_SOFTMAX_S16_SIZE} elements"
+            f"arm_softmax_s16 can overflow for rows of over {MAX_SOFTMAX_S16_SIZE} elements"
         )
     numbers = f"{layer.rows}, {layer.size}, {layer.multiplier}, {layer.shift}"
     # The C names of the two arrays below: the tables of the exponential and of the reciprocal.

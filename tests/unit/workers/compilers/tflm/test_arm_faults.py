@@ -1,4 +1,4 @@
-"""``tflm/cmsis-nn`` declines the recurrent layers that Arm's kernels compute wrongly."""
+"""``tflm/cmsis-nn`` declines the layers that Arm's kernels compute wrongly."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.compiler.operators import random_int16, random_state
+from tests.support.compiler.operators.options import SoftmaxOptions
 from tests.support.compiler.operators.random_cases import draw
-from tests.support.compiler.operators.schema import Model
+from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import needs
 from tests.support.workers.build.networks import build_with
 from tests.support.workers.compilers.native.small_tasks import task_of
@@ -41,6 +42,23 @@ def test_an_svdf_whose_state_cannot_wrap_is_taken(model: Model) -> None:
 def test_an_svdf_that_would_be_wrong_is_declined(model: Model, fault: str) -> None:
     with pytest.raises(UnsupportedModel, match=rf"operator 0, SVDF: .* TFLM {fault}"):
         decline_wrong_layers(model.to_bytes())
+
+
+def softmax(size: int, dtype: str) -> bytes:
+    model = Model()
+    scores = model.input(T((3, size), dtype, 0.01))
+    probabilities = T((3, size), "int16", 2.0**-15)
+    model.outputs.append(model.op("SOFTMAX", (scores,), probabilities, SoftmaxOptions(1.0)))
+    return model.to_bytes()
+
+
+# TFLM's kernels/cmsis_nn/softmax.cc calls arm_softmax_s16 only for an int16 input. In CMSIS-NN
+# (99f736a), that function overflows where it computes shifted_sum.
+def test_only_a_long_int16_softmax_is_declined() -> None:
+    assert decline_wrong_layers(softmax(8, "int16")) is None
+    assert decline_wrong_layers(softmax(9, "int8")) is None
+    with pytest.raises(UnsupportedModel, match=r"operator 0, SOFTMAX: .* double .* tflm/reference"):
+        decline_wrong_layers(softmax(9, "int16"))
 
 
 def lstm_with_cell_scale(scale: float) -> bytes:
