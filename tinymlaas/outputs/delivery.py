@@ -11,6 +11,7 @@ from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.outputs.own_files import is_own_file, refuse_foreign_file
 from tinymlaas.signing.provenance import envelope_name
 from tinymlaas.system import files, guardian, seals
+from tinymlaas.user_files.folder_walk import walk_visible
 
 OTHER_MODULE_NAME = "choose another folder with -o DIR, or another name with --name NAME"
 
@@ -161,10 +162,20 @@ def _is_input(path: Path, input_path: Path) -> bool:
     """Return whether `path` is `input_path`, or one of the user's files in that folder."""
     try:
         if path.is_file() and input_path.is_dir():
-            return path.resolve().is_relative_to(input_path.resolve()) and not is_own_file(path)
+            return not is_own_file(path) and _is_in_folder(path, input_path)
         return path.samefile(input_path)
     except (OSError, ValueError):  # one is missing, or is a text that no file can be called
         return False
+
+
+def _is_in_folder(path: Path, folder: Path) -> bool:
+    """Return whether the file `path` lies in `folder`, or its readers reach it through a link."""
+    real_path = path.resolve()
+    return real_path.is_relative_to(folder.resolve()) or any(
+        os.path.realpath(parent / name) == str(real_path)
+        for parent, names in walk_visible(folder)
+        for name in names
+    )
 
 
 def _move(source: Path, target: Path) -> None:

@@ -3,7 +3,7 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.outputs.delivery import check_directory, write_module
+from tinymlaas.outputs.delivery import check_directory, check_file, write_module
 
 
 def test_checking_the_output_folder_creates_nothing(tmp_path: Path) -> None:
@@ -39,3 +39,19 @@ def test_failed_delivery_leaves_no_mismatched_archive_and_envelope(
     with pytest.raises(Failure, match=r"cannot write .*m\.zip"):
         write_module(b"archive", b"envelope", module)
     assert [path.name for path in tmp_path.iterdir()] == ["m.zip"]
+
+
+@pytest.mark.parametrize("link", ["walk", "1.npz"])
+@pytest.mark.parametrize("is_named_by_link", [True, False])
+def test_a_file_that_a_link_puts_into_an_input_folder_is_an_input(
+    tmp_path: Path, link: str, is_named_by_link: bool
+) -> None:
+    recording, folder = tmp_path / "walk" / "1.npz", tmp_path / "data"
+    recording.parent.mkdir()
+    recording.write_bytes(b"the user's")
+    folder.mkdir()
+    check_file(recording, [folder])
+    (folder / link).symlink_to(recording.parent if link == "walk" else recording)
+    linked_path = folder / ("walk/1.npz" if link == "walk" else link)
+    with pytest.raises(UsageError, match="it is an input"):
+        check_file(linked_path if is_named_by_link else recording, [folder])
