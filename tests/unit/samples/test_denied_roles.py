@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from tests.support.samples.logs import noise, read, to_lines, write
@@ -36,3 +37,17 @@ def test_y_is_an_input_if_no_column_has_labels(tmp_path: Path) -> None:
         write(path, "p,q,y", *to_lines(readings))
     data = read(tmp_path, label_column="none")
     assert (data.classes, data.axes) == (("idle", "walk"), ("p", "q", "y"))
+
+
+@pytest.mark.parametrize(("name", "axes"), [("y", ("p", "q", "y")), ("label", ("p", "q"))])
+def test_arrays_lose_their_roles_as_columns_do(
+    tmp_path: Path, name: str, axes: tuple[str, ...]
+) -> None:
+    for number in range(8):
+        folder = tmp_path / ("idle", "walk")[number % 2]
+        folder.mkdir(exist_ok=True)
+        p, q, third = noise(number).T
+        arrays = {"p": p, "q": q, name: (third > 0) * 1, "subject": np.full(len(p), number // 4)}
+        np.savez(folder / f"{number}.npz", **arrays)
+    data = read(tmp_path, label_column="none", group_column="none")
+    assert (data.classes, data.axes, len(data.groups)) == (("idle", "walk"), axes, 8)

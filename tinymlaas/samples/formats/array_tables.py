@@ -15,7 +15,7 @@ from tinymlaas.samples.groups import to_names
 from tinymlaas.samples.tables.clocks import TimeColumn
 from tinymlaas.samples.tables.column_roles import MIN_ROW_WINDOW
 from tinymlaas.samples.tables.parsed_table import ColumnSelection, Table
-from tinymlaas.samples.tables.text_roles import find_text_roles
+from tinymlaas.samples.tables.text_roles import find_text_roles, list_denied_columns
 from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
 
 RATES = ("rate", "sample_rate", "sampling_rate", "fs", "sr")
@@ -46,10 +46,11 @@ def read_array_table(data: bytes, name: str, width: int | None, signal: ColumnSe
     flat = [index for index, key in enumerate(keys) if arrays[key].squeeze().ndim < 2]
     roles = find_text_roles(keys, keys, flat, replace(signal, guesses_labels=False))
     label, group = ("" if index is None else keys[index] for index in (roles.label, roles.group))
+    denied_keys = [keys[index] for index in list_denied_columns(keys, signal) if index in flat]
     numeric = {
         key: array
         for key, array in arrays.items()
-        if array.dtype.kind in "iuf" and array.size > 1 and key not in (label, group)
+        if array.dtype.kind in "iuf" and array.size > 1 and key not in (label, group, *denied_keys)
     }
     if not numeric:
         raise UsageError(f"{name}: is not a table or array of numbers: move it out of the folder")
@@ -88,6 +89,7 @@ def read_array_table(data: bytes, name: str, width: int | None, signal: ColumnSe
         clock=TimeColumn("rate", np.arange(steps) / rate) if rate else None,
         groups=groups,
         are_labels_settled=words is not None,
+        lacks_labels=roles.lacks_labels,
         lacking=roles.lacking,
         label_column="" if words is None else label,
         group_column="" if groups is None else group,
