@@ -107,7 +107,8 @@ def train(
         bool,
         typer.Option(
             "--accept-magnitude",
-            help="With --for: take readings that are far larger or smaller than the first ones.",
+            help="With --for: take readings that are far larger or smaller than the first ones, "
+            "if they fit the range of the module's front end.",
         ),
     ] = False,
     plot: Annotated[

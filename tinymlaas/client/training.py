@@ -157,7 +157,8 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
         progress: See `farm`.
         sandbox: See `farm`.
         accept_worse: Take the new model even if it is worse than that of `for_module`.
-        accept_magnitude: Take readings that are far larger or smaller than those of `for_module`.
+        accept_magnitude: Take readings that are far larger or smaller than those of `for_module`,
+            if they fit the range of its front end.
         keywords: `groups`, the person, machine or session of each row of `x`; `rate`, the readings
             a second; `stream`, True or a hop, for a detector of events in a live signal;
             and those options of `compile` that are not about a given model.

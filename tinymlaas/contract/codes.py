@@ -723,7 +723,7 @@ GENERAL_CODES = {
     "data-set-note": "A remark of `inspect` on how a data set was read, or on what was left out.",
     "features-note": "A remark of `features` on the recordings or on the training code.",
     "board-note": "Why `fit` gave a board its verdict.",
-    "plugin-note": "Why a test of `compilers check` failed or was skipped.",
+    "plugin-note": "A remark of `compilers check` on a test, also on one that has passed.",
     "over-limit": _Stops("A candidate breaks a limit of the job."),
     "not-run": "A candidate lost because it was not run, while another was.",
     "emulated": "A candidate lost because it computes integer layers in float.",
