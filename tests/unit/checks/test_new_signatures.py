@@ -92,6 +92,13 @@ def test_envelope_of_another_module_is_not_signed(farm: Farm) -> None:
     assert (report.signed, len(report.problems)) == (0, 1)
 
 
+def test_pinned_module_without_an_envelope_is_reported(farm: Farm) -> None:
+    for key in filter(keys.signer_of, farm.pinned.evidence):
+        farm.store.delete(key)
+    (problem,) = farm.sign().problems
+    assert problem.startswith(f"module {farm.pinned.digest[:16]}: no key of the keyring")
+
+
 def test_damaged_current_signature_is_reported_and_older_ones_are_kept(farm: Farm) -> None:
     farm.sign()
     farm.rotate()

@@ -11,7 +11,6 @@ key.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Mapping
 from datetime import datetime
 from pathlib import Path
@@ -47,14 +46,14 @@ def sign_pinned(
             f"{folder} has no keyring: set TINYMLAAS_KEYS to the folder in which keys are rotated"
         )
     stored_keys = {info.key for info in store.list()}
-    pinned = {
-        copy.digest for key in find_pinned(store, stored_keys) if (copy := keys.module_of(key))
-    }
-    envelopes: dict[keys.ModuleCopy, dict[str, Key]] = defaultdict(dict)  # each by its signer
+    pinned_copies = list(filter(None, map(keys.module_of, sorted(find_pinned(store, stored_keys)))))
+    pinned = {copy.digest for copy in pinned_copies}
+    # The envelopes of each copy, by their signers. A pinned copy that has none is a problem too.
+    envelopes: dict[keys.ModuleCopy, dict[str, Key]] = {copy: {} for copy in pinned_copies}
     for key in sorted(stored_keys):
         copy = keys.module_of(key)
         if copy is not None and copy.digest in pinned and (signer := keys.signer_of(key)):
-            envelopes[copy][signer] = key
+            envelopes.setdefault(copy, {})[signer] = key
     signing = _SignatureRenewer(store, keyring, folder, now, after_overlap)
     signed = set()
     problems = dict[str, str]()
