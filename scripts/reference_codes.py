@@ -32,13 +32,14 @@ Expect new codes and fields, and sentences without a code, such as those of old 
 
 Each code has one level, on the command line, in Python, over HTTP and AMQP, and on the page.
 
-| level | when | what happens |
+| level | typical cases | what happens |
 | --- | --- | --- |
-| `stops` | the result is known to be wrong for its purpose, a limit is missed or cannot be checked, or a figure is known to mislead | another candidate wins, such as the float module, or the job ends without a module |
-| `warns` | there is a doubt but no evidence, as with few samples | the module is delivered, and the note comes before the others |
+| `stops` | there is an error, the result is known to be wrong for its purpose, a limit is missed or cannot be checked, or a figure is known to mislead | another candidate wins, such as the float module, or the job or command does not succeed |
+| `warns` | there is a doubt but no evidence, as with few samples, or you have accepted a flaw | the job goes on, and the command line prints the note before those that inform |
 | `informs` | a convention was followed, a choice was made, or there is advice | a note |
 
 If you can overrule a code that stops, its sentence names the option, such as `--accept-loss`.
+`tinymlaas train` still writes a module that it rejects for its figures, so that you can look at it.
 """
 GENERAL = """
 ## General codes

@@ -58,7 +58,7 @@ def image(
     The module is verified first, and the image is run in the simulator.
     The image for an updatable module holds only weights: its own, or those of a new model.
     New weights must meet the module's limits, unless you give others.
-    On labelled --data, they must not be worse than the module's own.
+    On labelled --data, they must not be clearly worse than the module's own.
     """
     from tinymlaas.devices import images
     from tinymlaas.outputs.delivery import choose_output

@@ -271,7 +271,9 @@ def jobs(
     ] = None,
     search: Annotated[
         str | None,
-        typer.Option(metavar="TEXT", help="The start of an id, or a part of a model or board."),
+        typer.Option(
+            metavar="TEXT", help="The start of an id, or a part of a module's or board's name."
+        ),
     ] = None,
     cursor: Annotated[
         str | None, typer.Option(metavar="NEXT", help="Go on where the last list ended.")

@@ -165,7 +165,7 @@ def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named 
 
     Raises:
         Rejection: the recordings or an argument are not acceptable, no module fits, or the model
-            has learnt nothing.
+            has learnt nothing, misses `min_accuracy`, or is clearly worse than `for_module`.
         Failure: something broke on this machine or on the farm.
     """
     compilation.check_argument_types(directory, farm, progress)

@@ -19,8 +19,9 @@ FieldValue = str | int | float
 class CodeLevel(StrEnum):
     """What follows from a message.
 
-    stops: the result is wrong for its purpose, so another is delivered, or none.
-    warns: there is a doubt, but no evidence. informs: a convention, or a choice that was made.
+    stops: an error, or a result that is wrong for its purpose, so that another wins or the job
+    does not succeed. warns: a doubt, or a flaw that does not stop the job. informs: a convention,
+    a choice that was made, or advice.
     """
 
     STOPS = "stops"
@@ -714,7 +715,7 @@ class Code(Enum):
 
 GENERAL_CODES = {
     "model-note": "How the model was read, and what was assumed.",
-    "quantisation-note": _Warns("A warning on the quantised model or its samples."),
+    "quantisation-note": _Warns("Any other note on the quantised model or its samples."),
     "job-note": "Any other note on a job.",
     "run-note": "Any other note of `run` or `detect`, such as how the samples were read.",
     "option-warning": _Warns("An option has no effect, or may be misread."),
@@ -730,7 +731,7 @@ GENERAL_CODES = {
     "inexact": "A candidate lost because another one's outputs equal the reference's.",
     "outranked": "A candidate lost by the job's objective.",
     "chosen": "Why a candidate won.",
-    "skipped": "A candidate was not built, because the race ended early.",
+    "skipped": "A candidate was not tried or not finished, because the race ended early.",
     "too-large": _Stops("The module needs more flash or RAM than the board has or the job allows."),
     "other-format": _Stops("The compiler does not read the model's format."),
     "needs-int8": _Stops("The compiler reads the model only once it is quantised."),

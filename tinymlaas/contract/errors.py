@@ -19,8 +19,9 @@ _MAX_REASON_CHARS = 2000  # characters of a reason: it may quote untrusted names
 class ReasonCode(StrEnum):
     """The kind of a rejection or failure, for programs. The wording of reasons may change.
 
-    too-large: the board has too little flash or RAM. other-format: the compiler does not read the
-    model's format. needs-int8: the same, but it reads the model once that is quantised.
+    too-large: the board has too little flash or RAM, or a job that may compress allows too little
+    flash for the uncompressed weights. other-format: the compiler does not read the model's
+    format. needs-int8: the same, but it reads the model once that is quantised.
     not-installed: the machine lacks a tool or the sandbox. busy: a limit is reached for now.
     over-limit: its build was stopped, as it exceeds the job's limit on flash or RAM.
     other: a code of a newer version.
@@ -107,11 +108,11 @@ class TooBigToAddress(UnsupportedModel):
 
 
 class UnknownBoard(Rejection):
-    """No device profile has this name."""
+    """The name gives no single supported board, or the board's file cannot be read."""
 
 
 class InvalidBoard(Rejection):
-    """A board's profile has mistakes; the error has one reason for each."""
+    """A board's profile, or the project's file that it is read from, has mistakes or gaps."""
 
 
 class DoesNotFit(Rejection):
@@ -125,13 +126,13 @@ class VerificationError(Rejection):
 
 
 class Failure(TinymlaasError):
-    """An internal error; the input may be fine."""
+    """A bug, a missed deadline, or a fault of a machine or service; the input may be fine."""
 
     is_defect = True
 
 
 class CompilerCrashed(Failure):
-    """A compiler ended without an answer (crash, timeout, or output that breaks the interface)."""
+    """A compiler or another sandboxed step crashed, timed out, or gave unusable output."""
 
     by_signal = False  # whether its process ended by a fault of machine code, such as SIGSEGV
 
@@ -191,7 +192,7 @@ class ToolNotInstalled(NotInstalled, ToolchainError):
 
 
 class StoreError(Failure):
-    """The object store could not be read or written."""
+    """The store, a signing key or a keyring could not be read or written."""
 
     is_defect = False
 

@@ -290,8 +290,8 @@ class Evidence(Model):
     `paired_devices` have run both modules on the same `paired_inputs`. `values` is set if that
     signal was compared: it is never among the `signals`.
     Answers of which nothing shows that they are worse have that verdict, and are marked as ones
-    that only `differ`. With too little evidence, `differ` marks an `open_difference`. `events`
-    are the rates of a detector's rare classes.
+    that only `differ`. With too little evidence, `differ` marks a difference that is neither
+    proven nor accepted. `events` are the rates of a detector's rare classes.
     """
 
     # The outcome of the comparison.

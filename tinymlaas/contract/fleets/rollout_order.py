@@ -193,7 +193,8 @@ class RolloutPlan(Model):
         change_scales: Allow only other scales and zero points.
         change_answers: The module is meant to answer differently. Without labelled samples, its
             answers then stop the rollout only if they are constant.
-        accept_worse: Start even if labelled samples show that the module is worse.
+        accept_worse: Start even if labelled samples show that the module is worse. It also allows
+            other answers, as `change_answers` does.
         classes: The class names of the first output; by default those of the module.
         expected: The changes in answers that labelled samples showed. It is set at the start.
         linked_ids: The linked weights that new weights may replace. The start adds those of the

@@ -36,7 +36,8 @@ class QueueQuestion(Model):
 class QueueAsked(Event):
     """A client's question about the queue. The answer comes on its reply queue.
 
-    `jobfilter` is JSON with any of `states`, `board` and `labels`: only such jobs are listed.
+    `jobfilter` is JSON with any of `states`, `board`, `labels` and `search`: only such jobs are
+    listed.
     """
 
     TYPE: ClassVar[str] = "tinymlaas.queue.query.v1"

@@ -168,8 +168,8 @@ class TrainingReport(Model):
     - `padding`: what fills a window after a short recording: zeros, or the last reading.
     - `whole_takes`: short takes were trained and tested with simulated rest around them.
     - `comparison`: how it did beside the module that it is to replace (``--for``).
-    - `trained_on`: the fingerprints of its recordings, by which a later training tells the new
-      ones. Tables have none, and neither have reports before 0.8.0.
+    - `trained_on`: fingerprints of its recordings outside a test split, by which a later training
+      tells the new ones. Tables have none, and neither have reports before 0.8.0.
     - `left_out`: what the user gave, and neither the training nor the test has used.
     - `ignored_split`: the user's own split into training and test did not count.
     - `untested`: the user has asked for no test, so there are no figures, and `learnt` is false.
