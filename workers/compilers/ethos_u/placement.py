@@ -95,6 +95,7 @@ def cpu_operators(
         or _is_inexact_resize(operator, u85="u85" in accelerator)
         or ("u85" not in accelerator and _resizes_batch(operator))
         or ("u85" in accelerator and _shifts_transposed_convolution(graph, operator))
+        or _pads_an_output_for_a_layer(graph, operator)
         or _must_stay_on_cpu(operator, u85="u85" in accelerator)
     }
     npu_operators = (
@@ -208,6 +209,18 @@ def _shifts_transposed_convolution(graph: Graph, operator: Operator) -> bool:
         if writer.option("stride_h") > 1 or writer.option("stride_w") > 1:
             return True
     return False
+
+
+def _pads_an_output_for_a_layer(graph: Graph, operator: Operator) -> bool:
+    """Return whether `operator` is a padding that gives both an output and a layer's input.
+
+    Vela merges it into that layer, and nothing then writes the output.
+    """
+    return (
+        operator.name in ("PAD", "PADV2")
+        and operator.outputs[0] in graph.outputs
+        and any(operator.outputs[0] in reader.inputs for reader in graph.operators)
+    )
 
 
 def _resizes_batch(operator: Operator) -> bool:

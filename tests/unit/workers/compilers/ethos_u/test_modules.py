@@ -295,3 +295,16 @@ def test_a_transposed_convolution_can_be_a_part_of_a_larger_tensor(
         parts = [model.input(T(shape, *KIND)), part]
         model.outputs.append(model.op(reader, parts, whole, ConcatenationOptions(1, 0)))
     assert origins(equals_tflm(model, "ethos-u85-256", tmp_path)) == ["DRIVER", reader]
+
+
+@pytest.mark.parametrize("is_reshaped", [False, True])
+def test_a_padding_before_a_layer_can_be_an_output_too(is_reshaped: bool, tmp_path: Path) -> None:
+    model = Model()
+    source = model.input(T((1, 7, 6, 4), *KIND))
+    margins = int32(model, [[0, 0], [1, 1], [1, 1], [0, 0]])
+    padded = model.op("PAD", [source, margins], T((1, 9, 8, 4), *KIND))
+    model.outputs.append(conv(model, padded, weights_of((4, 3, 3, 4)), (1, 7, 6, 4), padding=1))
+    if is_reshaped:
+        padded = model.op("RESHAPE", [padded, int32(model, [72, 4])], T((72, 4), *KIND))
+    model.outputs.append(padded)
+    assert "DRIVER" in origins(equals_tflm(model, "ethos-u55-128", tmp_path))
