@@ -40,11 +40,12 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
         return clamped_linear
     function = expanded(operator.options["function"])
     # A single unary operator with an int8 kernel stays in int8. If the kernel has a fixed output
-    # scale, a QUANTIZE converts its result to `target`.
+    # scale, a QUANTIZE converts its result to `target`. One that cannot rescale must not need to.
     operators = [op for op in function.operators if op.name != "RESHAPE"]
     if (
         len(operators) == 1 == len(operators[0].inputs)
         and DType.INT8 in traits(operators[0].name).types
+        and (target.equals(x.affine) or not traits(operators[0].name).shares_scale)
     ):
         kernel_affine = traits(operators[0].name).fixed_scale.get(DType.INT8, target)
         result = _add_int8(graph, operators[0].name, kernel_affine, x, **operators[0].options)

@@ -74,6 +74,13 @@ def test_a_function_stays_on_integers_if_tflite_has_operators_for_it(wanted):
     assert names(checked(n.model(y))) == f"QUANTIZE {wanted} DEQUANTIZE"
 
 
+def test_a_relu6_that_is_no_line_and_has_its_own_scale_is_computed_in_float():
+    n = Net(1, 50)
+    negative = operators.stepped(n, "x", 0.02, 127)  # so the result is always 0
+    y = operators.stepped(n, n("Clip", negative, 0.0, 6.0), 0.01, -128)
+    assert names(checked(n.model(y))) == "QUANTIZE DEQUANTIZE RELU6 QUANTIZE DEQUANTIZE"
+
+
 def test_a_computed_divisor_may_be_negative():
     n = Net(1, 50)
     x = operators.stepped(n, "x")
