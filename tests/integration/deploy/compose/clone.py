@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import compileall
+import importlib.resources
 import json
 import py_compile
 import re
@@ -90,6 +91,8 @@ class Clone:
         self.shell(f"python -m hatchling build -t wheel -d {shlex.quote(str(context))}")
         with zipfile.ZipFile(next(context.glob("*.whl"))) as wheel:
             wheel.extractall(context / "package")
+        # These releases need the package tflite, which most of today's images lack.
+        shutil.copytree(str(importlib.resources.files("tflite")), context / "package" / "tflite")
         mode = py_compile.PycInvalidationMode.UNCHECKED_HASH
         compileall.compile_dir(context / "package", quiet=2, invalidation_mode=mode)
         (context / "Dockerfile").write_text(_RELEASE_DOCKERFILE)
