@@ -34,7 +34,7 @@ JOB_SECONDS = 900.0
 # The version and commit from which each engine upgrades. The volumes of 0.6.0 have no marks.
 RELEASES = {"podman": ("0.6.0", "58d50336e"), "docker": ("0.7.0", "ed11fbc95")}
 RELEASE_TAG = "released"
-_MANUAL = ROOT / "docs" / "compose.md"
+_MANUAL_PAGES = (ROOT / "docs" / "compose.md", ROOT / "docs" / "reference" / "upgrades.md")
 _WITHOUT_GRAFANA = "services: {grafana: {profiles: [unused]}}\n"
 _RELEASE_DOCKERFILE = """\
 ARG IMAGE
@@ -105,8 +105,9 @@ class Clone:
         return self.host.shell(script, self.folder)
 
     def follow_manual(self, command: str) -> str:
-        """Run a command that docs/compose.md prints, and return what it prints."""
-        assert re.search(f"(^|`){re.escape(command)}($|`)", _MANUAL.read_text(), re.MULTILINE)
+        """Run a command that the manual gives, and return what it prints."""
+        manual = "\n".join(page.read_text() for page in _MANUAL_PAGES)
+        assert re.search(f"(^|`){re.escape(command)}($|`)", manual, re.MULTILINE)
         output = self.shell(command.replace("docker compose", COMPOSE[self.host.name]))
         if "The farm is ready" in output:
             self.summary = output[output.index("The farm is ready") :]
