@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import re
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -27,6 +28,7 @@ from tinymlaas.storage import keys
 RELEASES = sorted(Path(__file__).parent.glob("*.tar.xz"))
 MODULE = "digits-nucleo-l4r5zi.zip"
 INCIDENTAL = {"keyring", "location"}  # they name the home folder and the bucket
+COUNTDOWN = re.compile(r" \(\d+ days left\)")  # it follows today's date, not the stored one
 
 
 @pytest.fixture(params=RELEASES, ids=lambda path: path.name.removesuffix(".tar.xz"))
@@ -56,6 +58,10 @@ def succeed(cli: Cli, *arguments: str, **variables: str) -> Any:
     return process.json
 
 
+def drop_countdown(value: Any) -> Any:
+    return COUNTDOWN.sub("", value) if isinstance(value, str) else value
+
+
 def list_losses(former: Any, present: Any, path: str = "") -> Iterator[str]:
     """Yield each value of a release's answer that today's answer lacks or has changed."""
     if isinstance(former, dict) and isinstance(present, dict):
@@ -64,7 +70,7 @@ def list_losses(former: Any, present: Any, path: str = "") -> Iterator[str]:
     elif isinstance(former, list) and isinstance(present, list) and len(former) == len(present):
         for index, pair in enumerate(zip(former, present, strict=True)):
             yield from list_losses(*pair, f"{path}[{index}]")
-    elif former != present:
+    elif drop_countdown(former) != drop_countdown(present):
         yield f"{path}: {former!r} is now {present!r}"
 
 
