@@ -285,7 +285,9 @@ class DetectorFacts:
         kinds += [_SSD_LINES] * (has_offsets or not (has_cells or list_grid_strides(self.summary)))
         return (
             "if its outputs are a detector's raw heads, which are relative to anchors or cells, "
-            f"give --heads with a TOML file that has these lines: {'; '.join(kinds)}"
+            f"give --heads with a TOML file that has these lines: {'; '.join(kinds)}; "
+            "YOLOv3, YOLOv4, YOLOX and BlazeFace have other formulas, so export these with the "
+            "decoding of their boxes"
         )
 
     def _gather_clues(self) -> LayoutClues:

@@ -363,9 +363,9 @@ def test_fomo_and_raw_heads_get_a_note_on_their_next_step(random):
     grids = [random.normal(size=(SAMPLES, 64 // n, 96 // n, 6)) for n in (8, 16, 32)]
     lists = [random.normal(size=(SAMPLES, 200, count)) for count in (16, 2)]
     for outputs in (grids, lists):
-        assert (
-            "give --heads" in DetectorOutputs(outputs, ("linear:2",) * len(outputs)).decide().note
-        )
+        note = DetectorOutputs(outputs, ("linear:2",) * len(outputs)).decide().note
+        assert "give --heads" in note
+        assert "YOLOX and BlazeFace have other formulas" in note
     segmentation = DetectorOutputs(grids[:1], ("linear:6",))
     assert segmentation.decide().note is None
 
