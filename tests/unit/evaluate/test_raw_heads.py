@@ -53,6 +53,7 @@ def fit(keys, *shapes, names="abc", image=(WIDTH, HEIGHT)):
         (SSD | {"variances": [10, 10, 5, 5]}, "write 0.1"),
         (SSD | {"anchors": [[16, 16, 8, 8]]}, "shares of 1"),
         (SSD | {"anchors": [[0.1, 0.1, 0.3, 0.4]] * 30}, "not corners"),
+        (SSD | {"anchors": [[0.25, 0.5, 1, 1], [0.75, 0.5, 1, 1]]}, "BlazeFace"),
         (SSD | {"anchors": [[0.5, 0.5, 0.1]]}, "four numbers"),
         (SSD | {"anchors": [[0.5, 0.5, 0.1, float("nan")]]}, "not finite"),
         (SSD | {"anchors": [[0.5] * 4] * (MAX_ANCHORS + 1)}, "1 to 32,768 rows"),

@@ -144,6 +144,11 @@ class HeadDescription(Model):
         table = unpack_anchors(self.packed_anchors)
         if not all(abs(number) < _MAX_SHARE for anchor in table for number in anchor):
             raise ValueError("anchors are shares of 1: divide pixels by the input's size")
+        if len(table) > 1 and all(tuple(anchor[2:]) == (1, 1) for anchor in table):
+            raise ValueError(
+                "anchors that all have the size 1, as BlazeFace's, have another formula: "
+                "export the model with the decoding of its boxes"
+            )
         is_ascending = all(anchor[0] < anchor[2] and anchor[1] < anchor[3] for anchor in table)
         has_no_size = any(min(anchor[2:]) <= 0 for anchor in table)
         if has_no_size or (is_ascending and len(table) >= _MIN_ROWS_OF_CORNERS):
