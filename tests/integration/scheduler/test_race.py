@@ -129,6 +129,7 @@ def test_float_and_int8_candidates_are_compared_on_labelled_data(
     assert {(c["compiler"], c["quantised"]) for c in verified} == {
         ("native", True),
         ("native", False),
+        ("tvm", True),
         ("tvm", False),
     }
     chosen = found[ran.json["chosen"]]

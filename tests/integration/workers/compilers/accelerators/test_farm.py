@@ -22,7 +22,7 @@ def test_each_board_reaches_its_own_pool() -> None:
     ):
         cli = Cli(folder, folder / "cache")
         cli.environment |= up.env
-        (folder / "net.tflite").write_bytes(network(mixed=True).to_bytes())
+        (folder / "net.tflite").write_bytes(network(mixed=True, middle="TANH").to_bytes())
         for board, winner, racing in (
             ("corstone-300-u55-128", "ethos-u", {"ethos-u", "native"}),
             ("gpu", "gpu", {"gpu"}),
