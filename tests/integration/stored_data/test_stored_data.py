@@ -28,7 +28,7 @@ from tinymlaas.storage import keys
 RELEASES = sorted(Path(__file__).parent.glob("*.tar.xz"))
 MODULE = "digits-nucleo-l4r5zi.zip"
 INCIDENTAL = {"keyring", "location"}  # they name the home folder and the bucket
-COUNTDOWN = re.compile(r" \(\d+ days left\)")  # it follows today's date, not the stored one
+DAYS_LEFT = re.compile(r" \(\d+ days left\)")  # `keys list` counts them from today
 
 
 @pytest.fixture(params=RELEASES, ids=lambda path: path.name.removesuffix(".tar.xz"))
@@ -58,8 +58,8 @@ def succeed(cli: Cli, *arguments: str, **variables: str) -> Any:
     return process.json
 
 
-def drop_countdown(value: Any) -> Any:
-    return COUNTDOWN.sub("", value) if isinstance(value, str) else value
+def remove_days_left(value: Any) -> Any:
+    return DAYS_LEFT.sub("", value) if isinstance(value, str) else value
 
 
 def list_losses(former: Any, present: Any, path: str = "") -> Iterator[str]:
@@ -70,7 +70,7 @@ def list_losses(former: Any, present: Any, path: str = "") -> Iterator[str]:
     elif isinstance(former, list) and isinstance(present, list) and len(former) == len(present):
         for index, pair in enumerate(zip(former, present, strict=True)):
             yield from list_losses(*pair, f"{path}[{index}]")
-    elif drop_countdown(former) != drop_countdown(present):
+    elif remove_days_left(former) != remove_days_left(present):
         yield f"{path}: {former!r} is now {present!r}"
 
 
