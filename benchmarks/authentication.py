@@ -20,15 +20,15 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 
 from benchmarks.reuse import BOARDS, DIGITS, private_farm, retrain
 from scripts import commits
-from tinymlaas.observability.process_tree import processor_seconds
-from tinymlaas.settings import Settings, from_environment
-from tinymlaas.signing.authenticated_store import AuthenticatedStore
-from tinymlaas.signing.remote_signer import RemoteSigner
-from tinymlaas.signing.result_keys import PoolResultKeys, WorkerResultSigner
-from tinymlaas.signing.signer_process import SignerProcess
+from tinymlaas.module.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.module.signing.remote_signer import RemoteSigner
+from tinymlaas.module.signing.result_keys import PoolResultKeys, WorkerResultSigner
+from tinymlaas.module.signing.signer_process import SignerProcess
 from tinymlaas.storage.keys import Key, pool_of_result
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.s3 import reopen_s3
+from tinymlaas.system.observability.process_tree import processor_seconds
+from tinymlaas.system.settings import Settings, from_environment
 
 MAX_SHARE = 0.05
 _READS = 2  # of each result; a new job reads only its winner's outcome and the shared steps

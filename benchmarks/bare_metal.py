@@ -14,13 +14,13 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.module.toolchain import cflags
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.verify.cycles.plugin import get_trace_plugin
+from tinymlaas.module.verify.cycles.trace import Trace, TraceRequest
+from tinymlaas.module.verify.simulators import qemu
 from tinymlaas.targets import speed
 from tinymlaas.targets.cores import record_of
-from tinymlaas.toolchain import cflags
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.verify.cycles.plugin import get_trace_plugin
-from tinymlaas.verify.cycles.trace import Trace, TraceRequest
-from tinymlaas.verify.simulators import qemu
 
 _DRIVER = """\
 #include <stdint.h>

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import read_archive
@@ -87,7 +87,7 @@ def measure(file: Path, boards: Mapping[str, str], folder: Path) -> Iterator[Pai
 def result_of(file: Path, board: str, folder: Path, compiler: str, more: dict[str, str]) -> Result:
     """Compile `file` for `latency` with `more` options, and return the chosen module's figures."""
     # `cores.py --against` imports this file with a release's package, which may lack that module.
-    from tinymlaas.running.profiles import profile_of
+    from tinymlaas.client.inference.profiles import profile_of
 
     options = Options(compiler=compiler, options={"objective": "latency", **more})
     try:

@@ -22,7 +22,7 @@ from pathlib import Path
 import numpy as np
 from tflite_graph import RELU, Graph, Tensor
 
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.requests.options import Options
 
 Pick = Callable[..., int]

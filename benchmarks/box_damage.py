@@ -18,11 +18,11 @@ from sklearn.datasets import load_digits
 from tests.support.accuracy.quantised_tasks import run_quantised
 from tests.support.outside_metrics import coco_map
 from tinymlaas.contract.models.evaluation import Criteria, Meaning
-from tinymlaas.evaluate.evaluation import evaluate
-from tinymlaas.evaluate.limits import check_default_limits, main_metrics
-from tinymlaas.evaluate.meanings import Context
-from tinymlaas.frameworks.libraries import import_tensorflow
-from tinymlaas.samples import encode_npz
+from tinymlaas.data.evaluate.evaluation import evaluate
+from tinymlaas.data.evaluate.limits import check_default_limits, main_metrics
+from tinymlaas.data.evaluate.meanings import Context
+from tinymlaas.data.samples import encode_npz
+from tinymlaas.prepare.frameworks.libraries import import_tensorflow
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 Array = np.ndarray

@@ -25,12 +25,12 @@ from tinymlaas.contract.models.head_description import Activation, HeadDescripti
 from tinymlaas.contract.models.head_layouts import fit_heads
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
-from tinymlaas.evaluate.box_decoder import BoxLimits
-from tinymlaas.evaluate.box_scenes import make_scene
+from tinymlaas.data.evaluate.box_decoder import BoxLimits
+from tinymlaas.data.evaluate.box_scenes import make_scene
+from tinymlaas.module.toolchain.c_interface import generate_header
+from tinymlaas.module.verify.box_check import BoxCase, BoxProbe
 from tinymlaas.targets import catalog
 from tinymlaas.targets.speed import estimate_cycles
-from tinymlaas.toolchain.c_interface import generate_header
-from tinymlaas.verify.box_check import BoxCase, BoxProbe
 
 _CANDIDATES = 756
 _CLASSES = 80

@@ -32,11 +32,11 @@ from sklearn.neural_network import MLPClassifier
 
 from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.models.evaluation import Criteria
-from tinymlaas.evaluate.limits import check_default_limits
-from tinymlaas.evaluate.meanings import Array, Context, infer_meanings
+from tinymlaas.data.evaluate.limits import check_default_limits
+from tinymlaas.data.evaluate.meanings import Array, Context, infer_meanings
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.quantise.evaluator import Evaluator
-from tinymlaas.quantise.repair import describe_suspicion
+from tinymlaas.prepare.quantise.evaluator import Evaluator
+from tinymlaas.prepare.quantise.repair import describe_suspicion
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 DIGITS = Path(__file__).parents[1] / "examples" / "digits"

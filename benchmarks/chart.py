@@ -18,7 +18,7 @@ from pathlib import Path
 import mlperf
 from compilers import best_of, racer
 
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.compiler_names import ALL
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options

@@ -17,7 +17,7 @@ from pathlib import Path
 
 import mlperf
 
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import ALL, NATIVE
 from tinymlaas.contract.errors import TinymlaasError

@@ -161,8 +161,8 @@ def _write_classical(kind: str) -> bytes:
     from sklearn.ensemble import RandomForestClassifier
     from sklearn.svm import SVC
 
-    from tinymlaas.frameworks.classical.convert import convert_model
-    from tinymlaas.frameworks.conversion import NO_SAMPLES
+    from tinymlaas.prepare.frameworks.classical.convert import convert_model
+    from tinymlaas.prepare.frameworks.conversion import NO_SAMPLES
 
     x = np.random.default_rng(0).normal(size=(600, _FEATURES)).astype(np.float32)
     if kind == "svm":  # with labels that mean nothing, every sample becomes a support vector

@@ -43,14 +43,14 @@ from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
-from tinymlaas.quantise.source_model import is_quantised
+from tinymlaas.module.toolchain.board_fit import link
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
+from tinymlaas.prepare.quantise.source_model import is_quantised
 from tinymlaas.sandbox import job_files
 from tinymlaas.scheduler.rules.board_options import board_options
-from tinymlaas.settings import from_environment
+from tinymlaas.system.settings import from_environment
 from tinymlaas.targets import catalog, speed
-from tinymlaas.toolchain.board_fit import link
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin
 
 BOARDS = {

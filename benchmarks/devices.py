@@ -20,12 +20,12 @@ sys.path.insert(0, str(ROOT))
 
 import tinymlaas  # noqa: E402
 from tests.integration.devices.fleets import Site  # noqa: E402
+from tinymlaas.client.fleet import images  # noqa: E402
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts  # noqa: E402
-from tinymlaas.devices import images  # noqa: E402
 from tinymlaas.devices.simulation import compile_simulator  # noqa: E402
 from tinymlaas.module import image  # noqa: E402
 from tinymlaas.module.archive import read_archive  # noqa: E402
-from tinymlaas.signing import image_signature  # noqa: E402
+from tinymlaas.module.signing import image_signature  # noqa: E402
 
 TRAFFIC = 'tinymlaas_device_traffic_bytes_total{direction="%s"}'
 

@@ -19,7 +19,7 @@ from pathlib import Path
 
 import mlperf
 
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.requests.options import Options

@@ -18,8 +18,8 @@ from math import prod
 import numpy as np
 
 from tinymlaas.contract.models.evaluation import Meaning
-from tinymlaas.evaluate.evaluation import evaluate
-from tinymlaas.evaluate.meanings import Array, Context
+from tinymlaas.data.evaluate.evaluation import evaluate
+from tinymlaas.data.evaluate.meanings import Array, Context
 
 CASES = {
     "10 classes": (Meaning.PROBABILITIES, (10,)),
@@ -29,7 +29,7 @@ CASES = {
     "a reconstruction of 640 values": (Meaning.RECONSTRUCTION, (640,)),
     "500 boxes": (Meaning.BOXES, (500, 6)),
 }
-# those of tinymlaas.quantise.evaluator
+# those of tinymlaas.prepare.quantise.evaluator
 MAX_SAMPLES = 100_000
 MAX_VALUES = 1 << 23
 

@@ -16,13 +16,13 @@ import numpy as np
 
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Graph, float_run, to_tflite
-from tinymlaas.graph.from_onnx.reading import translate
-from tinymlaas.graph.operators import WEIGHTED
+from tinymlaas.models.graph import Graph, float_run, to_tflite
+from tinymlaas.models.graph.from_onnx.reading import translate
+from tinymlaas.models.graph.operators import WEIGHTED
 from tinymlaas.models.summary import inspect
-from tinymlaas.quantise import mixed_graph
-from tinymlaas.quantise.integer_model import simplify
-from tinymlaas.training.model_files import Scaler, complete_graph
+from tinymlaas.prepare.quantise import mixed_graph
+from tinymlaas.prepare.quantise.integer_model import simplify
+from tinymlaas.prepare.training.model_files import Scaler, complete_graph
 
 Array = np.ndarray[Any, Any]
 DIGITS = Path(__file__).parents[1] / "examples" / "digits"

@@ -26,15 +26,15 @@ from tinymlaas.compiler.kernels.common.code import Constant, define_c_array
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.features import tables
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.features import tables
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.toolchain.board_fit import link
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.settings import from_environment
+from tinymlaas.system.settings import from_environment
 from tinymlaas.targets import catalog, speed
-from tinymlaas.toolchain.board_fit import link
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin
 
 M4 = "nucleo-l4r5zi"

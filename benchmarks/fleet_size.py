@@ -27,8 +27,8 @@ sys.path.insert(0, str(ROOT))
 from tests.integration.devices.fleets import Site  # noqa: E402
 from tests.support.devices import images  # noqa: E402
 from tests.support.farm import farm  # noqa: E402
+from tinymlaas.client.fleet.fleet import Fleet  # noqa: E402
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus  # noqa: E402
-from tinymlaas.devices.management.fleet import Fleet  # noqa: E402
 from tinymlaas.devices.simulation import compile_simulator  # noqa: E402
 from tinymlaas.storage.fleet_store import FleetStore  # noqa: E402
 from tinymlaas.system import guardian  # noqa: E402

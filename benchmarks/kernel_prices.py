@@ -30,10 +30,10 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.module.timing import CACHE_BYTES, LINE_BYTES, ModuleWork
 from tinymlaas.models.summary import summarise
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog, speed
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native.compile_model import build
 
 BOARDS = (

@@ -44,14 +44,14 @@ import networks
 import published
 from direct_cmsis import DIRECT, SIZES, SOURCE
 
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.inference.profiles import profile_of
+from tinymlaas.client.reports import report_text
+from tinymlaas.client.workflows.compilation import compile_here
+from tinymlaas.client.workflows.local import this_machine
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.model_preparation import this_machine
 from tinymlaas.module.archive import read_archive
-from tinymlaas.reports import report_text
-from tinymlaas.running.profiles import profile_of
 from tinymlaas.targets import catalog
 
 MODELS = ("ad_int8", "kws_int8", "ic_int8", "vww_int8")

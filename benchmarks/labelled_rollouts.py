@@ -32,15 +32,15 @@ from benchmarks.labelled_world import (
 )
 from benchmarks.replaying_device import EPOCH, ReplayingDevice, make_image
 from benchmarks.trained_world import DAY, NEW_TASKS
+from tinymlaas.client.inference.former_module import MAX_LABELLED_SAMPLES, choose_rows
 from tinymlaas.contract.fleets.field import ExpectedChange
 from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
 from tinymlaas.contract.fleets.rollout_status import RolloutStatus, Step
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.data.evaluate.meanings import Context
+from tinymlaas.data.evaluate.sample_verdict import judge_samples
+from tinymlaas.data.evaluate.truth import Truth, TruthKind
 from tinymlaas.devices.rollout import Rollout
-from tinymlaas.evaluate.meanings import Context
-from tinymlaas.evaluate.sample_verdict import judge_samples
-from tinymlaas.evaluate.truth import Truth, TruthKind
-from tinymlaas.running.former_module import MAX_LABELLED_SAMPLES, choose_rows
 
 FIRST_SEED = 900_000
 SIZES = (1, 5, 20)

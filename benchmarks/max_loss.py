@@ -29,11 +29,11 @@ from pathlib import Path
 import mlperf
 import numpy as np
 
-from tinymlaas.compression import distillation
-from tinymlaas.compression.divergence import DivergenceTerm
-from tinymlaas.compression.network import from_graph, to_graph
-from tinymlaas.compression.optimiser import Optimiser
-from tinymlaas.graph import Graph, Tensor, constant, to_tflite
+from tinymlaas.models.graph import Graph, Tensor, constant, to_tflite
+from tinymlaas.prepare.compression import distillation
+from tinymlaas.prepare.compression.divergence import DivergenceTerm
+from tinymlaas.prepare.compression.network import from_graph, to_graph
+from tinymlaas.prepare.compression.optimiser import Optimiser
 
 M4 = ("--board", "nucleo-l4r5zi")
 ASKED = {

@@ -17,13 +17,13 @@ import numpy as np
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.contract.device import DeviceProfile, Mve
 from tinymlaas.contract.module.compiler import CompiledLayer
+from tinymlaas.module.toolchain import cflags
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.verify.cycles.plugin import get_trace_plugin
+from tinymlaas.module.verify.cycles.trace import Trace, TraceRequest
+from tinymlaas.module.verify.simulators import qemu
 from tinymlaas.targets import speed
 from tinymlaas.targets.cores import record_of
-from tinymlaas.toolchain import cflags
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.verify.cycles.plugin import get_trace_plugin
-from tinymlaas.verify.cycles.trace import Trace, TraceRequest
-from tinymlaas.verify.simulators import qemu
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
 # The arenas are initialised data that already hold the inputs. QEMU loads them straight into RAM.

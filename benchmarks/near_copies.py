@@ -12,7 +12,7 @@ import time
 
 import numpy as np
 
-from tinymlaas.training.near_copies import find_copy_families
+from tinymlaas.prepare.training.near_copies import find_copy_families
 
 MAX_RATIO = 15
 FAMILY_SIZE = 5

@@ -23,9 +23,9 @@ from tests.integration.farm.processes.running_up import family
 from tests.support import processes
 from tests.support.farm import RunningFarm, farm, stop
 from tinymlaas import Client
-from tinymlaas.observability import process_tree
-from tinymlaas.signing.own_keyring import add_folder_keys
+from tinymlaas.module.signing.own_keyring import add_folder_keys
 from tinymlaas.system import guardian
+from tinymlaas.system.observability import process_tree
 
 _SAMPLE_SECONDS = 0.5
 _SAMPLES_PER_STATUS = 10

@@ -38,11 +38,11 @@ from tinymlaas.contract.module.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite import tflm_host
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.targets import catalog
-from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.evaluation.sample_selection import count_user_samples, select_samples
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.layer_probe import CannotProbe, LayerProbe

@@ -15,7 +15,7 @@ from typing import Any
 
 import mlperf
 
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.requests.options import Options
 
 MIN_RAM_OPTIONS: dict[str, Any] = {"objective": "ram"}

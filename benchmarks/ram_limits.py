@@ -19,7 +19,7 @@ from math import ceil
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.compiler.cycle_estimate import estimate_cycles
 from tinymlaas.compiler.estimate import sizes
 from tinymlaas.compiler.switches import parse

@@ -16,8 +16,8 @@ from tempfile import TemporaryDirectory
 import numpy as np
 
 from tinymlaas.contract.job.training import Training
-from tinymlaas.samples.training_sets.given_recordings import read_for_training
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.data.samples.training_sets.given_recordings import read_for_training
+from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions
 
 MAX_RATIO = 12
 HEADINGS = "time_ms,received_ms,thumb,x,y,z"

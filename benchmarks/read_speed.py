@@ -33,9 +33,9 @@ TIMER = """
 import sys, time
 from tinymlaas.contract.job.training import Training
 try:
-    from tinymlaas.samples.training_sets import given_recordings
+    from tinymlaas.data.samples.training_sets import given_recordings
 except ImportError:  # the other checkout may have them here
-    from tinymlaas.samples.readers.training_sets import given_recordings
+    from tinymlaas.data.samples.readers.training_sets import given_recordings
 ReadOptions = given_recordings.ReadOptions
 readers = (given_recordings.read_for_training, given_recordings.read_recordings)
 for read, more in zip(readers, ([Training()], [])):

@@ -26,9 +26,9 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.devices import tally
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module import image
-from tinymlaas.signing import image_signature
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.toolchain.image.linking import ImageRecipe, link
+from tinymlaas.module.signing import image_signature
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.toolchain.image.linking import ImageRecipe, link
 from tinymlaas.workers.build.delivery.device_image import generate_self_test_inputs
 
 EPOCH = 1.7e9

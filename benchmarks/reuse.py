@@ -32,8 +32,8 @@ sys.path.insert(0, str(Path(__file__).parents[1]))
 from benchmarks import mlperf
 from scripts import commits
 from tinymlaas.models.tflite.editing import pack, unpack
-from tinymlaas.observability.process_tree import processor_seconds
 from tinymlaas.system import guardian
+from tinymlaas.system.observability.process_tree import processor_seconds
 
 DIGITS = commits.ROOT / "examples" / "digits" / "digits_int8.tflite"
 BOARDS = ("nucleo-l4r5zi", "nucleo-f401re", "nucleo-f446re", "b-l475e-iot01a")

@@ -31,7 +31,7 @@ from tinymlaas.module import image
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
-from tinymlaas.settings import from_environment
+from tinymlaas.system.settings import from_environment
 from tinymlaas.workers.build.delivery.device_image import make_image
 from tinymlaas.workers.build.delivery.image_self_test import generate_self_test_inputs
 

@@ -19,8 +19,8 @@ sys.path.insert(0, str(Path(__file__).resolve().parent.parent))
 
 from tests.support.farm import FarmProcess, farm
 from tinymlaas import Client
-from tinymlaas.observability import process_tree
 from tinymlaas.system import guardian
+from tinymlaas.system.observability import process_tree
 
 _LOOK_SECONDS = 0.25
 _MIB = 1 << 20

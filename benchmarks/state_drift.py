@@ -23,9 +23,9 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.evaluation import Criteria, Meaning
 from tinymlaas.contract.results.quantisation import Quantised
-from tinymlaas.evaluate.limits import DAMAGING_NOISE, check_default_limits
+from tinymlaas.data.evaluate.limits import DAMAGING_NOISE, check_default_limits
+from tinymlaas.data.samples import encode_npz
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.samples import encode_npz
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 Array = np.ndarray

@@ -23,9 +23,9 @@ import numpy as np
 
 from tests.fuzz.data_sets.mishaps import draw_case
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.tables.parsing import read_table
-from tinymlaas.samples.tables.table_text import NotATable
-from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.data.samples.tables.parsing import read_table
+from tinymlaas.data.samples.tables.table_text import NotATable
+from tinymlaas.data.user_files.excerpts import Excerpt, ExcerptReader
 
 Columns = list[np.ndarray]
 

@@ -18,13 +18,13 @@ import numpy as np
 from benchmarks import mlperf
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.toolchain import board_fit
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.settings import from_environment
 from tinymlaas.system import tool_paths
+from tinymlaas.system.settings import from_environment
 from tinymlaas.targets import catalog, speed
-from tinymlaas.toolchain import board_fit
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin as native
 
 MODELS = ("ad", "kws", "ic", "vww")

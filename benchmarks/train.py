@@ -28,13 +28,17 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, read_data_set
+from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.data.samples.training_sets.whole_data_set import DataSet, read_data_set
+from tinymlaas.prepare.training.data_checks import split_recordings
+from tinymlaas.prepare.training.request import TrainingRequest
+from tinymlaas.prepare.training.train_and_test import train_model
+from tinymlaas.prepare.training.windows import (
+    choose_padding,
+    cut_test_windows,
+    cut_training_windows,
+)
 from tinymlaas.targets import catalog
-from tinymlaas.training.data_checks import split_recordings
-from tinymlaas.training.request import TrainingRequest
-from tinymlaas.training.train_and_test import train_model
-from tinymlaas.training.windows import choose_padding, cut_test_windows, cut_training_windows
 
 HERE = Path(__file__).parent
 MAX_POINTS_BEHIND = 2.0

@@ -17,13 +17,13 @@ import numpy as np
 import onnx
 from sklearn import datasets, ensemble, pipeline, preprocessing
 
-from tinymlaas.frameworks.classical.convert import convert_model
-from tinymlaas.frameworks.conversion import NO_SAMPLES
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.verify.reference import budget, jobs
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.prepare.frameworks.classical.convert import convert_model
+from tinymlaas.prepare.frameworks.conversion import NO_SAMPLES
 from tinymlaas.targets import catalog
-from tinymlaas.verify.reference import budget, jobs
-from tinymlaas.verify.reference.runners import ModelFiles
 
 Array = np.ndarray
 TOLERANCE = 1e-4  # of a probability, as for any float module

@@ -18,15 +18,15 @@ from lightgbm import LGBMClassifier, LGBMRegressor
 from sklearn import datasets, ensemble, svm, tree
 from xgboost import XGBClassifier
 
+from tinymlaas.client.orders.model_files import serialise_model
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.module.compiler import CompileTask
-from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog, speed
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin
 
 MAX_RATIO = 1.1

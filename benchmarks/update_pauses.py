@@ -16,16 +16,16 @@ import wake
 from small_streams import write_classifier
 
 import tinymlaas
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import read_archive
+from tinymlaas.module.verify.cycles.plugin import get_trace_plugin
+from tinymlaas.module.verify.cycles.trace import Trace, TraceRequest
+from tinymlaas.module.verify.simulators import qemu
 from tinymlaas.targets import catalog
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.speed import estimate_cycles
-from tinymlaas.verify.cycles.plugin import get_trace_plugin
-from tinymlaas.verify.cycles.trace import Trace, TraceRequest
-from tinymlaas.verify.simulators import qemu
 
 BOARD = "rpi-pico"
 MAX_TRACED_GAPS = 20_000

@@ -19,7 +19,7 @@ from tests.integration.client.inputs import files
 from tinymlaas import sandbox
 from tinymlaas.contract.job.pool_messages import ModelFile
 from tinymlaas.contract.job.unpacking import FileRole, UnpackTask
-from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.sandbox.configuration import configure_sandbox
 
 CASES: dict[str, tuple[FileRole, Callable[[Path, int], None]]] = {
     "ONNX with 1 MiB of weights": ("model", lambda to, n: files.write_onnx(to, 1024 * n)),

@@ -17,11 +17,11 @@ from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.module.variants import needs_much_ram
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.toolchain.board_fit import link
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.scheduler.rules.candidates import list_candidates
-from tinymlaas.toolchain.board_fit import link
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin as native
 from tinymlaas.workers.compilers.native.compile_model import build
 

@@ -16,18 +16,18 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import tinymlaas
+from tinymlaas.client.fleet import images
+from tinymlaas.client.fleet.agent_export import export_agent_sources
 from tinymlaas.contract.device import Core
-from tinymlaas.devices import images
-from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.signing import image_signature
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing import image_signature
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.toolchain import linker_scripts
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.firmware import startup_sources
 from tinymlaas.targets import catalog
 from tinymlaas.targets.cores import record_of
-from tinymlaas.toolchain import linker_scripts
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.firmware import startup_sources
 
 DIGITS = Path(__file__).resolve().parents[1] / "examples/digits/digits_int8.tflite"
 BOARD = "nucleo-l4r5zi"

@@ -24,7 +24,6 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from deploy import rabbitmq, tenant_steps
-from tinymlaas import settings
 from tinymlaas.broker import rights as on_broker
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import TinymlaasError, UsageError
@@ -32,12 +31,12 @@ from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import parse_pools
 from tinymlaas.farm.private_tenants import unknown_tenant_warnings
 from tinymlaas.farm.roles import SCHEDULER, Role, build_roles, tenant_role
-from tinymlaas.settings import PREFIX_VARIABLE, prefix_from_environment, valid_tenant
-from tinymlaas.signing import key_folder
-from tinymlaas.signing.own_keyring import add_folder_keys
-from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.module.signing import key_folder
+from tinymlaas.module.signing.own_keyring import add_folder_keys
+from tinymlaas.module.signing.provenance import pool_builder
 from tinymlaas.storage import rights as in_bucket
-from tinymlaas.system import files
+from tinymlaas.system import files, settings
+from tinymlaas.system.settings import PREFIX_VARIABLE, prefix_from_environment, valid_tenant
 
 POOLS = ("native", "tvm", "tflm", "cmsis-nn", PREPARE_POOL)
 OPERATOR = "operator"

@@ -14,7 +14,7 @@ import sys
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import NotInstalled, TinymlaasError
-from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.sandbox.configuration import configure_sandbox
 from tinymlaas.system.host import NeedsLinux
 from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE, is_disabled
 

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import numpy as np
 
-ARCHIVE = Path(__file__).parents[1] / "tinymlaas/web/app/example/exercises.zip"
+ARCHIVE = Path(__file__).parents[1] / "tinymlaas/farm/web/app/example/exercises.zip"
 _EXERCISES = {"ABD": "abduction", "ER": "rotation", "PEN": "pendulum", "ROW": "rowing"}
 _RECORDED_HZ = 50
 _AVERAGED_READINGS = 4

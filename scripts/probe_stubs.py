@@ -1,4 +1,4 @@
-"""Assembles the stubs of tinymlaas/verify/probe/ into stub_code.py, so that users need no compiler.
+"""Assembles the stubs of module/verify/probe/ into stub_code.py, so that users need no compiler.
 
 Usage: python -m scripts.probe_stubs
 """
@@ -12,7 +12,7 @@ from pathlib import Path
 
 from elftools.elf.elffile import ELFFile
 
-FOLDER = Path(__file__).parents[1] / "tinymlaas" / "verify" / "probe"
+FOLDER = Path(__file__).parents[1] / "tinymlaas" / "module" / "verify" / "probe"
 TARGET = FOLDER / "stub_code.py"
 _COMPILERS = {
     "arm": ("arm-none-eabi-gcc", "-mthumb"),

@@ -6,9 +6,10 @@ import re
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.checks.gate import config
-from tinymlaas.client import model_addresses
-from tinymlaas.client.http import tokens
+from tinymlaas.client.ci_gate import config
+from tinymlaas.client.fleet import fleet_devices
+from tinymlaas.client.jobs.http import tokens
+from tinymlaas.client.orders import feature_files, head_files, model_addresses
 from tinymlaas.contract import patterns, wire
 from tinymlaas.contract.fleets import device_conditions
 from tinymlaas.contract.fleets.devices import MAX_DEVICES
@@ -19,26 +20,24 @@ from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder
 from tinymlaas.contract.models import classes, head_description
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS
 from tinymlaas.contract.webhooks import WebhookOrder
+from tinymlaas.data.samples import loading
+from tinymlaas.data.samples.folders import sample_folders
+from tinymlaas.data.samples.formats import compressed_sound, file_formats, picture_files
+from tinymlaas.data.samples.tables import table_text
+from tinymlaas.data.user_files import excerpts, unzipping
 from tinymlaas.devices import lwm2m
-from tinymlaas.devices.management import fleet_devices
 from tinymlaas.farm import http_server
-from tinymlaas.inputs import feature_files, head_files
+from tinymlaas.farm.web.api import application, bodies, body_limits, export_routes, form_folders
+from tinymlaas.farm.web.status import site
+from tinymlaas.farm.webhooks import registry
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 from tinymlaas.models.tflite import tensor_lists
 from tinymlaas.module import archive, stored_zip
-from tinymlaas.samples import loading
-from tinymlaas.samples.folders import sample_folders
-from tinymlaas.samples.formats import compressed_sound, file_formats, picture_files
-from tinymlaas.samples.tables import table_text
+from tinymlaas.module.signing import dsse, keyring, trust
 from tinymlaas.scheduler.jobs import saved_cancellations
-from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.storage import s3_download
 from tinymlaas.targets import check
-from tinymlaas.user_files import excerpts, unzipping
-from tinymlaas.web.api import application, bodies, body_limits, export_routes, form_folders
-from tinymlaas.web.status import site
-from tinymlaas.webhooks import registry
 
 PAGE = Path(__file__).parents[1] / "docs" / "reference" / "limits.md"
 _GENERATED = re.compile(r"(<!-- limits: .*? -->\n).*?(<!-- end of limits -->)", re.DOTALL)

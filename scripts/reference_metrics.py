@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tinymlaas.observability.metrics import METRICS, ExportingProcess
+from tinymlaas.system.observability.metrics import METRICS, ExportingProcess
 
 HEAD = """\
 # Metrics

@@ -6,9 +6,10 @@ import json
 import sys
 from pathlib import Path
 
-from tinymlaas.checks.audit.affected import Affected
-from tinymlaas.checks.audit.evidence import Evidence
-from tinymlaas.checks.gate.verdict import CheckReport
+from tinymlaas.client.audit.affected import Affected
+from tinymlaas.client.audit.evidence import Evidence
+from tinymlaas.client.ci_gate.verdict import CheckReport
+from tinymlaas.client.delivery.exporting import Exports
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.envelope import Event
@@ -76,8 +77,7 @@ from tinymlaas.contract.webhooks import (
     WebhookEvent,
     WebhookList,
 )
-from tinymlaas.outputs.exporting import Exports
-from tinymlaas.signing.keyring import Keyring
+from tinymlaas.module.signing.keyring import Keyring
 
 FOLDER = Path(__file__).parents[1] / "tinymlaas" / "contract" / "schemas"
 SCHEMAS: dict[str, type[Model]] = {

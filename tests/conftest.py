@@ -54,7 +54,7 @@ def _narrow(cases: list[Any]) -> None:
             case.add_marker("slow")
 
 
-# By tinymlaas.cli.errors and tinymlaas.observability.logs.
+# By tinymlaas.cli.errors and tinymlaas.system.observability.logs.
 _SILENCED = ("opentelemetry", "pika", "tinymlaas")
 
 

@@ -14,10 +14,13 @@ import re
 # or need the full set-up. Most of those of the farm, signing, the sandbox, the quantiser and
 # the agent stay in the short tier even so: a fault costs most there. So do the seeded searches.
 COSTLY_UNIT_FILES = {
-    "checks": "new_signatures",
     "cli": "cache_folder imports keys_commands",
-    "client": "following orders store_gc timeouts",
-    "client/embedded": "race",
+    "client/audit": "new_signatures",
+    "client/fleet": "agent_export large_fleet",
+    "client/jobs": "following store_gc timeouts",
+    "client/jobs/embedded": "race",
+    "client/orders": "class_files orders",
+    "client/reports": "render_catalog",
     "compiler": (
         "banded benchmark_networks compact_weights float_layers fourier functions large_arrays "
         "long_sums loop_weights slow_layers"
@@ -35,45 +38,43 @@ COSTLY_UNIT_FILES = {
     "compiler/passes": "axis_order dead_channels layer_norm padded_pools passes",
     "compiler/stream": "bad_readings caches sliding stacked_caches state",
     "compiler/updatable": "encoder floats layers programs trees",
-    "compression": "*",
     "contract": "asyncapi costly_texts",
+    "data/evaluate": "dependence detection evaluation task_metrics",
+    "data/samples": "array_layout copies logs role_rules tables whole_data_set",
+    "data/user_files": "excerpts",
     "deploy": "*",
     "devices": (
-        "agent_weights export firmware_overlap idle_server large_fleet "
-        "released_agent rollout_answers rollout_evaluation"
+        "agent_weights firmware_overlap idle_server released_agent rollout_answers "
+        "rollout_evaluation"
     ),
     "docs": "*",
-    "evaluate": "dependence detection evaluation task_metrics",
-    "features": "diagnosis libraries motion_axes variants",
-    "graph": "accumulators other_format quantised_conversion",
-    "graph/from_onnx": (
+    "farm/web": "reverse_proxy",
+    "farm/web/status": "pages reproduction",
+    "models": "file_check integer_interpreter mlperf_tiny summary",
+    "models/features": "diagnosis libraries motion_axes variants",
+    "models/graph": "accumulators other_format quantised_conversion",
+    "models/graph/from_onnx": (
         "classical decompositions dynamic exported_forms int8_operators quantised_onnx selection "
         "trained_quantised"
     ),
-    "inputs": "class_files",
-    "models": "file_check integer_interpreter mlperf_tiny summary",
     "models/onnx": "ml resampling upgrade",
     "models/tflite": "checks tensor_lists",
     "module": "archive_layout",
-    "observability": "logs tracing",
-    "observability/metrics": "*",
-    "project": "browser_lookup docs extras layers packages parallel_runs setup skips test_run",
-    "reports": "render_catalog",
-    "samples": "array_layout copies logs role_rules tables whole_data_set",
-    "system": "routes tls",
-    "targets": "find parts profiles",
-    "toolchain": "anomaly c_readings elf_image image_math kernel_objects",
-    "toolchain/naming": "names",
-    "training": (
+    "module/toolchain": "anomaly c_readings elf_image image_math kernel_objects",
+    "module/toolchain/naming": "names",
+    "module/verify": "clocks float64 plugins rare_classes search_limits tree_leaves",
+    "module/verify/board": "lines",
+    "module/verify/cycles": "xtensa_instructions",
+    "module/verify/probe": "*",
+    "prepare/compression": "*",
+    "prepare/training": (
         "capacity near_copies packing previews search tables time_order verdict whole_takes"
     ),
-    "user_files": "excerpts",
-    "verify": "clocks float64 plugins rare_classes search_limits tree_leaves",
-    "verify/board": "lines",
-    "verify/cycles": "xtensa_instructions",
-    "verify/probe": "*",
-    "web": "reverse_proxy",
-    "web/status": "pages reproduction",
+    "project": "browser_lookup docs extras layers packages parallel_runs setup skips test_run",
+    "system": "routes tls",
+    "system/observability": "logs tracing",
+    "system/observability/metrics": "*",
+    "targets": "find parts profiles",
     "workers/build": "reference_outputs",
     "workers/compilers": "external_compiler",
     "workers/compilers/cmsis_nn": "*",
@@ -129,19 +130,18 @@ SHORT_INTEGRATION_TESTS: dict[str, tuple[str, ...]] = {
 AREAS = {
     "farm": "broker farm scheduler workers/tasks",
     "cluster": "cluster",
-    "storage": "contract observability signing storage system webhooks",
-    "codegen": "compiler graph",
+    "storage": "contract farm/webhooks module/signing observability storage system webhooks",
+    "codegen": "compiler graph models/graph",
     "operators": "compiler/operators",
-    "commands": "checks cli inputs rebuild reports",
+    "commands": "checks cli client/audit client/ci_gate client/diagnostics client/reports",
     "max_loss": "cli/test_max_loss cli/test_max_loss_combined",
-    "clients": "client journeys portable web",
+    "clients": "client farm/web journeys portable web",
     "modules": "module stored_data stored_modules",
-    "builds": "targets toolchain verify workers/boards workers/build",
-    "training": (
-        "accuracy compression evaluate features frameworks models quantise samples training "
-        "user_files"
+    "builds": (
+        "module/toolchain module/verify targets toolchain verify workers/boards workers/build"
     ),
-    "devices": "devices",
+    "training": ("accuracy data frameworks models prepare quantise"),
+    "devices": "client/fleet devices",
     "vendors": "workers/compilers",
     "project": "docs examples project",
     "deploy": "deploy",

@@ -10,15 +10,22 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from tinymlaas.broker.errors import BrokerBlocked, BrokerError, BrokerUnavailable
-    from tinymlaas.checks.detect.evaluation import evaluate_detector
-    from tinymlaas.checks.fit.interface import boards, fit
-    from tinymlaas.client.client import Client
-    from tinymlaas.client.compilation import compile
     from tinymlaas.client.compiled_model import CompiledModel, load
-    from tinymlaas.client.http.client import HttpClient
-    from tinymlaas.client.job_client import Job, JobClient
-    from tinymlaas.client.quantisation import quantize
-    from tinymlaas.client.training import train
+    from tinymlaas.client.delivery.exporting import Export
+    from tinymlaas.client.fleet.fleet import Fleet
+    from tinymlaas.client.inference.features.feature_check import check_features
+    from tinymlaas.client.inference.features.training_files import write_features
+    from tinymlaas.client.inference.modules import run_samples
+    from tinymlaas.client.jobs.client import Client
+    from tinymlaas.client.jobs.http.client import HttpClient
+    from tinymlaas.client.jobs.job_client import Job, JobClient
+    from tinymlaas.client.orders.data_set_summary import inspect_data
+    from tinymlaas.client.orders.feature_files import compute_features, read_features, read_wav
+    from tinymlaas.client.workflows.compilation import compile
+    from tinymlaas.client.workflows.detector_evaluation import evaluate_detector
+    from tinymlaas.client.workflows.fit.interface import boards, fit
+    from tinymlaas.client.workflows.quantisation import quantize
+    from tinymlaas.client.workflows.training import train
     from tinymlaas.contract.client_errors import (
         FarmBusy,
         FarmUnavailable,
@@ -72,13 +79,6 @@ if TYPE_CHECKING:
         ResultStatus,
         RunReport,
     )
-    from tinymlaas.devices.management.fleet import Fleet
-    from tinymlaas.inputs.data_set_summary import inspect_data
-    from tinymlaas.inputs.feature_files import compute_features, read_features, read_wav
-    from tinymlaas.outputs.exporting import Export
-    from tinymlaas.running.features.comparison import check_features
-    from tinymlaas.running.features.training_files import write_features
-    from tinymlaas.running.modules import run_samples
     from tinymlaas.storage.port import StoreUnavailable
 
 __version__ = "0.8.0"
@@ -122,18 +122,18 @@ _MODULES = (
     "tinymlaas.storage.port",
     "tinymlaas.broker.errors",
     "tinymlaas.contract.client_errors",
-    "tinymlaas.client.client",
+    "tinymlaas.client.jobs.client",
     "tinymlaas.client.compiled_model",
-    "tinymlaas.client.compilation",
-    "tinymlaas.client.training",
-    "tinymlaas.client.http.client",
-    "tinymlaas.devices.management.fleet",
-    "tinymlaas.running.modules",
-    "tinymlaas.checks.detect.evaluation",
-    "tinymlaas.outputs.exporting",
+    "tinymlaas.client.workflows.compilation",
+    "tinymlaas.client.workflows.training",
+    "tinymlaas.client.jobs.http.client",
+    "tinymlaas.client.fleet.fleet",
+    "tinymlaas.client.inference.modules",
+    "tinymlaas.client.workflows.detector_evaluation",
+    "tinymlaas.client.delivery.exporting",
     "tinymlaas.contract.results.fit",
-    "tinymlaas.checks.fit.interface",
-    "tinymlaas.client.quantisation",
+    "tinymlaas.client.workflows.fit.interface",
+    "tinymlaas.client.workflows.quantisation",
 )
 # These public names are looked up in `_FEATURE_MODULES`, and all others in `_MODULES`.
 _FEATURE_NAMES = (
@@ -142,10 +142,10 @@ _FEATURE_NAMES = (
     *("inspect_data", "DataSetSummary"),
 )
 _FEATURE_MODULES = (
-    "tinymlaas.inputs.feature_files",
-    "tinymlaas.running.features.comparison",
-    "tinymlaas.running.features.training_files",
-    "tinymlaas.inputs.data_set_summary",
+    "tinymlaas.client.orders.feature_files",
+    "tinymlaas.client.inference.features.feature_check",
+    "tinymlaas.client.inference.features.training_files",
+    "tinymlaas.client.orders.data_set_summary",
 )
 
 # In a clone these are links to folders beside this one.

@@ -1,4 +1,4 @@
-"""Runs the signer, `tinymlaas.signing.signer`: ``python -m tinymlaas.signer``."""
+"""Runs the signer, `tinymlaas.module.signing.signer`: ``python -m tinymlaas.signer``."""
 
 from tinymlaas.system import startup
 from tinymlaas.system.init_process import fork_if_pid_1
@@ -8,7 +8,7 @@ if __name__ == "__main__":
     fork_if_pid_1()
     startup.reduce_garbage_collection()
 
-from tinymlaas.signing.signer import main
+from tinymlaas.module.signing.signer import main
 
 if __name__ == "__main__":
     raise SystemExit(main())

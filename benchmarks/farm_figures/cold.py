@@ -72,7 +72,7 @@ class _Local:
     """`tinymlaas compile` in this process, which imports everything at the first call."""
 
     def __init__(self, folder: Path) -> None:
-        from tinymlaas.settings import KEYS_VARIABLE, STORE_VARIABLE, from_environment
+        from tinymlaas.system.settings import KEYS_VARIABLE, STORE_VARIABLE, from_environment
 
         self._folder = folder
         self._settings = from_environment(
@@ -80,7 +80,7 @@ class _Local:
         )
 
     def compile(self, data: bytes) -> float:
-        from tinymlaas.client.compilation import compile_here
+        from tinymlaas.client.workflows.compilation import compile_here
         from tinymlaas.contract.requests.options import Options
         from tinymlaas.contract.results.report import ResultStatus
 

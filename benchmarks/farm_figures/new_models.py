@@ -16,8 +16,8 @@ from tests.support.farm import FarmProcess, RunningFarm, stop
 from tests.support.full_store import full_store
 from tests.support.waiting import eventually
 from tinymlaas.contract.job.order import CompileOrder, Payload
-from tinymlaas.settings import KEYRING_VARIABLE, KEYS_VARIABLE
-from tinymlaas.signing.own_keyring import add_folder_keys
+from tinymlaas.module.signing.own_keyring import add_folder_keys
+from tinymlaas.system.settings import KEYRING_VARIABLE, KEYS_VARIABLE
 
 _UNCONFIRMED = 500  # requests at a time
 _START_SECONDS = 120.0

@@ -33,9 +33,9 @@ from tinymlaas.contract.job.pool_messages import (
     WorkerStanding,
 )
 from tinymlaas.contract.wire import parse_stored
-from tinymlaas.signing import dsse
-from tinymlaas.signing.key_folder import signing_key
-from tinymlaas.signing.provenance import PAYLOAD_TYPE, pool_builder
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.key_folder import signing_key
+from tinymlaas.module.signing.provenance import PAYLOAD_TYPE, pool_builder
 from tinymlaas.storage import keys
 from tinymlaas.workers.tasks.pool_worker import HeartbeatTiming
 

@@ -10,7 +10,7 @@ from deploy.check.model import Finding, Overlay, Pod
 from deploy.check.references import missing
 from deploy.check.settings import environment_of, is_ours, module, option
 from tinymlaas.farm.environment import POLICY_VARIABLE
-from tinymlaas.settings import KEYRING_VARIABLE, SIGNER_VARIABLE
+from tinymlaas.system.settings import KEYRING_VARIABLE, SIGNER_VARIABLE
 
 _FILES = (POLICY_VARIABLE, KEYRING_VARIABLE, SIGNER_VARIABLE)
 _OF_ALL = 0o004

@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from deploy.check.model import Finding, Object, Overlay, Pod, name_of, selects
 from deploy.check.settings import environment_of, is_ours, module
-from tinymlaas.settings import AMQP_VARIABLE, BUCKET_VARIABLE, ENDPOINT_VARIABLE
+from tinymlaas.system.settings import AMQP_VARIABLE, BUCKET_VARIABLE, ENDPOINT_VARIABLE
 
 Labels = Mapping[str, str]
 _OTLP_VARIABLE = "OTEL_EXPORTER_OTLP_ENDPOINT"

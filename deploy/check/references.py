@@ -13,8 +13,8 @@ from tinymlaas.broker.topology import Names, topology
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import POOLS_VARIABLE, REMOVED_VARIABLE
 from tinymlaas.farm.roles import SCHEDULER, tenant_role, worker_role
-from tinymlaas.settings import PREFIX_VARIABLE, TENANT_VARIABLE
-from tinymlaas.web.api.tokens import READDED_VARIABLE
+from tinymlaas.farm.web.api.tokens import READDED_VARIABLE
+from tinymlaas.system.settings import PREFIX_VARIABLE, TENANT_VARIABLE
 
 _PROXY = "outbound-proxy"  # a Secret that all roles share
 # Created by hand for a cluster (docs/kubernetes.md), besides what `deploy.secrets` creates.

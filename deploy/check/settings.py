@@ -14,8 +14,8 @@ from deploy.check.variables import variables
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import environment as farm
 from tinymlaas.farm.policy import read_policy
-from tinymlaas.settings import AMQP_VARIABLE, SIGNER_VARIABLE
 from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE
+from tinymlaas.system.settings import AMQP_VARIABLE, SIGNER_VARIABLE
 from tinymlaas.system.tls import CA_VARIABLE
 
 TOKENS = ("TINYMLAAS_STATUS_TOKEN", "TINYMLAAS_API_TOKENS")

@@ -34,9 +34,9 @@ from deploy.compose.withdrawn_trust import withdraw_again
 from deploy.engines import ContainerEngine
 from deploy.secrets import POOLS
 from tinymlaas.contract.errors import Failure, TinymlaasError, UsageError
-from tinymlaas.settings import valid_tenant
 from tinymlaas.storage.backup import check_new_folder
 from tinymlaas.system import files
+from tinymlaas.system.settings import valid_tenant
 
 _STATE = FOLDER / "state"
 _START_SECONDS = 300

@@ -30,9 +30,9 @@ from deploy.compose.withdrawn_trust import list_mark_words
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.wire import parse_stored
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keys import PublicKey
-from tinymlaas.signing.pool_descriptions import is_signed_by_pool
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.keys import PublicKey
+from tinymlaas.module.signing.pool_descriptions import is_signed_by_pool
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectStore, ObjectUnusable
 

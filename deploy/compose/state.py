@@ -20,17 +20,16 @@ from typing import Any
 import yaml
 
 from deploy import secrets as farm_secrets
-from tinymlaas import settings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import env_files
 from tinymlaas.farm.private_servers import DIRECT, strip_aws
 from tinymlaas.farm.private_tenants import unknown_tenant_warnings
 from tinymlaas.farm.roles import tenant_role
+from tinymlaas.module.signing import key_folder
+from tinymlaas.module.signing.keys import PublicKey
+from tinymlaas.module.signing.own_keyring import KEYRING_NAME
 from tinymlaas.sandbox.namespace_rights import CONTAINER_PROFILE
-from tinymlaas.signing import key_folder
-from tinymlaas.signing.keys import PublicKey
-from tinymlaas.signing.own_keyring import KEYRING_NAME
-from tinymlaas.system import files
+from tinymlaas.system import files, settings
 
 FOLDER = Path(__file__).parent
 COMPOSE_FILE = FOLDER / "compose.yaml"

@@ -20,10 +20,10 @@ from deploy.compose.state import (
 )
 from deploy.compose.switches import GATEWAY_VARIABLE
 from deploy.secrets import OPERATOR
-from tinymlaas import settings
 from tinymlaas.contract.errors import Failure
 from tinymlaas.storage import keys
 from tinymlaas.storage.s3 import S3Store
+from tinymlaas.system import settings
 
 _START_SECONDS = 300
 

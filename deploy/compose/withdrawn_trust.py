@@ -20,7 +20,7 @@ from pathlib import Path
 
 from deploy.compose.state import ComposeState, TenantChanges, keys_folder, read_api_tokens
 from tinymlaas.contract.digest import sha256
-from tinymlaas.signing import own_keyring
+from tinymlaas.module.signing import own_keyring
 
 
 @dataclass(frozen=True)

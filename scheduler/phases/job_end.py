@@ -26,8 +26,8 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
-from tinymlaas.evaluate.limits import warnings_beside_verdict
-from tinymlaas.evaluate.mistakes import warn_of_chance
+from tinymlaas.data.evaluate.limits import warnings_beside_verdict
+from tinymlaas.data.evaluate.mistakes import warn_of_chance
 from tinymlaas.scheduler.dispatch.actions import Actions
 from tinymlaas.scheduler.dispatch.messages import SOURCE
 from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter

@@ -7,7 +7,7 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.results.quantisation import Activations, QuantisationReport
 from tinymlaas.contract.tensors import DType
-from tinymlaas.evaluate.limits import check_default_limits
+from tinymlaas.data.evaluate.limits import check_default_limits
 
 _WITH_MATRICES = ("FULLY_CONNECTED", "CONV_2D", "LOOP")  # the operators with matrices of weights
 

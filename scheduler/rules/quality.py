@@ -17,14 +17,14 @@ from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport
-from tinymlaas.evaluate.limits import (
+from tinymlaas.data.evaluate.limits import (
     Findings,
     check_by_default,
     check_measured_losses,
     check_user_limits,
     describe_unproven_damage,
 )
-from tinymlaas.evaluate.text import headline
+from tinymlaas.data.evaluate.text import headline
 
 # The metrics that compare a module's outputs with the original model's, and not with labels.
 AGAINST_ORIGINAL = (MetricName.ERROR, MetricName.DISAGREEMENT, MetricName.COSINE)

@@ -24,7 +24,7 @@ from tinymlaas.contract.results.report import (
     error_against_original,
     name_of,
 )
-from tinymlaas.evaluate.limits import check_part_losses, check_user_limits, largest_error
+from tinymlaas.data.evaluate.limits import check_part_losses, check_user_limits, largest_error
 from tinymlaas.scheduler.rules.real_time import real_time_violations
 
 _ROUNDING = 1e-9  # allows for float rounding, so that a loss of 10 in 1,000 samples meets 1%

@@ -21,6 +21,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse_stored
+from tinymlaas.module.signing import dsse
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.scheduler.runtime.file_memory import FileMemory, Read
 from tinymlaas.scheduler.runtime.finisher_work import (
@@ -34,7 +35,6 @@ from tinymlaas.scheduler.runtime.finisher_work import (
     Work,
 )
 from tinymlaas.scheduler.runtime.race_records import store_race_record
-from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.damage import report_unusable
 from tinymlaas.storage.finished_work import discard

@@ -21,7 +21,6 @@ from tinymlaas.contract.job.client_messages import JobEnded, routing_key
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime
-from tinymlaas.observability.log_context import bind
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.ports import (
@@ -42,6 +41,7 @@ from tinymlaas.scheduler.runtime.incoming_messages import MessageDispatcher, Mes
 from tinymlaas.scheduler.runtime.pending_calls import PendingCalls
 from tinymlaas.scheduler.runtime.store_queries import StoreQueries
 from tinymlaas.storage.port import ReplaceRefused
+from tinymlaas.system.observability.log_context import bind
 from tinymlaas.system.recent_values import RecentValues
 
 _TICK_SECONDS = 1.0

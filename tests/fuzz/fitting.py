@@ -18,13 +18,13 @@ import numpy as np
 
 from tests.fuzz.graphs import cases
 from tests.support.compiler.memory.tall_networks import Network
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
+from tinymlaas.client.workflows.local.this_machine import LocalMachine
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import ReasonCode, Rejection
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.contract.results.report import CompileResult
-from tinymlaas.model_preparation.this_machine import LocalMachine
 from tinymlaas.scheduler.rules.fitting import fit
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides

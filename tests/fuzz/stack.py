@@ -16,10 +16,10 @@ import numpy as np
 
 from tests.fuzz.graphs import cases
 from tinymlaas.contract.errors import Rejection
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
+from tinymlaas.module.verify.run_job import StackUse
 from tinymlaas.sandbox import job_files
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
-from tinymlaas.verify.run_job import StackUse
 
 TARGETS = ("m4", "m0+", "rv32", "m55", "m3", "rv32f", "m7", "m33")
 _FACTORS = (0.0, 1e-40, 1e3, -1.8e9, 1e30, np.inf)

@@ -22,16 +22,16 @@ from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.job import client_messages, pool_messages, queue_messages
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+from tinymlaas.data.samples import check_file
+from tinymlaas.data.samples.formats.sound import read_sound
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.summary import InspectedModel
 from tinymlaas.module import archive, archive_changes
-from tinymlaas.samples import check_file
-from tinymlaas.samples.formats.sound import read_sound
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import PAYLOAD_TYPE
+from tinymlaas.module.signing.verify import trusted_key, verify_module
 from tinymlaas.sandbox import decoder, encoder, error_transfer
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import PAYLOAD_TYPE
-from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.system.sandbox_choice import use_sandbox
 
 

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from tinymlaas import HttpClient
-from tinymlaas.client import FarmUnavailable
+from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
-from tinymlaas.signing import own_keyring
-from tinymlaas.signing.provenance import LOCAL_BUILDER
+from tinymlaas.module.signing import own_keyring
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER
 
 TOKEN = "a-token-of-sixteen-or-more"
 

@@ -20,8 +20,8 @@ from typing import Any
 import pytest
 
 from tinymlaas import sandbox
+from tinymlaas.client.delivery.module_files import write_module
 from tinymlaas.contract.errors import CompilerCrashed, Failure, UsageError
-from tinymlaas.outputs.delivery import write_module
 from tinymlaas.system import files, guardian
 from tinymlaas.system.sandbox_choice import bind_choice, use_sandbox
 

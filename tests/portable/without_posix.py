@@ -49,9 +49,9 @@ if __name__ == "__main__":
     become_windows()
     for door in (
         "tinymlaas.__main__",
-        "tinymlaas.client.http.client",
-        "tinymlaas.client.http.fleet",
-        "tinymlaas.reports.page",
+        "tinymlaas.client.jobs.http.client",
+        "tinymlaas.client.jobs.http.fleet",
+        "tinymlaas.client.reports.page",
     ):
         importlib.import_module(door)
     runpy.run_path(str(Path(__file__).with_name("tour.py")), run_name="__main__")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from tinymlaas.contract.progress import Silent
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers import external_compiler

@@ -26,10 +26,10 @@ from tests.support.farm import farm, stop
 from tests.support.stub_compiler import model
 from tinymlaas.contract.job.client_messages import JobEnd, JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keys import SignatureRefused
-from tinymlaas.signing.remote_signer import RemoteSigner
-from tinymlaas.signing.result_statement import encode_result_statement
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.keys import SignatureRefused
+from tinymlaas.module.signing.remote_signer import RemoteSigner
+from tinymlaas.module.signing.result_statement import encode_result_statement
 from tinymlaas.storage import keys
 
 # A forked signer would be no child of its worker, and `signer_of` would not find it.

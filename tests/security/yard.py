@@ -16,8 +16,8 @@ from tests.support.stub_compiler import FAST
 from tinymlaas import sandbox
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.progress import Silent
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.sandbox.step_limits import parse
-from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.build.build_tools import BuildTools

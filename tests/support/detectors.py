@@ -13,7 +13,7 @@ from tinymlaas.contract.models.head_description import HeadDescription
 from tinymlaas.contract.models.head_layouts import fit_heads
 from tinymlaas.contract.models.model import ModelSummary, OperatorUse
 from tinymlaas.contract.tensors import Quantization, TensorSpec
-from tinymlaas.evaluate.module_layout import DetectorFacts, LayoutDecision
+from tinymlaas.data.evaluate.module_layout import DetectorFacts, LayoutDecision
 
 WIDTH = 96
 HEIGHT = 64

@@ -28,9 +28,9 @@ from tinymlaas.broker.topology import Names, finisher_queue, topology
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import board_pools, with_built_in_pools
 from tinymlaas.farm.farm_process import FarmMember
-from tinymlaas.signing.own_keyring import add_folder_keys
+from tinymlaas.farm.webhooks.queues import with_webhook_queues
+from tinymlaas.module.signing.own_keyring import add_folder_keys
 from tinymlaas.storage.s3 import S3Store, open_s3
-from tinymlaas.webhooks.queues import with_webhook_queues
 
 READY_SECONDS = 90.0
 STOP_SECONDS = 60.0

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import numpy as np
 
-RECORDED = Path(__file__).parents[1] / "unit/features/recorded.npz"
+RECORDED = Path(__file__).parents[1] / "unit/models/features/recorded.npz"
 
 
 @dataclass(frozen=True)

@@ -7,7 +7,7 @@ import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 
-from tinymlaas.toolchain.object_cache import make_key
+from tinymlaas.module.toolchain.object_cache import make_key
 
 _compiled: dict[str, bytes] = {}
 

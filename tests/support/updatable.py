@@ -21,9 +21,9 @@ from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.module.weights_layout import WeightsLayout
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 
 _cache = tempfile.TemporaryDirectory()  # of the harness's objects
 _ENTRY = """

@@ -11,8 +11,8 @@ from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 
 if TYPE_CHECKING:
+    from tinymlaas.client.fleet.esp32_component import Hardware
     from tinymlaas.devices.agent_folder import AgentFolder
-    from tinymlaas.devices.esp32_component import Hardware
     from tinymlaas.module.archive import Archive
 
 
@@ -85,8 +85,8 @@ def agent(
 
     In a folder that has them already, the command upgrades them.
     """
+    from tinymlaas.client.fleet.agent_upgrade import plan_component_upgrade, plan_plain_upgrade
     from tinymlaas.devices.agent_folder import ESP32, find_agent_folder
-    from tinymlaas.devices.agent_upgrade import plan_component_upgrade, plan_plain_upgrade
 
     existing = find_agent_folder(folder)
     is_component = existing.kind == ESP32 if existing else esp32
@@ -113,8 +113,8 @@ def agent(
 
 def _read_module(module: Path | None, board: str | None) -> Archive | None:
     """Return the updatable `module`, if any. The agent must be able to run on the `board`."""
-    from tinymlaas.devices.export import check_agent_board
-    from tinymlaas.devices.linked_code import read_updatable_module
+    from tinymlaas.client.fleet.agent_export import check_agent_board
+    from tinymlaas.client.fleet.linked_code import read_updatable_module
 
     archive = read_updatable_module(module) if module else None
     if board and archive:
@@ -131,7 +131,7 @@ def _upgrade(
     has_new_module: bool,
 ) -> None:
     """Write `files` and any new keys into an existing folder, and list what has changed."""
-    from tinymlaas.devices.agent_upgrade import plan_keys
+    from tinymlaas.client.fleet.agent_upgrade import plan_keys
 
     output = Output()
     remarks: list[str] = []
@@ -159,14 +159,14 @@ def _write_sources(
     bin_safe: bool,
 ) -> None:
     """Write the agent with a template of ``port.c`` into a new folder."""
-    from tinymlaas.devices.export import (
+    from tinymlaas.client.fleet.agent_export import (
         check_agent_board,
         export_agent_sources,
         flash_layout_notes,
         warn_of_code_images,
         warn_of_small_slots,
     )
-    from tinymlaas.devices.management.fleet_keys import keys_for_firmware
+    from tinymlaas.client.fleet.fleet_keys import keys_for_firmware
 
     if board:
         check_agent_board(board, archive)  # before keys are made
@@ -196,7 +196,7 @@ def _write_sources(
 def _describe_hardware(
     folder: Path, board: str | None, partitions: Path | None, flash: str | None
 ) -> Hardware:
-    from tinymlaas.devices.esp32_component import Hardware, find_project_partitions
+    from tinymlaas.client.fleet.esp32_component import Hardware, find_project_partitions
     from tinymlaas.targets import catalog
     from tinymlaas.targets.esp32_chips import parse_flash_size
 
@@ -212,9 +212,9 @@ def _write_esp32_component(
     folder: Path, archive: Archive | None, hardware: Hardware, keys: list[str], root: Path | None
 ) -> None:
     """Write a new component with the keys that it trusts, and print its line of the table."""
-    from tinymlaas.devices.esp32_component import make_component
-    from tinymlaas.devices.export import trusted_keys_header
-    from tinymlaas.devices.management.fleet_keys import keys_for_firmware
+    from tinymlaas.client.fleet.agent_export import trusted_keys_header
+    from tinymlaas.client.fleet.esp32_component import make_component
+    from tinymlaas.client.fleet.fleet_keys import keys_for_firmware
 
     if archive is None:
         raise UsageError(

@@ -16,7 +16,7 @@ from tinymlaas.cli.errors import UsageException, explain, is_debug_enabled
 from tinymlaas.cli.lazy import LazyCommand, LazyGroup
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.settings.sandbox import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, require_job_runner
+from tinymlaas.sandbox.configuration import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, require_job_runner
 from tinymlaas.system import sandbox_choice
 from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE, find_disabling_variable
 
@@ -224,7 +224,7 @@ def root(
     if context.invoked_subcommand in _ALWAYS_RUN_JOBS and not context.meta[_ASKS_FOR_HELP]:
         require_job_runner()
     from tinymlaas.contract.codes import Code
-    from tinymlaas.settings import writable_cache
+    from tinymlaas.system.settings import writable_cache
 
     # What is entered into this stack is cleaned up when the command ends.
     ending = contextlib.ExitStack()

@@ -22,7 +22,7 @@ def model_path(text: str) -> Path:
     # The variable is set during a shell's tab completion, which must not download anything.
     if not is_address(text) or "_TINYMLAAS_COMPLETE" in os.environ:
         return Path(text)
-    from tinymlaas.client.model_addresses import download_model
+    from tinymlaas.client.orders.model_addresses import download_model
 
     download = ExitStack()
     atexit.register(download.close)

@@ -21,7 +21,7 @@ from tinymlaas.cli.store import LocalOption, open_store
 from tinymlaas.contract.errors import StoreError, UsageError, one_line
 
 if TYPE_CHECKING:
-    from tinymlaas.checks.audit.affected import Affected, Module
+    from tinymlaas.client.audit.affected import Affected, Module
     from tinymlaas.storage.port import ObjectStore
 
 
@@ -49,14 +49,14 @@ def evidence(
     index: GivenIndex = None,
 ) -> None:
     """Test and rebuild a module; put the results in one signed file."""
-    from tinymlaas.checks.audit import evidence as audit
-    from tinymlaas.outputs.delivery import choose_output, write_file
-    from tinymlaas.rebuild.model_origin import GivenFiles
-    from tinymlaas.running import modules
-    from tinymlaas.settings import from_environment
-    from tinymlaas.settings.sandbox import require_job_runner
-    from tinymlaas.signing.ready import new_key_notice
-    from tinymlaas.signing.signer_process import UserSigner
+    from tinymlaas.client.audit import evidence as audit
+    from tinymlaas.client.audit.rebuild.model_origin import GivenFiles
+    from tinymlaas.client.delivery.module_files import choose_output, write_file
+    from tinymlaas.client.inference import modules
+    from tinymlaas.module.signing.ready import new_key_notice
+    from tinymlaas.module.signing.signer_process import UserSigner
+    from tinymlaas.sandbox.configuration import require_job_runner
+    from tinymlaas.system.settings import from_environment
 
     output = Output(as_json)
     if verify:
@@ -137,7 +137,7 @@ def affected(
     index: GivenIndex = None,
 ) -> None:
     """List the stored modules that a faulty compiler, model or data set has made."""
-    from tinymlaas.checks.audit.affected import keep_made_from, write_modules
+    from tinymlaas.client.audit.affected import keep_made_from, write_modules
 
     output = Output(as_json)
     if not compiler and (source is None or version):
@@ -185,9 +185,9 @@ def recheck(
     as_json: JsonOption = False,
 ) -> None:
     """Verify the stored modules again; list those that fail, or hold training data."""
-    from tinymlaas.checks.audit import recheck as audit
-    from tinymlaas.settings import from_environment
-    from tinymlaas.settings.sandbox import configure_sandbox
+    from tinymlaas.client.audit import recheck as audit
+    from tinymlaas.sandbox.configuration import configure_sandbox
+    from tinymlaas.system.settings import from_environment
 
     output = Output(as_json)
     configure_sandbox()
@@ -231,7 +231,7 @@ def _search_stored_modules(local: bool, *criteria: str) -> tuple[ObjectStore, Af
 
     An empty criterion matches all modules.
     """
-    from tinymlaas.checks.audit.affected import search
+    from tinymlaas.client.audit.affected import search
     from tinymlaas.storage.directory import DirectoryStore
 
     store, name = open_store(local)

@@ -13,9 +13,9 @@ from tinymlaas.cli import completion
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
+from tinymlaas.client.reports import terminal
 from tinymlaas.contract.errors import InvalidBoard, UsageError
 from tinymlaas.contract.requests.options import Options, flag
-from tinymlaas.reports import terminal
 
 if TYPE_CHECKING:
     from tinymlaas.targets.catalog import Board
@@ -27,7 +27,7 @@ app = typer.Typer(help="Boards: list them, show one, check your own profile.", a
 def boards(context: typer.Context, as_json: JsonOption = False) -> None:
     """List the boards known."""
     if context.invoked_subcommand is None:
-        from tinymlaas.reports.render import catalog as render_catalog
+        from tinymlaas.client.reports.render import catalog as render_catalog
         from tinymlaas.targets import catalog
 
         profiles = catalog.all_boards()
@@ -64,7 +64,7 @@ def boards_show(
     as_json: JsonOption = False,
 ) -> None:
     """Show one board in full; NAME is anything that --board takes."""
-    from tinymlaas.reports.render import catalog as render_catalog
+    from tinymlaas.client.reports.render import catalog as render_catalog
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
 
@@ -86,7 +86,7 @@ def boards_show(
 
 def _write_profile(board: Board, file: Path) -> None:
     """Write the board's profile to `file`, renamed after the file as `boards check` requires."""
-    from tinymlaas.outputs.delivery import check_file, write_file
+    from tinymlaas.client.delivery.module_files import check_file, write_file
     from tinymlaas.targets.derived_profiles import to_board_name
     from tinymlaas.targets.profile_files import is_profile
 
@@ -104,7 +104,7 @@ def boards_check(
     file: Annotated[Path, typer.Argument(metavar="FILE.toml", readable=False)],
 ) -> None:
     """List all mistakes of a board profile, each with its line."""
-    from tinymlaas.checks.chip_check import check_chip
+    from tinymlaas.client.diagnostics.chip_check import check_chip
     from tinymlaas.targets import check
 
     mistakes = [*check.check_file(file, check_chip), *check.find_profile_warnings(file)]

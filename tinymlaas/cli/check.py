@@ -34,9 +34,9 @@ def check(
 
     It prints a table in Markdown.
     """
-    from tinymlaas.checks.gate import checking, verdict
-    from tinymlaas.checks.gate.config import read_config
-    from tinymlaas.client import Client
+    from tinymlaas.client.ci_gate import checking, verdict
+    from tinymlaas.client.ci_gate.config import read_config
+    from tinymlaas.client.jobs.client import Client
     from tinymlaas.contract.requests.spelling import TOML
 
     if base is not None and baseline is not None:

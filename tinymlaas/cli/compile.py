@@ -43,16 +43,16 @@ from tinymlaas.cli.probe_options import (
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.requests.options import Options, flag
-from tinymlaas.settings import api_url
+from tinymlaas.system.settings import api_url
 
 if TYPE_CHECKING:
-    from tinymlaas.client.compilation import CompileOutcome
-    from tinymlaas.client.http.client import HttpClient
+    from tinymlaas.client.jobs.http.client import HttpClient
+    from tinymlaas.client.workflows.compilation import CompileOutcome
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.module.timing import ModuleProfile
     from tinymlaas.contract.results.report import CompileResult
     from tinymlaas.module.archive import Archive
-    from tinymlaas.verify.probe.connection import ProbeSetup
+    from tinymlaas.module.verify.probe.connection import ProbeSetup
 
 # The timeout of one inference on a board. It grows to ten times the modelled time if that is more.
 _INFERENCE_SECONDS = 10.0
@@ -128,7 +128,7 @@ def compile(
     if farm_url is None and api_url() is None:
         preload.preload_compiler(model)
     try:
-        from tinymlaas.client.compilation import compile_anywhere, open_farm_client
+        from tinymlaas.client.workflows.compilation import compile_anywhere, open_farm_client
         from tinymlaas.targets import catalog
         from tinymlaas.targets.overrides import Overrides
 
@@ -179,8 +179,8 @@ def compile(
         print_and_write_result(output, result, board, details=details, hints=explanation.hints)
     else:
         result = keep_exportable_ways(outcome.result, systems)
-        from tinymlaas.reports.hints import next_steps
-        from tinymlaas.reports.summary import notes_to_show
+        from tinymlaas.client.reports.hints import next_steps
+        from tinymlaas.client.reports.summary import notes_to_show
 
         notes = [remark for remark in outcome.remarks if not Code.TRY_COMPRESSING.matches(remark)]
         # If there is no module, a compiler that was left out may be the remedy.
@@ -233,7 +233,7 @@ def _confirm_board_use(
     attached: ProbeSetup, device: DeviceProfile, farm: HttpClient | None, *, yes: bool
 ) -> None:
     """Check that candidates can be timed on the attached board, then ask the user's consent."""
-    from tinymlaas.verify.probe.connection import check_target
+    from tinymlaas.module.verify.probe.connection import check_target
 
     if farm is not None:
         raise UsageError(
@@ -259,9 +259,9 @@ def _compare_boards(
 
     The commands that are suggested for a rejected board end in the `arguments`.
     """
-    from tinymlaas.cli.comparison import compile_for_boards, list_next_steps
+    from tinymlaas.cli.board_comparison import compile_for_boards, list_next_steps
+    from tinymlaas.client.reports.render.board_table import render_board_comparison
     from tinymlaas.contract.results.report import Comparison, ResultStatus
-    from tinymlaas.reports.render.comparison import render_board_comparison
 
     rows = compile_for_boards(model, boards, directory, options, output, farm, details=details)
     results = {row.board.name: row.result for row in rows}
@@ -294,7 +294,7 @@ def _ota_warnings(result: CompileResult) -> list[str]:
     # The warning would advise using our own compiler, which has given no module in this case.
     if any(map(Code.UNRUN_WRAPPER.matches, result.notes)):
         return []
-    from tinymlaas.devices.images import find_ota_obstacle
+    from tinymlaas.client.fleet.images import find_ota_obstacle
     from tinymlaas.module.archive import read_archive
 
     reason = find_ota_obstacle(read_archive(Path(result.module).read_bytes()))
@@ -308,15 +308,15 @@ def _slot_warnings(result: CompileResult, board: DeviceProfile) -> list[str]:
     archive = _read_module(result) if board.flash is not None else None
     if archive is None or not is_updatable(archive):
         return []
-    from tinymlaas.devices.export import warn_of_small_slots
+    from tinymlaas.client.fleet.agent_export import warn_of_small_slots
 
     return warn_of_small_slots(None, archive)
 
 
 def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile | None:
     """Return the time of each layer of `module` on `board`; print a note if there is none."""
+    from tinymlaas.client.inference.profiles import profile_of
     from tinymlaas.module.archive import read_archive
-    from tinymlaas.running.profiles import profile_of
     from tinymlaas.targets.cores import record_of
 
     archive = read_archive(Path(module).read_bytes())
@@ -360,7 +360,7 @@ def print_and_write_result(
     elif result.module and device:
         _show_briefly(output, result, device, misfits, exported=exported)
     if result.profile and result.profile.layers and not output.as_json:
-        from tinymlaas.reports.render.profile import layer_profile_table
+        from tinymlaas.client.reports.render.profile import layer_profile_table
 
         output.show(*layer_profile_table(result.profile, result.candidates[result.chosen or 0]))
     exit_status = {ResultStatus.DONE: 0, ResultStatus.REJECTED: 2}.get(result.status, 1)
@@ -392,7 +392,7 @@ def _point_to_details(result: CompileResult) -> str:
 
 def check_report_file(file: Path | None, *, with_data: bool) -> None:
     """Raise UsageError if the file of ``--report`` cannot be written, or is missing."""
-    from tinymlaas.outputs.delivery import check_report_path
+    from tinymlaas.client.delivery.module_files import check_report_path
 
     if file is not None:
         check_report_path(file, "--report")
@@ -416,8 +416,8 @@ def write_report(
     if file is None or done.order is None:
         return
     from tinymlaas.client.compiled_model import JobRecord
-    from tinymlaas.outputs.delivery import write_file
-    from tinymlaas.reports.reproduction import find_typed_values
+    from tinymlaas.client.delivery.module_files import write_file
+    from tinymlaas.client.reports.reproduction import find_typed_values
 
     typed = find_typed_values(*job_arguments)
     job = JobRecord(done.result, done.order, typed, done.layer_names, farm, done.job_id)
@@ -435,10 +435,10 @@ def _show_briefly(
     exported: bool,
 ) -> None:
     """Print the main figures of a compiled module, and what to do with it next."""
+    from tinymlaas.client.reports import summary
+    from tinymlaas.client.reports.render import result as render_result
+    from tinymlaas.client.reports.training import hide_detail_lines
     from tinymlaas.module.record import is_updatable
-    from tinymlaas.reports import summary
-    from tinymlaas.reports.render import result as render_result
-    from tinymlaas.reports.training import hide_detail_lines
 
     archive = _read_module(result)
     facts = summary.brief(result, device, archive.manifest if archive else None, misfits)
@@ -462,8 +462,8 @@ def _show_details(
     misfits: Sequence[str] = (),
 ) -> None:
     """Print the output of ``--details``: the quantisation, every candidate and the files."""
-    from tinymlaas.reports import summary
-    from tinymlaas.reports.render import reports as render
+    from tinymlaas.client.reports import summary
+    from tinymlaas.client.reports.render import reports as render
 
     for line in render.quantisation(result.quantisation) if result.quantisation else ():
         output.line(line)

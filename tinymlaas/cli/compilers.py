@@ -18,8 +18,8 @@ def compilers(context: typer.Context, as_json: JsonOption = False) -> None:
     """List the compilers and what each can do."""
     if context.invoked_subcommand is not None:
         return
-    from tinymlaas.model_preparation import this_machine
-    from tinymlaas.reports.render import catalog as render_catalog
+    from tinymlaas.client.reports.render import catalog as render_catalog
+    from tinymlaas.client.workflows.local import this_machine
 
     output = Output(as_json)
     compiler_list = this_machine.list_compilers()
@@ -49,9 +49,9 @@ def compilers_check(
     as_json: JsonOption = False,
 ) -> None:
     """Test a compiler against the plugin interface."""
-    from tinymlaas.checks.conformance.checks import check
     from tinymlaas.cli.errors import silence_logs
     from tinymlaas.cli.options import parse_boards
+    from tinymlaas.client.diagnostics.conformance.plugin_checks import check
     from tinymlaas.contract.results.compiler_check import Mark
 
     output = Output(as_json)

@@ -17,7 +17,7 @@ from tinymlaas.cli.stopping import Stopped
 from tinymlaas.contract.requests.options import READING, Options, flag, to_arguments
 
 if TYPE_CHECKING:
-    from tinymlaas.compression.request import CompressedVariant
+    from tinymlaas.prepare.compression.request import CompressedVariant
 
 _DEFAULT_BOARD = "nucleo-l4r5zi"
 # The options that the suggested `compile` command repeats.
@@ -83,9 +83,9 @@ def compress(
     Ctrl-C keeps the best so far.
     """
     from tinymlaas.cli import compression_plot
-    from tinymlaas.model_preparation import compression
-    from tinymlaas.outputs.delivery import write_model
-    from tinymlaas.reports.render import compression as render
+    from tinymlaas.client.delivery.module_files import write_model
+    from tinymlaas.client.reports.render import compression as render
+    from tinymlaas.client.workflows.local import compression
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
 
@@ -152,7 +152,7 @@ def _choose_outputs(
 ) -> Path:
     """Check the files that the command writes against its `inputs`; return that of the model."""
     from tinymlaas.cli.plot import check_plot_path
-    from tinymlaas.outputs.delivery import choose_output
+    from tinymlaas.client.delivery.module_files import choose_output
 
     check_plot_path(plot, inputs)
     return choose_output(output, Path(f"{model.stem}_compressed.tflite"), inputs)

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.cli.plot import save_figure
+from tinymlaas.client.reports.render.compression import distinct_variants
 from tinymlaas.contract.module.compression import CompressionReport, Form, Loss, Measure
-from tinymlaas.reports.render.compression import distinct_variants
 
 _TITLES = {
     Measure.ACCURACY: "accuracy, %",

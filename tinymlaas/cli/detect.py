@@ -123,11 +123,11 @@ def detect(
 
     The exit status is 1 if a limit is not met.
     """
-    from tinymlaas.checks.detect.evaluation import evaluate_detector
     from tinymlaas.cli import detection_plot
     from tinymlaas.cli.plot import check_plot_path
+    from tinymlaas.client.reports.render import detection as render
+    from tinymlaas.client.workflows.detector_evaluation import evaluate_detector
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.reports.render import detection as render
 
     out = Output(as_json)
     check_plot_path(plot)

@@ -64,7 +64,7 @@ def format_trusted_keys(reported: DeviceKeys | None) -> str:
 
 def _show_fleet_keys(output: Output, fleet_keys: FleetKeys, as_json: bool) -> None:
     """Print the latest key list, and a row for each group of devices that trust the same keys."""
-    from tinymlaas.devices.management.fleet_keys import stored_key_lists
+    from tinymlaas.client.fleet.fleet_keys import stored_key_lists
 
     if as_json:
         output.json(fleet_keys)
@@ -82,9 +82,9 @@ def _show_fleet_keys(output: Output, fleet_keys: FleetKeys, as_json: bool) -> No
 
 def _find_key_problems(fleet_keys: FleetKeys) -> tuple[set[str], list[str]]:
     """Return the revoked keys that devices still trust, and warnings about outdated key lists."""
-    from tinymlaas.devices.management.fleet_keys import outdated_key_warnings, revoked_but_trusted
-    from tinymlaas.settings import from_environment
-    from tinymlaas.signing.image_keys import ImageKeys
+    from tinymlaas.client.fleet.fleet_keys import outdated_key_warnings, revoked_but_trusted
+    from tinymlaas.module.signing.image_keys import ImageKeys
+    from tinymlaas.system.settings import from_environment
 
     try:
         local_keys = ImageKeys(from_environment(), [])

@@ -206,7 +206,7 @@ def import_keys(
     as_json: JsonOption = False,
 ) -> None:
     """Take the pre-shared keys of many devices from a factory's table."""
-    from tinymlaas.devices.management import key_table
+    from tinymlaas.client.fleet import key_table
 
     if key_format is not None and key_format.lower() not in tuple(key_table.KeyFormat):
         raise UsageError(f"--key-format takes hex, base64 or text, not {key_format[:40]!a}")
@@ -357,9 +357,9 @@ def simulate(
 ) -> None:
     """Run devices on this machine until Ctrl-C: the agent's own C code, each with a flash."""
     require_linux("simulating devices")
+    from tinymlaas.client.fleet.fleet_keys import keys_for_firmware
+    from tinymlaas.client.fleet.linked_code import read_updatable_module, updatable_sources
     from tinymlaas.devices import simulation
-    from tinymlaas.devices.linked_code import read_updatable_module, updatable_sources
-    from tinymlaas.devices.management.fleet_keys import keys_for_firmware
 
     output = Output()
     if len(sensor or ()) > simulation.MAX_SENSORS:

@@ -16,8 +16,8 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantities import parse, parse_positive_seconds
 
 if TYPE_CHECKING:
-    from tinymlaas.checks.doctor.checks import Diagnosis, FarmOptions
-    from tinymlaas.checks.doctor.connections import Connection
+    from tinymlaas.client.diagnostics.doctor.connections import Connection
+    from tinymlaas.client.diagnostics.doctor.machine_checks import Diagnosis, FarmOptions
     from tinymlaas.system.routes import Route
 
 _FARM_STATES = {
@@ -57,7 +57,7 @@ def doctor(
     is 0 if their modules verify. Without a farm it is 0 if Cortex-M modules can be built and
     verified here.
     """
-    from tinymlaas.checks.doctor.checks import FarmOptions, run_checks
+    from tinymlaas.client.diagnostics.doctor.machine_checks import FarmOptions, run_checks
 
     if no_jobs and (pool or board):
         raise UsageError("--no-jobs cannot be combined with --pool or --board")
@@ -79,7 +79,7 @@ def doctor(
 
 def _scheduler_connections() -> Iterator[Connection]:
     """Yield the connections that only a scheduler makes, if this is its environment."""
-    from tinymlaas.checks.doctor.connections import describe_service
+    from tinymlaas.client.diagnostics.doctor.connections import describe_service
 
     if access_file := os.environ.get("TINYMLAAS_API_ACCESS", "").strip():
         yield from describe_service(
@@ -92,9 +92,9 @@ def _routes_to_providers(access_file: str) -> Iterator[Route]:
     """Yield the route to each OIDC provider in the access file whose keys are not in a file."""
     from pathlib import Path
 
-    from tinymlaas.web.api.access_file import OWN_CLUSTER, read_access
-    from tinymlaas.web.api.oidc import route_to_provider
-    from tinymlaas.web.api.own_cluster import resolve_kubernetes_rule
+    from tinymlaas.farm.web.api.access_file import OWN_CLUSTER, read_access
+    from tinymlaas.farm.web.api.oidc import route_to_provider
+    from tinymlaas.farm.web.api.own_cluster import resolve_kubernetes_rule
 
     for file_rule in read_access(Path(access_file)).oidc:
         rule = (
@@ -107,8 +107,8 @@ def _routes_to_providers(access_file: str) -> Iterator[Route]:
 
 
 def _routes_to_webhook_hosts() -> Iterator[str]:
+    from tinymlaas.farm.webhooks import hosts
     from tinymlaas.system import tls
-    from tinymlaas.webhooks import hosts
 
     if hosts.from_environment(os.environ).origins:
         yield f"the hosts of {hosts.HOSTS_VARIABLE}, directly; {tls.read_settings().describe()}"

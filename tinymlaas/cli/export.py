@@ -14,10 +14,10 @@ from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import TinymlaasError, UnknownBoard, UsageError
 
 if TYPE_CHECKING:
+    from tinymlaas.client.delivery.exporting import Export
     from tinymlaas.contract.device import Core
     from tinymlaas.contract.results.report import CompileResult
     from tinymlaas.module.exports.systems import BuildSystem
-    from tinymlaas.outputs.exporting import Export
 
 SYSTEMS = (
     "arduino, zephyr, cmsis-pack, esp-idf, platformio, cmake, stm32cubeide, micropython or tflm"
@@ -54,10 +54,10 @@ def export(
 
     The module is verified first.
     """
+    from tinymlaas.client.delivery import exporting as writing
+    from tinymlaas.client.inference import modules
     from tinymlaas.module.exports.package import PackageMetadata
     from tinymlaas.module.exports.systems import TFLM, find_build_systems
-    from tinymlaas.outputs import exporting as writing
-    from tinymlaas.running import modules
 
     output = Output(as_json)
     build_systems = find_build_systems(systems)
@@ -147,10 +147,10 @@ def export_compiled(
     """Export a newly compiled `model` as a library for each build system, beside its archive."""
     if result.module is None or not systems:
         return CompiledExports()
+    from tinymlaas.client.delivery import exporting as writing
     from tinymlaas.module.archive import read_archive
     from tinymlaas.module.exports.esp32_memory import ExportTooLarge
     from tinymlaas.module.exports.package import PackageMetadata
-    from tinymlaas.outputs import exporting as writing
 
     module = Path(result.module)
     # A model in a C source file is the application's array, which the TFLM export replaces.

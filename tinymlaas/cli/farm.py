@@ -166,9 +166,9 @@ def token(
     ] = "90d",
 ) -> None:
     """Make a token of the HTTP API, and print it once; the file gets only its digest."""
+    from tinymlaas.client.delivery.module_files import write_file
     from tinymlaas.contract.quantities import parse
-    from tinymlaas.outputs.delivery import write_file
-    from tinymlaas.web.api.access_file import to_expiry, with_new_token
+    from tinymlaas.farm.web.api.access_file import to_expiry, with_new_token
 
     scopes = [word for text in scope for word in text.replace(",", " ").split()]
     new_token, text = with_new_token(

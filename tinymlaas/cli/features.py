@@ -58,8 +58,8 @@ def check(
 
     If they differ, it looks for the settings that make them match, and the exit status is 2.
     """
+    from tinymlaas.client.inference.features.feature_check import check_features
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.running.features.comparison import check_features
 
     console = Output(as_json)
     report = with_cli_flags(check_features)(features_file, clip, expected, columns=columns)
@@ -92,9 +92,9 @@ def write(
     as_json: JsonOption = False,
 ) -> None:
     """Write the features of a folder of recordings to an .npz file, for training."""
+    from tinymlaas.client.delivery.module_files import choose_output
+    from tinymlaas.client.inference.features.training_files import write_features
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.outputs.delivery import choose_output
-    from tinymlaas.running.features.training_files import write_features
 
     console = Output(as_json)
     target = choose_output(output, Path(f"{folder.resolve().name}.npz"), [features_file])

@@ -53,10 +53,10 @@ def fit(
     """
     if model.is_file():
         preload.preload_estimator()
-    from tinymlaas.checks.fit.estimates import find_board_fits, to_int8
+    from tinymlaas.client.reports.render.fit import board_fits
+    from tinymlaas.client.workflows.fit.estimates import find_board_fits, to_int8
+    from tinymlaas.client.workflows.local.this_machine import LocalMachine
     from tinymlaas.contract.results.fit import Verdict
-    from tinymlaas.model_preparation.this_machine import LocalMachine
-    from tinymlaas.reports.render.fit import board_fits
     from tinymlaas.targets import catalog
 
     output = Output(as_json)
@@ -106,10 +106,10 @@ def fit(
 
 def _compare_boards(model: Path, options: Options, boards: str | None, output: Output) -> None:
     """Compile for the listed `boards`, or one of each class, and print a comparison."""
-    from tinymlaas.cli.comparison import CLASSES, compile_for_boards, list_next_steps
+    from tinymlaas.cli.board_comparison import CLASSES, compile_for_boards, list_next_steps
+    from tinymlaas.client.reports.render.board_table import render_board_comparison
+    from tinymlaas.client.workflows.local.this_machine import LocalMachine
     from tinymlaas.contract.results.fit import FitReport
-    from tinymlaas.model_preparation.this_machine import LocalMachine
-    from tinymlaas.reports.render.comparison import render_board_comparison
     from tinymlaas.scheduler.rules.fitting import fit_from_result
 
     LocalMachine().inspect(model, options)  # a bad model is refused once, not for each board

@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tinymlaas import settings
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantities import refuse_ambiguous_share
+from tinymlaas.system import settings
 
 if TYPE_CHECKING:
-    from tinymlaas.client import Client
-    from tinymlaas.client.http.client import HttpClient
-    from tinymlaas.client.http.fleet import HttpFleet
-    from tinymlaas.devices.management.fleet import Fleet
+    from tinymlaas.client.fleet.fleet import Fleet
+    from tinymlaas.client.jobs.client import Client
+    from tinymlaas.client.jobs.http.client import HttpClient
+    from tinymlaas.client.jobs.http.fleet import HttpFleet
 
 ToOption = Annotated[
     list[str] | None,
@@ -63,8 +63,8 @@ def should_use_http() -> bool:
 def open_client(url: str | None = None, *, local: bool = False) -> Client | HttpClient:
     """Return a client of the farm at `url`, of the configured farm, or else of this machine."""
     from tinymlaas.cli.errors import silence_logs
-    from tinymlaas.client import Client
-    from tinymlaas.client.http.client import HttpClient
+    from tinymlaas.client.jobs.client import Client
+    from tinymlaas.client.jobs.http.client import HttpClient
 
     silence_logs()
     if url is not None or (should_use_http() and not local):

@@ -60,9 +60,9 @@ def image(
     New weights must meet the module's limits, unless you give others.
     On labelled --data, they must not be clearly worse than the module's own.
     """
-    from tinymlaas.devices import images
-    from tinymlaas.outputs.delivery import choose_output
-    from tinymlaas.running import modules
+    from tinymlaas.client.delivery.module_files import choose_output
+    from tinymlaas.client.fleet import images
+    from tinymlaas.client.inference import modules
 
     printer = Output(as_json)
     try:
@@ -86,7 +86,7 @@ def image(
     elif slot is not None:
         raise UsageError("an image of weights works at any address: leave --address out")
     else:
-        from tinymlaas.client.new_weights import write_weights_image
+        from tinymlaas.client.fleet.weights.new_weights import write_weights_image
 
         options = with_class_names(options.checked(flag), printer)
         report = write_weights_image(

@@ -55,9 +55,9 @@ def inspect(
     as_json: JsonOption = False,
 ) -> None:
     """Show a model's operators and size, or what a data set holds."""
+    from tinymlaas.client.orders.data_set_summary import inspect_data, is_data_set, is_new_index
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.frameworks.model_folders import find_kind
-    from tinymlaas.inputs.data_set_summary import inspect_data, is_data_set, is_new_index
+    from tinymlaas.prepare.frameworks.model_folders import find_kind
 
     output = Output(as_json)
     options = options.checked(flag)
@@ -90,7 +90,7 @@ def inspect(
 
 def show_data_set(output: Output, data_set: DataSetSummary) -> None:
     """Print how a data set was read, without its notes."""
-    from tinymlaas.reports.render.data_sets import list_class_rows, list_data_set_facts
+    from tinymlaas.client.reports.render.data_sets import list_class_rows, list_data_set_facts
 
     output.facts(list_data_set_facts(data_set))
     output.line("")
@@ -103,14 +103,17 @@ def _inspect_own_file(path: Path, output: Output) -> bool:
     Raises:
         UsageError: it is another file that tinymlaas has written.
     """
-    from tinymlaas.inputs.own_files import IMAGE, MODULE, identify_own_file
+    from tinymlaas.client.own_file_kinds import IMAGE, MODULE, identify_own_file
 
     kind = identify_own_file(path)
     if kind is None:
         return False
     if kind not in (MODULE, IMAGE):
         raise UsageError(f"{path.name} is {kind}")
-    from tinymlaas.reports.own_files import describe_image_file, describe_module_file
+    from tinymlaas.client.reports.module_description import (
+        describe_image_file,
+        describe_module_file,
+    )
 
     summary, facts = describe_module_file(path) if kind == MODULE else describe_image_file(path)
     if output.as_json:
@@ -122,8 +125,8 @@ def _inspect_own_file(path: Path, output: Output) -> bool:
 
 
 def _inspect_model(model: Path, options: Options, output: Output) -> None:
-    from tinymlaas.model_preparation.this_machine import LocalMachine
-    from tinymlaas.reports.render import reports as render
+    from tinymlaas.client.reports.render import reports as render
+    from tinymlaas.client.workflows.local.this_machine import LocalMachine
 
     with output.progress():
         inspection = LocalMachine().inspect(model, options)

@@ -28,8 +28,8 @@ def integer_io(
 
     They take a quarter of the RAM. The module's header has their scales and zero points.
     """
-    from tinymlaas.model_preparation import quantisation
-    from tinymlaas.outputs.delivery import choose_output
+    from tinymlaas.client.delivery.module_files import choose_output
+    from tinymlaas.client.workflows.local import quantisation
 
     console = Output(as_json)
     target = choose_output(output, Path(f"{model.stem}_int8_io.onnx"), [model])

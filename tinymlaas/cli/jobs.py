@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tinymlaas import settings
 from tinymlaas.cli.arguments import (
     BoardOption,
     DetailsOption,
@@ -30,12 +29,13 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection, UnknownBoard, UsageError
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.requests.options import JOB, Options, flag
+from tinymlaas.system import settings
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
-    from tinymlaas.client import Client
-    from tinymlaas.client.http.client import HttpClient
-    from tinymlaas.client.job_client import JobClient
+    from tinymlaas.client.jobs.client import Client
+    from tinymlaas.client.jobs.http.client import HttpClient
+    from tinymlaas.client.jobs.job_client import JobClient
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.job.job_status import JobStatus
 
@@ -68,7 +68,7 @@ def submit(
 ) -> None:
     """Submit a model to a farm; print the job's id without waiting."""
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.user_files.zipped_folders import is_folder_or_zipped
+    from tinymlaas.data.user_files.zipped_folders import is_folder_or_zipped
 
     options = options.checked(flag)
     if options.data is not None and not (options.index or is_folder_or_zipped(options.data)):
@@ -105,8 +105,8 @@ def _read_trace_context() -> str | None:
 def _check_data(data: Path, model: Path, *, need_labels: bool) -> None:
     """Check the ``--data`` file before submitting; the farm would reject it only after a build."""
     from tinymlaas.contract.job.order import MAX_FILE_BYTES
+    from tinymlaas.data.samples import check_file
     from tinymlaas.models.classical_libraries import is_model_file
-    from tinymlaas.samples import check_file
 
     content = read_input(data, "data", MAX_FILE_BYTES)
     try:
@@ -150,7 +150,7 @@ def status(
 
     For a finished job it shows all candidates.
     """
-    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -216,7 +216,7 @@ def fetch(
 
     Both are verified.
     """
-    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -283,7 +283,7 @@ def jobs(
     as_json: JsonOption = False,
 ) -> None:
     """List your unfinished and finished jobs."""
-    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -326,7 +326,7 @@ def usage(
     tenant: TenantOption = None, farm: FarmOption = None, as_json: JsonOption = False
 ) -> None:
     """Show your jobs, build time and bytes in each month, and their limits."""
-    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -339,7 +339,7 @@ def usage(
 
 def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
     """Show waiting jobs, by tenant and pool."""
-    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_amqp_client(None) as client:
@@ -355,8 +355,8 @@ def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
 def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, details: bool) -> None:
     """Show a farm job's progress and then its result; exit with 1 if it failed, 2 if not done."""
     from tinymlaas.cli.watch import display_status_changes
+    from tinymlaas.client.reports.render import jobs as render_jobs
     from tinymlaas.contract.job.client_messages import JobState
-    from tinymlaas.reports.render import jobs as render_jobs
 
     # With `quiet`, only the final status is printed, as JSON.
     last = list(display_status_changes(client.watch(job), output, quiet=quiet, details=details))[-1]
@@ -374,11 +374,11 @@ def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, det
 
 def _show_job_result(output: Output, job_status: JobStatus, *, details: bool) -> None:
     """Print an ended job's figures and notes; then how to get its module, or why it has none."""
+    from tinymlaas.client.reports import summary
+    from tinymlaas.client.reports.hints import hints_for_failed_job
+    from tinymlaas.client.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import reports as render
     from tinymlaas.contract.job.client_messages import JobState
-    from tinymlaas.reports import summary
-    from tinymlaas.reports.hints import hints_for_failed_job
-    from tinymlaas.reports.render import jobs as render_jobs
-    from tinymlaas.reports.render import reports as render
 
     warnings = job_status.quantisation.warnings if job_status.quantisation else ()
     notes = dict.fromkeys((*job_status.notes, *warnings))
@@ -427,7 +427,7 @@ def _open_farm_client(tenant: str | None, farm: str | None) -> Client | HttpClie
                 "starts one here and writes its settings to DIR/env"
             )
         return _open_amqp_client(tenant)
-    from tinymlaas.client.http.client import HttpClient
+    from tinymlaas.client.jobs.http.client import HttpClient
 
     if tenant is not None:
         raise UsageError("--tenant cannot be used over HTTP: your token selects the tenant")
@@ -435,7 +435,7 @@ def _open_farm_client(tenant: str | None, farm: str | None) -> Client | HttpClie
 
 
 def _open_amqp_client(tenant: str | None) -> Client:
-    from tinymlaas.client import Client
+    from tinymlaas.client.jobs.client import Client
 
     silence_logs()
     return Client(tenant=tenant, patience=_FARM_TIMEOUT_SECONDS)

@@ -40,9 +40,9 @@ def keys() -> None:
 @app.command("show")
 def show() -> None:
     """Print the public key that others need to verify your modules."""
-    from tinymlaas.settings import from_environment
-    from tinymlaas.signing.key_folder import signing_key
-    from tinymlaas.signing.ready import new_key_notice
+    from tinymlaas.module.signing.key_folder import signing_key
+    from tinymlaas.module.signing.ready import new_key_notice
+    from tinymlaas.system.settings import from_environment
 
     key = signing_key(from_environment().keys)
     Output().notices(new_key_notice(key))
@@ -52,7 +52,7 @@ def show() -> None:
 @app.command("new")
 def new(builder: _Builder = "local", valid: _Valid = None, as_json: JsonOption = False) -> None:
     """Make a signing key for a builder, and add it to the keyring."""
-    from tinymlaas.signing import key_report, own_keyring, trust
+    from tinymlaas.module.signing import key_report, own_keyring, trust
 
     validity = _parse_validity(valid)
     folder, now = key_report.folder_and_time()
@@ -70,7 +70,7 @@ def add(
     as_json: JsonOption = False,
 ) -> None:
     """Add a public key that was made elsewhere to the keyring, for a builder."""
-    from tinymlaas.signing import key_report, own_keyring, trust
+    from tinymlaas.module.signing import key_report, own_keyring, trust
 
     validity = _parse_validity(valid)
     (trusted_key,) = trust.key_trust(file).trusted
@@ -92,7 +92,7 @@ def rotate(
     as_json: JsonOption = False,
 ) -> None:
     """Replace a builder's signing key by a new one."""
-    from tinymlaas.signing import key_report, own_keyring, trust
+    from tinymlaas.module.signing import key_report, own_keyring, trust
 
     validity = _parse_validity(valid)
     overlap_time = parse(parse_age, overlap, "--overlap")
@@ -108,7 +108,7 @@ def revoke(
     as_json: JsonOption = False,
 ) -> None:
     """Revoke a signing key, so that everything it has ever signed is refused."""
-    from tinymlaas.signing import key_report, own_keyring
+    from tinymlaas.module.signing import key_report, own_keyring
 
     folder, now = key_report.folder_and_time()
     changed = own_keyring.revoke(folder, fingerprint, reason, now)
@@ -120,7 +120,7 @@ def threshold(
     count: Annotated[int, typer.Argument(min=1, max=16, metavar="N")], as_json: JsonOption = False
 ) -> None:
     """Require signatures by N distinct keys on every module."""
-    from tinymlaas.signing import key_report, own_keyring
+    from tinymlaas.module.signing import key_report, own_keyring
 
     folder, now = key_report.folder_and_time()
     changed = own_keyring.set_threshold(folder, count, now)
@@ -130,7 +130,7 @@ def threshold(
 @app.command("list")
 def list_keys(as_json: JsonOption = False) -> None:
     """Show every signing key, its builders and its status."""
-    from tinymlaas.signing import key_report
+    from tinymlaas.module.signing import key_report
 
     folder, now = key_report.folder_and_time()
     _print_keys_report(key_report.build_keys_report(folder, now), as_json)
@@ -141,7 +141,7 @@ def _parse_validity(text: str | None) -> timedelta | None:
 
 
 def _print_keys_report(report: KeysReport, as_json: bool) -> None:
-    from tinymlaas.reports.render import keys as render_keys
+    from tinymlaas.client.reports.render import keys as render_keys
 
     output = Output(as_json)
     if as_json:

@@ -39,15 +39,15 @@ from tinymlaas.cli.probe_options import (
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantities import parse, parse_positive_seconds
 from tinymlaas.contract.requests.options import READING, Options, flag
-from tinymlaas.settings.sandbox import require_job_runner
+from tinymlaas.sandbox.configuration import require_job_runner
 
 if TYPE_CHECKING:
+    from tinymlaas.client.fleet.probe_runs import ProbeRunner
+    from tinymlaas.client.inference.modules import CheckedModule
     from tinymlaas.contract.module.manifest import Verification
     from tinymlaas.contract.module.measurement import Measurement
     from tinymlaas.contract.results.report import VerifyReport
-    from tinymlaas.devices.probe_runs import ProbeRunner
-    from tinymlaas.running.modules import CheckedModule
-    from tinymlaas.verify.probe.connection import ProbeSetup
+    from tinymlaas.module.verify.probe.connection import ProbeSetup
 
 # The headings under which `--help` groups the options.
 _HITS = "Hits in a stream"
@@ -173,12 +173,12 @@ def run(
 
     Show the first outputs and, with labels or --original, how well it does its job.
     """
+    from tinymlaas.client.inference import modules
+    from tinymlaas.client.reports.render import reports as render
+    from tinymlaas.client.reports.render.evaluation_table import evaluation_table
     from tinymlaas.contract.front_ends.stream import Detector
     from tinymlaas.contract.python_interface import with_cli_flags
-    from tinymlaas.reports.render import reports as render
-    from tinymlaas.reports.render.evaluation import evaluation_table
-    from tinymlaas.running import modules
-    from tinymlaas.verify.replay.archive_run import make_serial_runner
+    from tinymlaas.module.verify.replay.archive_run import make_serial_runner
 
     output = Output(as_json)
     detector = None
@@ -250,7 +250,7 @@ def _set_up_probe(
     yes: bool,
 ) -> ProbeRunner:
     """Prepare to run a module through a debug probe, then ask for consent to use the board."""
-    from tinymlaas.devices.probe_runs import ProbeRunner
+    from tinymlaas.client.fleet.probe_runs import ProbeRunner
 
     probe_runner = ProbeRunner(checked, module, connection, board, profile=profile)
     confirm_board_use(
@@ -260,7 +260,7 @@ def _set_up_probe(
 
 
 def _show_measurement(board_run: Measurement | None, cycles: int | None, output: Output) -> None:
-    from tinymlaas.reports.render import measurement
+    from tinymlaas.client.reports.render import measurement
 
     if board_run is not None:
         output.show(*measurement.layer_cycles_table(board_run, cycles))
@@ -359,8 +359,8 @@ def verify(
 
     The module's outputs are computed again only with --rerun, or on a board.
     """
-    from tinymlaas.reports.render import reports as render
-    from tinymlaas.running import modules, profiles
+    from tinymlaas.client.inference import modules, profiles
+    from tinymlaas.client.reports.render import reports as render
 
     timeout_seconds = parse(parse_positive_seconds, timeout, "--timeout")
     connection = probe_connection(
@@ -460,8 +460,8 @@ def _check_single_run_method(
 
 
 def _show_verification(verification: Verification | None, heading: str, output: Output) -> None:
-    from tinymlaas.reports.render import layers as render_layers
-    from tinymlaas.reports.render import reports as render
+    from tinymlaas.client.reports.render import layers as render_layers
+    from tinymlaas.client.reports.render import reports as render
 
     if verification is None:
         output.line("the module was built but not run, so there are no results")
@@ -476,8 +476,8 @@ def _show_verification(verification: Verification | None, heading: str, output: 
 def _compare_layers(checked: CheckedModule, model: Path | None, name: str, output: Output) -> None:
     """Compare the module `name` with the reference layer by layer, and print the result."""
     require_job_runner()
-    from tinymlaas.rebuild import layer_comparison
-    from tinymlaas.reports.render import layers as render_layers
+    from tinymlaas.client.audit.rebuild import layer_comparison
+    from tinymlaas.client.reports.render import layers as render_layers
 
     with output.progress() as progress:
         comparison = layer_comparison.compare_layers(checked, model, progress)
@@ -532,7 +532,7 @@ def bundle(
 
     The module is verified first.
     """
-    from tinymlaas.running import modules
+    from tinymlaas.client.inference import modules
 
     printer = Output()
     policy = modules.SignaturePolicy(
@@ -570,7 +570,7 @@ def harness(
 
     Without --as, it writes sources for a firmware of your own.
     """
-    from tinymlaas.running import modules
+    from tinymlaas.client.inference import modules
 
     output = Output()
     checked = modules.verify(module, key)
@@ -619,9 +619,9 @@ def rebuild(
 
     It prints that the module is identical, or what differs.
     """
-    from tinymlaas.rebuild import module_rebuild
-    from tinymlaas.rebuild.model_origin import GivenFiles
-    from tinymlaas.running import modules
+    from tinymlaas.client.audit.rebuild import module_rebuild
+    from tinymlaas.client.audit.rebuild.model_origin import GivenFiles
+    from tinymlaas.client.inference import modules
 
     output = Output(as_json)
     checked = modules.verify(

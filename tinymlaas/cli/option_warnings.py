@@ -98,7 +98,7 @@ def _warn_about_detect_limits(typed_options: Given) -> Iterator[str]:
 def _warn_about_farm_only_options(typed_options: Given) -> Iterator[str]:
     """Warn about options of `compile` that only a farm uses, if it compiles on this machine."""
     if "--priority" in typed_options or "--label" in typed_options:
-        from tinymlaas.settings import api_url
+        from tinymlaas.system.settings import api_url
 
         if (typed_options.get("--farm") or api_url() or "none").strip().lower() == "none":
             job = {
@@ -117,7 +117,7 @@ def _warn_about_label_mixup(typed_options: Given) -> Iterator[str]:
 
 
 def _warn_if_doctor_has_no_farm(typed_options: Given) -> Iterator[str]:
-    from tinymlaas import settings
+    from tinymlaas.system import settings
 
     if settings.api_url() is None and not settings.is_farm_configured():
         for flag in ("--board", "--timeout", "--tenant"):

@@ -91,8 +91,8 @@ def with_class_names(options: Options, output: Output) -> Options:
     """
     if options.classes is None:
         return options
+    from tinymlaas.client.orders.class_files import classes_of, describe_guess
     from tinymlaas.contract.models.classes import abbreviate_names
-    from tinymlaas.inputs.class_files import classes_of, describe_guess
 
     names = classes_of(options.classes, options.classes_encoding)
     if note := describe_guess(options.classes, options.classes_encoding):

@@ -7,8 +7,8 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from tinymlaas.client.reports import terminal
 from tinymlaas.contract.quoting import escape_controls
-from tinymlaas.reports import terminal
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
@@ -34,12 +34,12 @@ class Output:
         Without `details`, the candidates of a compile are counted but not named.
         """
         from tinymlaas.cli.progress import open_line_display
+        from tinymlaas.client.reports.progress.condensed import CondensedProgress
         from tinymlaas.contract.progress import Silent
-        from tinymlaas.reports.progress.condensed import CondensedProgress
 
         console = terminal.live_console()
         if console is not None:
-            from tinymlaas.reports.progress.spinner import open_spinner_display
+            from tinymlaas.client.reports.progress.spinner import open_spinner_display
 
             with open_spinner_display(console) as live:
                 yield live if details else CondensedProgress(live, is_live=True)

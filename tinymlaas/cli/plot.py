@@ -25,7 +25,7 @@ def check_plot_path(path: Path | None, inputs: Iterable[object] = ()) -> None:
     """
     if path is None:
         return
-    from tinymlaas.outputs.delivery import check_file
+    from tinymlaas.client.delivery.module_files import check_file
 
     if path.suffix.lower() != ".png" or path.is_dir():
         raise UsageError(f"--plot {path}: name a file that ends in .png")
@@ -54,7 +54,7 @@ def save_figure(path: Path, drawn: Callable[[], Any]) -> None:
     Raises:
         Failure: it cannot be drawn or written.
     """
-    from tinymlaas.outputs.delivery import write_file
+    from tinymlaas.client.delivery.module_files import write_file
 
     picture = io.BytesIO()
     try:
@@ -72,8 +72,8 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     from matplotlib.figure import Figure
     from matplotlib.ticker import EngFormatter
 
+    from tinymlaas.client.reports.report_text import best_candidate
     from tinymlaas.contract.module.manifest import Level
-    from tinymlaas.reports.report_text import best_candidate
 
     compressed = best_candidate(result)
     figure = Figure(figsize=(8, 9 if compressed else 5), layout="constrained")

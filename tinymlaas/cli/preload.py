@@ -8,8 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.settings import from_environment
-from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.sandbox.configuration import configure_sandbox
+from tinymlaas.system.settings import from_environment
 
 _MAX_MODEL_BYTES = 16 << 20  # reading a larger model twice costs more than preloading saves
 _ESTIMATE_MODULES = (
@@ -25,10 +25,10 @@ _ESTIMATE_MODULES = (
 _BUILD_MODULES = (
     "tinymlaas.compiler.warm",
     "tinymlaas.models.summary",
-    "tinymlaas.toolchain.board_fit_job",
-    "tinymlaas.toolchain.library_job",
-    "tinymlaas.verify.reference.jobs",
-    "tinymlaas.verify.run",
+    "tinymlaas.module.toolchain.board_fit_job",
+    "tinymlaas.module.toolchain.library_job",
+    "tinymlaas.module.verify.reference.jobs",
+    "tinymlaas.module.verify.run",
     "tinymlaas.workers.compilers.native.compile_model",
     "tinymlaas.workers.compilers.sandbox_jobs",
 )

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from tinymlaas.client.reports import terminal
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.reports import terminal
 
 if TYPE_CHECKING:
-    from tinymlaas.verify.probe.connection import ProbeSetup
+    from tinymlaas.module.verify.probe.connection import ProbeSetup
 
 _PANEL = "Through a debug probe"
 
@@ -117,8 +117,8 @@ def probe_connection(
         if unused := [name for name, value in probe_flags.items() if value is not None]:
             raise UsageError(f"{unused[0]} needs --probe or --gdb")
         return None
-    from tinymlaas.verify.probe.connection import ProbeSetup, parse_flash_range
-    from tinymlaas.verify.probe.firmware_layout import read_firmware_layout
+    from tinymlaas.module.verify.probe.connection import ProbeSetup, parse_flash_range
+    from tinymlaas.module.verify.probe.firmware_layout import read_firmware_layout
 
     try:
         ram = None if ram_address is None else int(ram_address, 0)

@@ -8,8 +8,8 @@ import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 
-from tinymlaas.reports import terminal
-from tinymlaas.reports.progress.condensed import CandidateCount
+from tinymlaas.client.reports import terminal
+from tinymlaas.client.reports.progress.condensed import CandidateCount
 
 MAX_SILENT_SECONDS = 8.0  # leaves a busy machine time to keep every silence under ten seconds
 

@@ -52,9 +52,9 @@ def quantize(
     The result is a TFLite model. It is not written if it is measurably worse than the float model,
     on --data or else on the calibration samples, or if it breaks a --limit.
     """
-    from tinymlaas.model_preparation import quantisation
-    from tinymlaas.outputs.delivery import choose_output
-    from tinymlaas.reports.render import reports as render
+    from tinymlaas.client.delivery.module_files import choose_output
+    from tinymlaas.client.reports.render import reports as render
+    from tinymlaas.client.workflows.local import quantisation
 
     console = Output(as_json)
     default_path = quantisation.default_output_path(model, activations)

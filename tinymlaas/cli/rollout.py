@@ -32,8 +32,8 @@ from tinymlaas.contract.requests.options import SAMPLE_SWITCHES, WEIGHTS_LIMITS,
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
-    from tinymlaas.client.http.fleet import HttpFleet
-    from tinymlaas.devices.management.fleet import Fleet
+    from tinymlaas.client.fleet.fleet import Fleet
+    from tinymlaas.client.jobs.http.fleet import HttpFleet
 
 app = typer.Typer(
     help="Roll a module out to many devices.", no_args_is_help=True, add_completion=False

@@ -17,8 +17,8 @@ from tinymlaas.contract import quantities
 from tinymlaas.contract.errors import StoreError, UsageError, one_line
 
 if TYPE_CHECKING:
-    from tinymlaas.client.http.pins import HttpPins
-    from tinymlaas.client.pins import Pins
+    from tinymlaas.client.jobs.http.pins import HttpPins
+    from tinymlaas.client.jobs.pins import Pins
     from tinymlaas.contract.job.pins import Pin
     from tinymlaas.contract.progress import Progress
     from tinymlaas.contract.results.store_report import CopyReport, StoreReport
@@ -57,7 +57,7 @@ def gc(
     as_json: JsonOption = False,
 ) -> None:
     """Remove old, unreferenced objects from the farm's bucket or the local store."""
-    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     age = quantities.parse(quantities.parse_age, older_than, "--older-than")
@@ -134,8 +134,8 @@ def sign(
     as_json: JsonOption = False,
 ) -> None:
     """Sign pinned and rolled-out modules with the new key, after a rotation."""
-    from tinymlaas.checks.audit.new_signatures import sign_pinned
-    from tinymlaas.signing import key_report
+    from tinymlaas.client.audit.new_signatures import sign_pinned
+    from tinymlaas.module.signing import key_report
 
     output = Output(as_json)
     report = sign_pinned(
@@ -202,9 +202,9 @@ def erase(
     as_json: JsonOption = False,
 ) -> None:
     """Delete a tenant's jobs, files, modules, fleet and webhooks from the farm's bucket."""
-    from tinymlaas import settings
-    from tinymlaas.reports.render import erasure as render
+    from tinymlaas.client.reports.render import erasure as render
     from tinymlaas.storage import erasure
+    from tinymlaas.system import settings
 
     settings.valid_tenant(tenant, "--tenant")
     if not os.environ.get(settings.BUCKET_VARIABLE):
@@ -265,8 +265,8 @@ def open_store(local: bool, environment: Mapping[str, str] = os.environ) -> tupl
         UsageError: a farm's servers are named, but no bucket.
         StoreError: the folder cannot be used, or boto3 is missing.
     """
-    from tinymlaas import settings
     from tinymlaas.storage.directory import DirectoryStore
+    from tinymlaas.system import settings
 
     if environment.get(settings.BUCKET_VARIABLE) and not local:
         return _open_bucket(environment)
@@ -285,8 +285,8 @@ def open_store(local: bool, environment: Mapping[str, str] = os.environ) -> tupl
 
 
 def _open_bucket(environment: Mapping[str, str]) -> tuple[S3Store, str]:
-    from tinymlaas import settings
     from tinymlaas.storage.s3 import reopen_s3
+    from tinymlaas.system import settings
 
     endpoint = environment.get(settings.ENDPOINT_VARIABLE) or None
     bucket_store = reopen_s3(environment[settings.BUCKET_VARIABLE], endpoint=endpoint)

@@ -129,10 +129,10 @@ def train(
     out. Recordings of only one class give an anomaly detector. --rate is that of the recordings.
     If it has learnt nothing, the files are still written, and the exit status is 2.
     """
-    from tinymlaas.client.compilation import open_farm_client
-    from tinymlaas.client.training import prepare_training, train_anywhere
-    from tinymlaas.reports.summary import notes_to_show
-    from tinymlaas.reports.training import ONE_CLASS, list_training_tables
+    from tinymlaas.client.reports.summary import notes_to_show
+    from tinymlaas.client.reports.training import ONE_CLASS, list_training_tables
+    from tinymlaas.client.workflows.compilation import open_farm_client
+    from tinymlaas.client.workflows.training import prepare_training, train_anywhere
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
 
@@ -204,8 +204,8 @@ def train(
 def _show_files(
     output: Output, model: str | None, image: str | None, report: TrainingReport | None
 ) -> None:
+    from tinymlaas.client.delivery.trained_files import features_path
     from tinymlaas.contract.quoting import command_line, quote_argument
-    from tinymlaas.outputs.trained_files import features_path
 
     if output.as_json or model is None or report is None:
         return

@@ -7,7 +7,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 
-from tinymlaas.reports import terminal
+from tinymlaas.client.reports import terminal
 
 if TYPE_CHECKING:
     from rich.console import Console
@@ -45,7 +45,7 @@ def _display_as_json(changes: Iterable[JobStatus]) -> Iterator[JobStatus]:
 
 
 def _display_as_lines(changes: Iterable[JobStatus]) -> Iterator[JobStatus]:
-    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import jobs as render_jobs
 
     before = ""
     for status in changes:
@@ -59,7 +59,7 @@ def _display_as_lines(changes: Iterable[JobStatus]) -> Iterator[JobStatus]:
 def _display_live(changes: Iterable[JobStatus], console: Console) -> Iterator[JobStatus]:
     from rich.progress import BarColumn, Progress, SpinnerColumn, TextColumn, TimeElapsedColumn
 
-    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.client.reports.render import jobs as render_jobs
 
     columns = (
         SpinnerColumn(),

@@ -11,7 +11,7 @@ from tinymlaas.cli.arguments import FarmOption, JsonOption
 from tinymlaas.cli.output import Output
 
 if TYPE_CHECKING:
-    from tinymlaas.client.http.webhooks import HttpWebhooks
+    from tinymlaas.client.jobs.http.webhooks import HttpWebhooks
     from tinymlaas.contract.webhooks import Webhook, WebhookDelivery
 
 app = typer.Typer(
@@ -129,7 +129,7 @@ def remove(webhook_id: Id, farm: FarmOption = None, as_json: JsonOption = False)
 
 
 def _open_webhooks_client(farm: str | None) -> HttpWebhooks:
-    from tinymlaas.client.http.client import HttpClient
+    from tinymlaas.client.jobs.http.client import HttpClient
 
     return HttpClient(farm).webhooks
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from pydantic import PrivateAttr
 
+from tinymlaas.client.delivery.module_files import check_report_path, choose_output, write_file
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.client_messages import JobState
@@ -22,16 +23,15 @@ from tinymlaas.contract.results.report import CandidateReport, CompileResult, Re
 from tinymlaas.contract.text import path_text
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.outputs.delivery import check_report_path, choose_output, write_file
-from tinymlaas.signing.provenance import envelope_name
+from tinymlaas.module.signing.provenance import envelope_name
 from tinymlaas.system.sandbox_choice import get_choice, takes_choice, use_sandbox
 from tinymlaas.targets.speed import with_estimated_time
 
 if TYPE_CHECKING:
+    from tinymlaas.client.delivery.exporting import Export
+    from tinymlaas.client.reports.module_display import ModuleDisplay
     from tinymlaas.contract.front_ends.feature_keys import Features
-    from tinymlaas.evaluate.box_decoder import BoxLimits
-    from tinymlaas.outputs.exporting import Export
-    from tinymlaas.reports.module_display import ModuleDisplay
+    from tinymlaas.data.evaluate.box_decoder import BoxLimits
 
 _STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
 _PROBABILITIES = "probabilities"
@@ -68,10 +68,10 @@ class JobRecord:
 
     def render_report(self, archive: Archive | None = None, *, with_data: bool = False) -> bytes:
         """Return the job's report as an HTML page; the local store may lack its `archive`."""
-        from tinymlaas.reports.page import render_report
-        from tinymlaas.settings import from_environment
+        from tinymlaas.client.reports.page import render_report
         from tinymlaas.storage.directory import DirectoryStore
         from tinymlaas.storage.keys import LOCAL_POOL
+        from tinymlaas.system.settings import from_environment
 
         if self.farm is not None and self.job_id is not None and self.result.module is not None:
             return self.farm.report(self.job_id, with_data=with_data)
@@ -211,7 +211,7 @@ class CompiledModel:
             Failure: no simulator here runs the module.
         """
         if boxes or (min_score, max_iou, max_boxes) != (None, None, None):
-            from tinymlaas.evaluate.box_decoder import BoxLimits
+            from tinymlaas.data.evaluate.box_decoder import BoxLimits
 
             if output is not None:
                 raise UsageError("`output` asks for raw values: leave it out to get boxes")
@@ -221,7 +221,7 @@ class CompiledModel:
         manifest = self._require_content().archive.manifest
         # A module that `train` has made also takes tables and raw recordings, as `train` did.
         if training is not None and training.stream is None:
-            from tinymlaas.running.trained_modules import predict_recordings, to_answers
+            from tinymlaas.client.inference.trained_modules import predict_recordings, to_answers
 
             def run(windows: Any) -> Any:
                 shaped = windows.reshape(-1, *manifest.inputs[0].spec.shape)
@@ -242,8 +242,8 @@ class CompiledModel:
         sequence: bool,
         box_limits: BoxLimits | None = None,
     ) -> Any:
-        from tinymlaas.running import prediction
-        from tinymlaas.running.modules import installed_compiler
+        from tinymlaas.client.inference import prediction
+        from tinymlaas.client.inference.modules import installed_compiler
 
         content = self._require_content()
         # The task (such as classification) decides the form of the answers. It is that of the
@@ -297,9 +297,9 @@ class CompiledModel:
             UsageError: there is no such system, it cannot build the module, or a file that would be
                 replaced was edited.
         """
+        from tinymlaas.client.delivery import exporting
         from tinymlaas.module.exports.package import PackageMetadata
         from tinymlaas.module.exports.systems import TFLM, find_build_systems
-        from tinymlaas.outputs import exporting
 
         if "," in system:
             raise UsageError("give one build system, and call `export` again for another")
@@ -355,7 +355,7 @@ class CompiledModel:
         printer.text(repr(self) if is_in_container or self._content is None else self.summary())
 
     def _describe(self) -> ModuleDisplay:
-        from tinymlaas.reports.module_display import describe_module
+        from tinymlaas.client.reports.module_display import describe_module
 
         content = self._require_content()
         return describe_module(
@@ -369,7 +369,7 @@ class CompiledModel:
         )
 
     def _has_probabilities(self) -> bool:
-        from tinymlaas.verify.replay.archive_run import get_io_tensors
+        from tinymlaas.module.verify.replay.archive_run import get_io_tensors
 
         outputs = get_io_tensors(self._content.archive).outputs if self._content else ()
         return len(outputs) > 1 and any(output.name == _PROBABILITIES for output in outputs)
@@ -404,8 +404,8 @@ def load(
         UsageError: the file is missing or is no module, or `board` has another core.
         VerificationError: no trusted key has signed the module, or it was changed.
     """
-    from tinymlaas.running.modules import verify
-    from tinymlaas.running.profiles import board_of
+    from tinymlaas.client.inference.modules import verify
+    from tinymlaas.client.inference.profiles import board_of
 
     for name, value in (("path", path), ("key", key or "")):
         if not isinstance(value, str | PathLike):
@@ -440,7 +440,7 @@ def load_fetched_module(
     fetched: FetchedModule, status: JobStatus, order: CompileOrder | None, client: object
 ) -> CompiledModel:
     """Return the module that `client` has just fetched and verified, with its job's figures."""
-    from tinymlaas.running.profiles import board_of
+    from tinymlaas.client.inference.profiles import board_of
 
     path = Path(fetched.module)
     result = to_compile_result(status, fetched.module, None)

@@ -11,10 +11,10 @@ from onnx import helper, numpy_helper
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph import Affine
-from tinymlaas.graph.from_onnx.quantisation import affine_of_readers
-from tinymlaas.graph.from_onnx.reading import OnnxModel
-from tinymlaas.graph.from_onnx.values import Values
+from tinymlaas.models.graph import Affine
+from tinymlaas.models.graph.from_onnx.quantisation import affine_of_readers
+from tinymlaas.models.graph.from_onnx.reading import OnnxModel
+from tinymlaas.models.graph.from_onnx.values import Values
 from tinymlaas.models.onnx.graph import runtime_inputs
 from tinymlaas.models.onnx.quantised import SCALE, ZERO_POINT
 from tinymlaas.models.summary import InspectedModel, inspect

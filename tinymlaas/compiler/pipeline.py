@@ -30,13 +30,13 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.update_limits import WAY_ON
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
-from tinymlaas.graph import Graph, from_tflite
-from tinymlaas.graph.centring import centre_normalisations
-from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS
-from tinymlaas.graph.from_onnx.reading import OnnxModel
-from tinymlaas.graph.loops import LOOP, unroll_loops
-from tinymlaas.graph.saturation import mark_saturating_operators
-from tinymlaas.graph.while_loops import whiles_to_loops
+from tinymlaas.models.graph import Graph, from_tflite
+from tinymlaas.models.graph.centring import centre_normalisations
+from tinymlaas.models.graph.from_onnx.decompositions.table import DECOMPOSITIONS
+from tinymlaas.models.graph.from_onnx.reading import OnnxModel
+from tinymlaas.models.graph.loops import LOOP, unroll_loops
+from tinymlaas.models.graph.saturation import mark_saturating_operators
+from tinymlaas.models.graph.while_loops import whiles_to_loops
 from tinymlaas.models.missing_values import model_accepts_nan
 
 __all__ = [

@@ -10,7 +10,7 @@ from tinymlaas.compiler.lower.table import (
     OPERATORS,
 )
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph.composites import REWRITES
+from tinymlaas.models.graph.composites import REWRITES
 
 # Further operators whose C kernels match TensorFlow Lite Micro bit for bit.
 _EXACT_IN_C = {DType.INT8: {"DIV"}, DType.INT16: {"ABS"}}

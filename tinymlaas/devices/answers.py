@@ -23,6 +23,7 @@ from dataclasses import dataclass, replace
 
 from tinymlaas.contract.fleets.field import AnswerComparison, ExpectedChange, Signal
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
+from tinymlaas.data.evaluate.tasks import TASKS, DeviceCheck
 from tinymlaas.devices.answer_pool import AnswerPool, Yardstick
 from tinymlaas.devices.differences import (
     MIN_SITUATIONS,
@@ -30,7 +31,6 @@ from tinymlaas.devices.differences import (
     ModuleDifference,
     is_spread_proven,
 )
-from tinymlaas.evaluate.tasks import TASKS, DeviceCheck
 
 MIN_PAIRS = 32
 """The inputs that both modules must have answered before the new one is called no worse."""

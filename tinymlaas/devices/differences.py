@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import NamedTuple
 
 from tinymlaas.contract.fleets.field import Signal
-from tinymlaas.evaluate.significance import poisson_test
+from tinymlaas.data.evaluate.significance import poisson_test
 
 ERROR_RATE = 0.001
 """The probability that one test blames a module whose true difference is at its limit."""

@@ -11,7 +11,7 @@ from tinymlaas.devices.lwm2m import MAX_PAYLOAD_BYTES, CoapError, NoAnswer, Serv
 from tinymlaas.devices.refusals import RejectionLog
 from tinymlaas.devices.resources import MalformedPayload
 from tinymlaas.devices.transport import Peer
-from tinymlaas.observability.logs import get_logger
+from tinymlaas.system.observability.logs import get_logger
 
 _REQUESTS = {"rd": "registration", "bs": "bootstrap", "dp": "Send", downloads.FOLDER: "download"}
 _MAX_BOOTSTRAPS = 2000

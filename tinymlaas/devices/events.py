@@ -26,7 +26,7 @@ from tinymlaas.contract.fleets.field import (
     Signal,
 )
 from tinymlaas.devices.answer_pool import AnswerPool
-from tinymlaas.devices.comparison import CLASS_BINS, WITHOUT_CLASSES, explain_shares
+from tinymlaas.devices.control_group import CLASS_BINS, WITHOUT_CLASSES, explain_shares
 from tinymlaas.devices.differences import (
     FULL_WATCH_SECONDS,
     MIN_SITUATIONS,

@@ -35,7 +35,7 @@ from tinymlaas.contract.fleets.rollout_status import DeviceProgress, Gates, Roll
 from tinymlaas.devices import field
 from tinymlaas.devices.answer_pool import AnswerPool
 from tinymlaas.devices.answers import AnswerVerdict, describe_difference, judge_answers
-from tinymlaas.devices.comparison import ControlGroupComparison, Regression, Snapshots
+from tinymlaas.devices.control_group import ControlGroupComparison, Regression, Snapshots
 from tinymlaas.devices.differences import MIN_SITUATIONS, ModuleDifference
 from tinymlaas.devices.events import ClassHistory, EventVerdict
 from tinymlaas.devices.membership import Membership

@@ -13,9 +13,9 @@ from tinymlaas.devices import facts
 from tinymlaas.devices.lwm2m import CoapError, NoAnswer, Server
 from tinymlaas.devices.packages import OPAQUE
 from tinymlaas.devices.registry import Device
-from tinymlaas.observability.logs import get_logger
-from tinymlaas.signing import image_signature, key_list
+from tinymlaas.module.signing import image_signature, key_list
 from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.system.observability.logs import get_logger
 
 _KEY_LIST = f"{facts.MODULE}/0/27"
 _SEND_SECONDS = 120.0  # a device that is silent for so long gets the list at its next contact

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from tinymlaas.devices.resources import to_text
-from tinymlaas.observability.logs import get_logger
+from tinymlaas.system.observability.logs import get_logger
 
 _PERIOD_SECONDS = 60.0
 _MAX_LOG_LINES = 100

@@ -21,10 +21,10 @@ from tinymlaas.devices.membership import is_superseded
 from tinymlaas.devices.registry import Registry
 from tinymlaas.devices.rollout import Rollout, precedence_key
 from tinymlaas.module import image
-from tinymlaas.observability.logs import get_logger
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.paged_document import BadDocument
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
+from tinymlaas.system.observability.logs import get_logger
 
 _NEWEST = 3  # this many of the newest rollouts stay in memory, so that their counts stay current
 # A rollout that a device has woken stays loaded this long, as devices tend to come back together.

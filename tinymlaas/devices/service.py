@@ -53,10 +53,10 @@ from tinymlaas.devices.rollout_cache import RolloutCache
 from tinymlaas.devices.stalls import StallWatchdog
 from tinymlaas.devices.transport import Port
 from tinymlaas.devices.update import DeviceSideFailure, Failed, UntrustedImage, Update
-from tinymlaas.observability.logs import get_logger
-from tinymlaas.observability.metrics import DeviceMetrics
 from tinymlaas.storage.fleet_store import FleetStore, parse_number
 from tinymlaas.storage.port import WAITING_FOR_ROOM, ObjectDamaged, ObjectNotFound, StoreFull
+from tinymlaas.system.observability.logs import get_logger
+from tinymlaas.system.observability.metrics import DeviceMetrics
 
 _TURN_SECONDS = 0.25
 _LONG_TURN_SECONDS = 2.0

@@ -19,8 +19,8 @@ from urllib.parse import urlsplit
 
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.module.archive_layout import write_to_new_folder
-from tinymlaas.settings import COAP_PORT, DEVICES_URL_VARIABLE
-from tinymlaas.signing.keys import PublicKey
+from tinymlaas.module.signing.keys import PublicKey
+from tinymlaas.system.settings import COAP_PORT, DEVICES_URL_VARIABLE
 
 AGENT = Path(__file__).parent / "agent"
 WEIGHTS_ONLY = "TINYMLAAS_WEIGHTS_ONLY"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from tinymlaas.observability.logs import get_logger
+from tinymlaas.system.observability.logs import get_logger
 
 _STALLED_SECONDS = 20.0
 _log = get_logger(__name__)

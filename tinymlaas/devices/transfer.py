@@ -21,7 +21,7 @@ from tinymlaas.devices.downloads import Offer
 from tinymlaas.devices.lwm2m import TEXT, CoapError, Position, Server
 from tinymlaas.devices.packages import OPAQUE, Package
 from tinymlaas.devices.registry import Device
-from tinymlaas.observability.logs import get_logger
+from tinymlaas.system.observability.logs import get_logger
 
 # objects 5 and 9 number these states alike
 IDLE = 0

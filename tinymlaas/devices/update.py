@@ -24,7 +24,7 @@ from tinymlaas.devices.packages import Package
 from tinymlaas.devices.registry import Device
 from tinymlaas.devices.resources import Value, to_int
 from tinymlaas.devices.transfer import PackageResources, Transfer, TransferInterrupted
-from tinymlaas.observability.logs import get_logger
+from tinymlaas.system.observability.logs import get_logger
 
 # Resource ids of object 9.
 _PACKAGE = 2

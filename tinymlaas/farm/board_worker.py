@@ -19,11 +19,11 @@ from tinymlaas.farm.connections import Services
 from tinymlaas.farm.environment import Environment
 from tinymlaas.farm.signals import Stop
 from tinymlaas.farm.worker_process import LIMITS, WorkerProcess
-from tinymlaas.observability.logs import get_logger
-from tinymlaas.observability.metrics.worker import BoardMetrics
-from tinymlaas.settings import valid_tenant
-from tinymlaas.signing.result_keys import WorkerResultSigner
+from tinymlaas.module.signing.result_keys import WorkerResultSigner
 from tinymlaas.storage import rights
+from tinymlaas.system.observability.logs import get_logger
+from tinymlaas.system.observability.metrics.worker import BoardMetrics
+from tinymlaas.system.settings import valid_tenant
 from tinymlaas.targets import catalog
 from tinymlaas.workers.tasks.pool_worker import BaseWorker, Outbox, WorkerIdentity
 
@@ -89,8 +89,8 @@ def board_from_arguments(options: argparse.Namespace) -> OwnedBoard | None:
     }
     if any(mistakes.values()):
         raise UsageError(*(reason for reason, lacks in mistakes.items() if lacks))
-    from tinymlaas.verify.probe.connection import ProbeSetup, parse_flash_range
-    from tinymlaas.verify.probe.firmware_layout import read_firmware_layout
+    from tinymlaas.module.verify.probe.connection import ProbeSetup, parse_flash_range
+    from tinymlaas.module.verify.probe.firmware_layout import read_firmware_layout
     from tinymlaas.workers.boards.owned_board import OwnedBoard
 
     connection = ProbeSetup(

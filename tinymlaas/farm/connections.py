@@ -21,9 +21,9 @@ from tinymlaas.broker.topology import Names, Topology
 from tinymlaas.broker.urls import with_probe_queue
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.farm.signals import Stop
-from tinymlaas.observability.logs import get_logger
-from tinymlaas.settings import FarmSettings
 from tinymlaas.storage.s3 import S3Store, open_s3
+from tinymlaas.system.observability.logs import get_logger
+from tinymlaas.system.settings import FarmSettings
 
 _LOG_AGAIN_SECONDS = 30.0
 # The least time since the last declaration before the next: while the consumer gets no messages,

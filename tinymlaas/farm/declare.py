@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 from collections.abc import Sequence
 
-from tinymlaas import settings
 from tinymlaas.broker.topology import Argument, Names, Topology, topology
 from tinymlaas.contract.base import Model
 from tinymlaas.farm.connections import declare_all
 from tinymlaas.farm.environment import POOLS_VARIABLE, board_pools, parse_pools, with_built_in_pools
-from tinymlaas.webhooks import hosts
-from tinymlaas.webhooks.queues import with_webhook_queues
+from tinymlaas.farm.webhooks import hosts
+from tinymlaas.farm.webhooks.queues import with_webhook_queues
+from tinymlaas.system import settings
 from tinymlaas.workers.compilers import registry
 
 

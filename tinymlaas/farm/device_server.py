@@ -18,7 +18,6 @@ import uuid
 from collections.abc import Callable, Iterator, Sequence
 from datetime import UTC, datetime
 
-from tinymlaas import settings
 from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.broker.wakes import WakeListener
@@ -29,17 +28,18 @@ from tinymlaas.farm.environment import metrics_and_log_settings
 from tinymlaas.farm.http_server import serve
 from tinymlaas.farm.rollout_ends import RolloutEndPublisher
 from tinymlaas.farm.signals import Stop, run_for_exit_status
+from tinymlaas.farm.web.status.application import Health, Pages
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.observability.logs import DEVICES_SERVICE, configure, get_logger
-from tinymlaas.observability.metrics import DeviceMetrics
-from tinymlaas.settings import COAP_PORT, FarmSettings
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system import settings
 from tinymlaas.system.host import is_loopback
+from tinymlaas.system.observability.logs import DEVICES_SERVICE, configure, get_logger
+from tinymlaas.system.observability.metrics import DeviceMetrics
 from tinymlaas.system.secret_variables import with_secrets
-from tinymlaas.web.status.application import Health, Pages
+from tinymlaas.system.settings import COAP_PORT, FarmSettings
 
 _LOOPBACK = "127.0.0.1"
 # The value of --address. Group 1 is the host, or an IPv6 address in brackets, and group 2 the port.

@@ -6,11 +6,10 @@ import shlex
 from collections.abc import Mapping
 from pathlib import Path
 
-from tinymlaas import settings
 from tinymlaas.farm.private_servers import DIRECT
 from tinymlaas.storage import s3_options
 from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
-from tinymlaas.system import files, tls
+from tinymlaas.system import files, settings, tls
 from tinymlaas.system.secret_variables import AWS_SECRETS, FILE_SUFFIX, STORE_SECRETS
 
 OPERATORS_ENV_FILE = "operator.env"

@@ -11,24 +11,24 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from tinymlaas import sandbox, settings
+from tinymlaas import sandbox
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.patterns import BOARD, POOL
 from tinymlaas.contract.quantities import on_off, parse, parse_seconds, parse_size
 from tinymlaas.farm.old_broker import accepts_old_broker
-from tinymlaas.observability.log_lines import CONSOLE, FORMATS, LOG_FORMAT_VARIABLE
-from tinymlaas.observability.logs import LogSettings
-from tinymlaas.observability.trace_settings import traces_wanted
-from tinymlaas.settings import FarmSettings, Settings
-from tinymlaas.settings import sandbox as sandbox_settings
-from tinymlaas.system import tls
+from tinymlaas.farm.web.api import tokens
+from tinymlaas.farm.web.status import access as status
+from tinymlaas.farm.web.status.reverse_proxy import PREFIX_VARIABLE, parse_prefix
+from tinymlaas.farm.webhooks import hosts
+from tinymlaas.sandbox import configuration as sandbox_settings
+from tinymlaas.system import settings, tls
+from tinymlaas.system.observability.log_lines import CONSOLE, FORMATS, LOG_FORMAT_VARIABLE
+from tinymlaas.system.observability.logs import LogSettings
+from tinymlaas.system.observability.trace_settings import traces_wanted
 from tinymlaas.system.secret_variables import SECRETS, with_secrets
-from tinymlaas.web.api import tokens
-from tinymlaas.web.status import access as status
-from tinymlaas.web.status.reverse_proxy import PREFIX_VARIABLE, parse_prefix
-from tinymlaas.webhooks import hosts
+from tinymlaas.system.settings import FarmSettings, Settings
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
 POOLS_VARIABLE = "TINYMLAAS_POOLS"

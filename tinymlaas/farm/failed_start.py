@@ -12,7 +12,7 @@ from tinymlaas.contract.errors import StoreError, TinymlaasError
 from tinymlaas.contract.job.faults import MAX_SUMMARY_CHARS, Cause, Fault, StoreFault
 from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
 from tinymlaas.module.source_digest import service_sources_digest
-from tinymlaas.settings import FarmSettings
+from tinymlaas.system.settings import FarmSettings
 
 _CONNECT_SECONDS = 3.0
 

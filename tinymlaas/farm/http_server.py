@@ -18,8 +18,8 @@ from starlette.types import ASGIApp, Message, Receive, Scope, Send
 from uvicorn.protocols.http.h11_impl import H11Protocol
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.web.status.application import Application, Pages
-from tinymlaas.web.status.http import STOPPING
+from tinymlaas.farm.web.status.application import Application, Pages
+from tinymlaas.farm.web.status.http import STOPPING
 
 # A load balancer must close an idle connection before we do, or a request that it sends just then
 # gets 502. AWS's and nginx keep them for 60 s, Google Cloud's for 600 s.

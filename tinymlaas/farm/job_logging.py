@@ -28,14 +28,14 @@ from tinymlaas.contract.job.task_adapter import encode_task, logged_name
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, candidate_name
 from tinymlaas.farm import spans
 from tinymlaas.farm.spans import message_attrs
-from tinymlaas.observability.logs import get_logger
-from tinymlaas.observability.metrics import task_outcome_label
-from tinymlaas.observability.tracing import SpanRef, Tracing, end_span, reference_to
 from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.dispatch.telemetry import TraceContexts
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
+from tinymlaas.system.observability.logs import get_logger
+from tinymlaas.system.observability.metrics import task_outcome_label
+from tinymlaas.system.observability.tracing import SpanRef, Tracing, end_span, reference_to
 
 _ERROR_STATES = (JobState.FAILED, JobState.QUARANTINED)
 _log = get_logger(__name__)

@@ -11,7 +11,7 @@ from tinymlaas.broker.server_version import describe_tenant_risk, find_tenant_wa
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.job.faults import Cause, Fault
 from tinymlaas.contract.quantities import on_off, parse
-from tinymlaas.observability.logs import get_logger
+from tinymlaas.system.observability.logs import get_logger
 
 UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_OLD_BROKER"
 _CHECK_SECONDS = 60.0

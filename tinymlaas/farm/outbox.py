@@ -8,7 +8,7 @@ from collections.abc import Callable
 
 from tinymlaas.broker.errors import BrokerUnavailable
 from tinymlaas.broker.farm_publisher import FarmPublisher
-from tinymlaas.observability.logs import get_logger
+from tinymlaas.system.observability.logs import get_logger
 
 _CONFIRM_SECONDS = 300.0  # for a worker that is to stop; then the task goes back into its queue
 # The longest wait for a confirmation before looking for a stop, and the pause before a retry.

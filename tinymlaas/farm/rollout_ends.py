@@ -20,11 +20,11 @@ from tinymlaas.broker.publisher import OutgoingMessage, Publisher
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.fleets.rollout_status import RolloutChanged, RolloutSummary
 from tinymlaas.contract.webhooks import ROLLOUT_END
-from tinymlaas.observability.logs import get_logger
 from tinymlaas.storage.fleet_store import FleetStore, parse_number
 from tinymlaas.storage.keys import FLEETS, Key
 from tinymlaas.storage.paged_document import BadDocument
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system.observability.logs import get_logger
 
 _SECONDS = 5.0  # the pause after a step that has failed
 _log = get_logger(__name__)

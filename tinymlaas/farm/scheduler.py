@@ -22,8 +22,8 @@ from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.scheduler_peers import SchedulerPeers
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.topology import Names, Topology, topology
-from tinymlaas.client import Client
-from tinymlaas.client.farms.remote import RemoteFarm
+from tinymlaas.client.jobs.client import Client
+from tinymlaas.client.jobs.farms.remote import RemoteFarm
 from tinymlaas.contract.compiler_names import FORMER_POOLS
 from tinymlaas.contract.errors import Rejection, RetryableFailure, StoreError
 from tinymlaas.contract.job.client_messages import JobEnded
@@ -47,9 +47,26 @@ from tinymlaas.farm.self_checks import SelfChecks
 from tinymlaas.farm.signals import Stop, run_for_exit_status
 from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.suspect_reads import KEYRING, SuspectReads
+from tinymlaas.farm.web.api.application import Api
+from tinymlaas.farm.web.app import files
+from tinymlaas.farm.web.status.access import OFF, VisitorGuard
+from tinymlaas.farm.web.status.application import Health, Pages
+from tinymlaas.farm.web.status.backlog import backlog_response
+from tinymlaas.farm.web.status.records import Records
+from tinymlaas.farm.web.status.site import StatusSite
+from tinymlaas.farm.web.status.status_client import StatusBrokerLink
+from tinymlaas.farm.webhooks.dispatcher import Dispatcher
+from tinymlaas.farm.webhooks.queues import with_webhook_queues
+from tinymlaas.farm.webhooks.registry import WebhookRegistry
+from tinymlaas.module.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.module.signing.farm_keyring import FarmKeyring
+from tinymlaas.module.signing.keys import PublicKey
+from tinymlaas.module.signing.pool_descriptions import is_signed_by_pool
+from tinymlaas.module.signing.result_keys import PoolResultKeys
+from tinymlaas.module.signing.stored_module import check_envelope
+from tinymlaas.module.signing.trust import make_pool_key_lookup
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logger
-from tinymlaas.observability.metrics import SchedulerMetrics
+from tinymlaas.sandbox.configuration import ignore_user_choice
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy, Quota
 from tinymlaas.scheduler.ports import ALL_REACHABLE, Unreachable
@@ -58,33 +75,16 @@ from tinymlaas.scheduler.runtime.finisher_work import Receipt, Work
 from tinymlaas.scheduler.runtime.in_memory import SystemClock
 from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
 from tinymlaas.scheduler.runtime.store import FarmStore
-from tinymlaas.settings import KEYRING_VARIABLE
-from tinymlaas.settings.sandbox import ignore_user_choice
-from tinymlaas.signing.authenticated_store import AuthenticatedStore
-from tinymlaas.signing.farm_keyring import FarmKeyring
-from tinymlaas.signing.keys import PublicKey
-from tinymlaas.signing.pool_descriptions import is_signed_by_pool
-from tinymlaas.signing.result_keys import PoolResultKeys
-from tinymlaas.signing.stored_module import check_envelope
-from tinymlaas.signing.trust import make_pool_key_lookup
 from tinymlaas.storage import rights
 from tinymlaas.storage.damage import count_unusable
 from tinymlaas.storage.health import PEER_SECONDS
 from tinymlaas.storage.keys import Key, signer_of
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system.observability.logs import SCHEDULER_SERVICE, configure, get_logger
+from tinymlaas.system.observability.metrics import SchedulerMetrics
 from tinymlaas.system.secret_variables import with_secrets
+from tinymlaas.system.settings import KEYRING_VARIABLE
 from tinymlaas.targets import catalog
-from tinymlaas.web.api.application import Api
-from tinymlaas.web.app import files
-from tinymlaas.web.status.access import OFF, VisitorGuard
-from tinymlaas.web.status.application import Health, Pages
-from tinymlaas.web.status.backlog import backlog_response
-from tinymlaas.web.status.records import Records
-from tinymlaas.web.status.site import StatusSite
-from tinymlaas.web.status.status_client import StatusBrokerLink
-from tinymlaas.webhooks.dispatcher import Dispatcher
-from tinymlaas.webhooks.queues import with_webhook_queues
-from tinymlaas.webhooks.registry import WebhookRegistry
 from tinymlaas.workers.compilers import registry
 
 # Terms of this file (the module's docstring is also the command's help text):

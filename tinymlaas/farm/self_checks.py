@@ -15,11 +15,11 @@ from functools import partial
 
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.job.faults import Fault, find_causing_fault
-from tinymlaas.observability.logs import get_logger
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.rights import Rights
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.storage.s3_probe import AccessProbe, write_probe
+from tinymlaas.system.observability.logs import get_logger
 
 # The interval of the store's checks. It is long, as stores charge for each request. The alert waits
 # another two minutes, so a fault is still reported within five.

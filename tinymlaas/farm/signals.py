@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterator
 from types import FrameType
 
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.observability.log_lines import LOG_FORMAT_VARIABLE
-from tinymlaas.observability.logs import get_logger, print_exit_reasons
+from tinymlaas.system.observability.log_lines import LOG_FORMAT_VARIABLE
+from tinymlaas.system.observability.logs import get_logger, print_exit_reasons
 
 WRONG_ENVIRONMENT = 2
 _STARTUP_GRACE_SECONDS = 2.0  # after a stop signal, the time in which a start may end by itself

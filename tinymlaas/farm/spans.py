@@ -8,8 +8,8 @@ from collections.abc import Mapping
 from opentelemetry.util.types import AttributeValue
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.observability.tracing import Tracing
-from tinymlaas.settings.traces import route_to_collector
+from tinymlaas.system.observability.tracing import Tracing
+from tinymlaas.system.settings.traces import route_to_collector
 
 # Besides those of OpenTelemetry's conventions for messaging.
 JOB = "tinymlaas.job_id"
@@ -48,7 +48,9 @@ def open_tracing(
     if not is_enabled:
         return Tracing()
     from tinymlaas.farm.trace_session import TraceSession
-    from tinymlaas.observability.otlp import export_by_otlp  # loads for 0.4 s and takes 20 MB
+    from tinymlaas.system.observability.otlp import (
+        export_by_otlp,  # loads for 0.4 s and takes 20 MB
+    )
 
     # A credential provider of OpenTelemetry brings a session of its own.
     has_provider = any(os.environ.get(name) for name in _CREDENTIAL_PROVIDERS)

@@ -19,10 +19,10 @@ from tinymlaas.contract.job.task_adapter import decode_task, logged_name
 from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.farm import spans
 from tinymlaas.farm.spans import message_attrs
-from tinymlaas.observability.log_context import bind
-from tinymlaas.observability.logs import get_logger
-from tinymlaas.observability.metrics import task_outcome_label
-from tinymlaas.observability.tracing import SpanRef, Tracing, end_span, reference_to
+from tinymlaas.system.observability.log_context import bind
+from tinymlaas.system.observability.logs import get_logger
+from tinymlaas.system.observability.metrics import task_outcome_label
+from tinymlaas.system.observability.tracing import SpanRef, Tracing, end_span, reference_to
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent
 from tinymlaas.workers.tasks.task_trace import TaskTrace
 

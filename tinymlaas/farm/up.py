@@ -19,7 +19,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from tinymlaas import settings
 from tinymlaas.broker.server_version import find_tenant_warning
 from tinymlaas.broker.topology import Names
 from tinymlaas.broker.urls import split_node_urls, strip_secrets
@@ -60,16 +59,16 @@ from tinymlaas.farm.services.process import NotReady
 from tinymlaas.farm.services.state import lock_state_folder
 from tinymlaas.farm.signals import Stop
 from tinymlaas.farm.supervision import Say, SupervisedProcess, Supervisor
-from tinymlaas.settings import valid_tenant
-from tinymlaas.signing.own_keyring import KEYRING_NAME, add_folder_keys
+from tinymlaas.farm.web.api import tokens as api
+from tinymlaas.farm.web.status import access as status
+from tinymlaas.farm.web.status.access import TOKEN_VARIABLE
+from tinymlaas.module.signing.own_keyring import KEYRING_NAME, add_folder_keys
 from tinymlaas.storage.port import WAITING_FOR_ROOM
-from tinymlaas.system import extras, files
+from tinymlaas.system import extras, files, settings
 from tinymlaas.system.secret_variables import (
     with_secrets,
 )
-from tinymlaas.web.api import tokens as api
-from tinymlaas.web.status import access as status
-from tinymlaas.web.status.access import TOKEN_VARIABLE
+from tinymlaas.system.settings import valid_tenant
 from tinymlaas.workers.compilers import registry
 
 ENV_FILE = "env"

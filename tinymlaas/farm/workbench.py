@@ -15,14 +15,14 @@ import boto3  # noqa: F401 - loaded here, before the forks
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.patterns import PREPARE_POOL
 from tinymlaas.contract.progress import Silent
-from tinymlaas.settings import Settings
-from tinymlaas.signing.keys import PublicKey
-from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
-from tinymlaas.signing.remote_signer import RemoteSigner
-from tinymlaas.signing.result_keys import WorkerResultSigner
+from tinymlaas.module.signing.keys import PublicKey
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER, pool_builder
+from tinymlaas.module.signing.remote_signer import RemoteSigner
+from tinymlaas.module.signing.result_keys import WorkerResultSigner
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.s3 import reopen_s3
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
+from tinymlaas.system.settings import Settings
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers import registry
 

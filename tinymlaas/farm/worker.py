@@ -36,19 +36,19 @@ from tinymlaas.farm.failed_start import report_failed_start
 from tinymlaas.farm.roles import bucket_rights
 from tinymlaas.farm.self_checks import check_store_writable
 from tinymlaas.farm.signals import Stop, kill_own_process, run_for_exit_status
+from tinymlaas.farm.web.status.application import Health
 from tinymlaas.farm.workbench import WorkbenchConfig, open_workbench
 from tinymlaas.farm.worker_process import LIMITS, WorkerProcess, worker_name
-from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger
-from tinymlaas.settings import writable_cache
-from tinymlaas.settings.sandbox import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, ignore_user_choice
-from tinymlaas.signing.remote_signer import RemoteSigner
-from tinymlaas.signing.result_keys import WorkerResultSigner
-from tinymlaas.signing.signer_process import SignerProcess
+from tinymlaas.module.signing.remote_signer import RemoteSigner
+from tinymlaas.module.signing.result_keys import WorkerResultSigner
+from tinymlaas.module.signing.signer_process import SignerProcess
+from tinymlaas.sandbox.configuration import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, ignore_user_choice
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import fork_server
+from tinymlaas.system.observability.logs import WORKER_SERVICE, configure, get_logger
 from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE
 from tinymlaas.system.secret_variables import with_secrets
-from tinymlaas.web.status.application import Health
+from tinymlaas.system.settings import writable_cache
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN

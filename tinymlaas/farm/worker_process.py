@@ -42,13 +42,13 @@ from tinymlaas.farm.signals import Stop, kill_own_process
 from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.stall_detector import StallDetector
 from tinymlaas.farm.task_logging import TaskTracer
+from tinymlaas.farm.web.status.application import Health, Pages
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.observability.logs import WORKER_SERVICE, add_process_fields, get_logger
-from tinymlaas.observability.metrics import WorkerMetrics
 from tinymlaas.storage.damage import count_unusable
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.rights import Rights
-from tinymlaas.web.status.application import Health, Pages
+from tinymlaas.system.observability.logs import WORKER_SERVICE, add_process_fields, get_logger
+from tinymlaas.system.observability.metrics import WorkerMetrics
 from tinymlaas.workers.tasks.pool_worker import BaseWorker, HeartbeatTiming, Outbox
 
 if TYPE_CHECKING:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
-from tinymlaas.evaluate.box_scenes import find_filler, make_scene
+from tinymlaas.data.evaluate.box_decoder import BoxDecoder, BoxLimits
+from tinymlaas.data.evaluate.box_scenes import find_filler, make_scene
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.box_self_test import BOX_TEST_PATH, BoxSelfTest, SparseOutput
 from tinymlaas.module.record import read_record

@@ -13,7 +13,7 @@ from dataclasses import replace
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Meaning, OutputMeaning, TaskName
 from tinymlaas.contract.module.manifest import ModuleManifest
-from tinymlaas.evaluate.meanings import Context, infer_meanings, squeeze_inner
+from tinymlaas.data.evaluate.meanings import Context, infer_meanings, squeeze_inner
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.golden_vectors import Vectors
 from tinymlaas.module.image import MEANINGS, TASKS, Image

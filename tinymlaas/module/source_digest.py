@@ -18,17 +18,15 @@ from tinymlaas.targets import simulator_choice
 BUILDING = tuple(
     f"tinymlaas.{name}"
     for name in (
-        *("compiler", "contract", "models", "module", "sandbox", "toolchain", "verify"),
+        *("compiler", "contract", "data", "models", "module", "prepare", "sandbox"),
+        *("system.seals", "system.template_cache"),
         *("system.tool_paths", "system.tool_versions", "system.tools", "system.zig"),
-        *("features", "frameworks", "samples", "user_files"),
-        *("workers.build", "workers.compilers"),
         *("targets.core_record", "targets.cores", "targets.instructions", "targets.machines"),
         *("targets.counters", "targets.msp430_multiplier", "targets.xtensa"),
-        *("targets.address_ranges", "targets.linker_map"),
-        *("compression", "evaluate", "graph", "quantise", "training", "targets.pipelines"),
+        *("targets.address_ranges", "targets.linker_map", "targets.pipelines"),
         *("targets.simulator_choice", "targets.xtensa_instructions"),
-        *("system.seals", "system.template_cache"),
         *("targets.pie_instructions", "targets.p4_pie_instructions", "targets.esp32_p4"),
+        *("workers.build", "workers.compilers"),
         "workers.tasks.execution",
         "workers.tasks.handlers",
         "workers.tasks.stored_results",
@@ -36,7 +34,7 @@ BUILDING = tuple(
 )
 """The code that can affect a module or its verification. A test checks it against the imports."""
 # No build reads these, or hidden files. Any other file counts, so that no new kind is missed.
-_UNREAD_FOLDERS = ("/module/exports", "/contract/schemas", "/__pycache__")
+_UNREAD_FOLDERS = ("/module/exports", "/module/signing", "/contract/schemas", "/__pycache__")
 _UNREAD_FILES = (".md", "~")
 # A note is a file that caches a digest, together with the state of the files that it covers.
 _NOTES = Path(__file__).with_name("__pycache__")

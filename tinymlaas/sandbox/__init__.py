@@ -4,6 +4,7 @@
 namespaces, a tmpfs and limits of its own. Only bytes go in and come out.
 A zygote is a process that has imported the libraries already, so that jobs start quickly.
 A user who trusts the model may choose a plain subprocess instead (`plain`).
+It may use `system` and `contract`.
 """
 
 from tinymlaas.sandbox.calls import (

@@ -1,1 +1,4 @@
-"""Device profiles: the shipped boards, and the code that loads and checks any profile."""
+"""Boards and cores: the shipped profiles, and the code that loads and checks any profile.
+
+It may use `system` and `contract`.
+"""

@@ -11,12 +11,12 @@ from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.image import Image
-from tinymlaas.settings import KEYRING_VARIABLE, Settings
-from tinymlaas.signing.provenance import LOCAL_BUILDER
-from tinymlaas.signing.trust import Trust, default_trust
-from tinymlaas.signing.verify import verify_module
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER
+from tinymlaas.module.signing.trust import Trust, default_trust
+from tinymlaas.module.signing.verify import verify_module
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
+from tinymlaas.system.settings import KEYRING_VARIABLE, Settings
 
 
 @dataclass(frozen=True)

@@ -30,16 +30,16 @@ from tinymlaas.contract.module.board_times import (
     TimingConditions,
 )
 from tinymlaas.contract.progress import Silent
+from tinymlaas.module.verify.probe.connection import RESTORED, ProbeSetup, check_target, connect
+from tinymlaas.module.verify.probe.errors import ModuleFailed, WrongBoard
+from tinymlaas.module.verify.replay.probe_run import verify_image
 from tinymlaas.storage.board_times import read_board_times, store_board_time
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
-from tinymlaas.verify.probe.connection import RESTORED, ProbeSetup, check_target, connect
-from tinymlaas.verify.probe.errors import ModuleFailed, WrongBoard
-from tinymlaas.verify.replay.probe_run import verify_image
 from tinymlaas.workers.boards.images import Images, Runnable
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields
 
 if TYPE_CHECKING:
-    from tinymlaas.verify.probe.board import ProbedBoard
+    from tinymlaas.module.verify.probe.board import ProbedBoard
 
 _CLOCK_PERCENT = 4  # a clock is measured to about 2%, so two readings differ by twice that
 _NO_COUNTER = "the core has no counter for its cycles"

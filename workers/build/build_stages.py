@@ -45,8 +45,9 @@ from tinymlaas.contract.module.timing import WORK_PATH, ModuleWork, SampleWork
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.contract.tensors import Quantization
-from tinymlaas.evaluate.box_decoder import BoxDecoder
-from tinymlaas.evaluate.module_layout import may_be_detector
+from tinymlaas.data.evaluate.box_decoder import BoxDecoder
+from tinymlaas.data.evaluate.module_layout import may_be_detector
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models import class_names, missing_values
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.quantised import STATIC_ROUNDING
@@ -60,21 +61,20 @@ from tinymlaas.module.materials import make_bill_of_materials
 from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.record import encode_record
 from tinymlaas.module.sbom import SBOM_PATH
-from tinymlaas.storage.port import ObjectStore
-from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import family_of, record_of
-from tinymlaas.toolchain import c_interface, float_abi, webassembly
-from tinymlaas.toolchain.cross_compilers import (
+from tinymlaas.module.toolchain import c_interface, float_abi, webassembly
+from tinymlaas.module.toolchain.cross_compilers import (
     check_installed,
     why_cannot_link,
     why_toolchain_declines,
 )
-from tinymlaas.toolchain.footprint import with_header_table
-from tinymlaas.toolchain.static_library import Library, build_library
-from tinymlaas.user_files.excerpts import UserFile
-from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.run import run_module
+from tinymlaas.module.toolchain.footprint import with_header_table
+from tinymlaas.module.toolchain.static_library import Library, build_library
+from tinymlaas.module.verify.chip_run import VendorRunner, run_on_chip
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.run import run_module
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.workers.build.compiling.format_conversion import (
     check_operators,
     convert_format,

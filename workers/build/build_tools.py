@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas.contract.progress import Progress
-from tinymlaas.signing.keys import Signer
-from tinymlaas.signing.provenance import (
+from tinymlaas.data.user_files.excerpts import UserFile
+from tinymlaas.module.signing.keys import Signer
+from tinymlaas.module.signing.provenance import (
     LOCAL_BUILDER,
 )
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.sample_answers import SampleAnswers
 from tinymlaas.workers.build.side_work import RunIfIdle
 from tinymlaas.workers.compilers.registry import CompilerRegistry

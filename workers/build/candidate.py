@@ -17,12 +17,12 @@ from tinymlaas.contract.module.chips import Chip
 from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.results.defects import mark_defect
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.module.figures import footprint_fields, report_module
-from tinymlaas.signing.keys import SignerUnavailable
+from tinymlaas.module.signing.keys import SignerUnavailable
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectUnusable
-from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery.signing import ensure_signed
 from tinymlaas.workers.build.slow_layer_note import slow_layer_notes
@@ -217,7 +217,7 @@ def _size_report(
     job: CandidateJob, error: DoesNotFit, estimate: Estimate | None
 ) -> CandidateReport:
     """Return the report of a module that is too large, with the sizes that are known."""
-    from tinymlaas.toolchain.footprint import ModuleDoesNotFit
+    from tinymlaas.module.toolchain.footprint import ModuleDoesNotFit
     from tinymlaas.workers.build.compiling.size_estimate import ArenaTooLarge
     from tinymlaas.workers.build.compiling.vendor_chip import ChipTooSmall, find_chip
 

@@ -12,11 +12,11 @@ from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import FinishTask
 from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.data.samples import read_headings_in_sandbox
 from tinymlaas.models.column_names import split_name
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import add_job_facts, read_record
-from tinymlaas.samples import read_headings_in_sandbox
-from tinymlaas.signing.stored_module import find_envelope
+from tinymlaas.module.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectNotAuthentic

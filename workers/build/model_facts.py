@@ -11,7 +11,7 @@ from tinymlaas.models import class_names, input_columns, user_names
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.readings import find_readings
 from tinymlaas.module.archive_layout import MODEL_PATH
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.runners import ModelFiles
 
 
 @dataclass(frozen=True, kw_only=True)

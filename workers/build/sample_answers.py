@@ -16,7 +16,7 @@ from tinymlaas.system.recent_values import RecentValues
 
 if TYPE_CHECKING:
     from tinymlaas.models.arrays import Array
-    from tinymlaas.verify.reference.runners import ModelFiles
+    from tinymlaas.module.verify.reference.runners import ModelFiles
     from tinymlaas.workers.build.verification.reference_outputs import Reference
 
 # How much is kept, and for how long.

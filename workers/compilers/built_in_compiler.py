@@ -30,7 +30,7 @@ from tinymlaas.targets import esp32_p4, simulator_choice, xtensa
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, CompilerOutput
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported, trim_reasons
-from tinymlaas.workers.compilers.source_trees.search import TreeUse
+from tinymlaas.workers.compilers.source_trees.tree_search import TreeUse
 
 if TYPE_CHECKING:
     from tinymlaas.workers.compilers.sandbox_jobs import EstimateOrRefusal, GeneratedCode

@@ -10,8 +10,7 @@ from collections.abc import Iterator, Sequence
 from fnmatch import fnmatchcase
 from pathlib import Path
 
-from tinymlaas import settings
-from tinymlaas.system import files
+from tinymlaas.system import files, settings
 
 # What appears beside a compiler while its author works, and changes no module.
 _IGNORED = (".git", "__pycache__", ".*_cache", "*.log", "*.intoto.jsonl", "*~", ".*.swp")

@@ -20,7 +20,7 @@ from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS, BuiltInEntry
 from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.shipped_program import ShippedProgram
-from tinymlaas.workers.compilers.source_trees.search import TreeUse
+from tinymlaas.workers.compilers.source_trees.tree_search import TreeUse
 
 
 @dataclass(frozen=True)

@@ -45,10 +45,10 @@ from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationOutcome
 from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.contract.tensors import DType
-from tinymlaas.frameworks import libraries
+from tinymlaas.data.user_files.excerpts import UserFile
+from tinymlaas.prepare.frameworks import libraries
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
-from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import plan_build
 from tinymlaas.workers.build.delivery.signing import ensure_signed
@@ -172,7 +172,7 @@ def plan_compare_task(work: CompareTask, service: str, tools: BuildTools) -> Cac
 
 @plans(kinds.TRAIN)
 def _train(work: TrainTask, task: PoolTask, tools: BuildTools) -> TaskPlan[TrainingOutcome]:
-    from tinymlaas.training.sandboxed import WHO
+    from tinymlaas.prepare.training.sandboxed import WHO
     from tinymlaas.workers.build.models.trained_model import list_library_versions, train_model
 
     def train() -> TrainedModel:
@@ -322,7 +322,7 @@ def _evaluate_module(work: JudgeTask, task: PoolTask, tools: BuildTools) -> Task
 
 
 def _plan_accuracy(work: JudgeTask, service: str, tools: BuildTools) -> CachedWork[Any]:
-    from tinymlaas.verify.replay.accuracy import plan_accuracy
+    from tinymlaas.module.verify.replay.accuracy import plan_accuracy
 
     criteria = work.criteria or Criteria()
     tools.progress.stage(work.module[:12], "running labelled samples")
@@ -342,7 +342,7 @@ def _plan_accuracy(work: JudgeTask, service: str, tools: BuildTools) -> CachedWo
 
 @plans(kinds.TIME)
 def _time_modules(work: TimeTask, _: PoolTask, tools: BuildTools) -> TaskPlan[Times]:
-    from tinymlaas.verify.replay.stopwatch import plan_timing
+    from tinymlaas.module.verify.replay.stopwatch import plan_timing
 
     return TaskPlan([plan_timing(work.modules, tools.store, tools.toolchain_cache, tools.pool)])
 

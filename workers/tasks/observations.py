@@ -11,8 +11,8 @@ from typing import NamedTuple
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.signing.authenticated_store import AuthenticatedStore
-from tinymlaas.signing.keys import PublicKey, Signer
+from tinymlaas.module.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.module.signing.keys import PublicKey, Signer
 from tinymlaas.storage.damage import on_unusable
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.observed import ObservedStore

@@ -58,9 +58,9 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse, parse_stored
-from tinymlaas.signing.keys import PublicKey, SignatureRefused, Signer
-from tinymlaas.signing.pool_descriptions import sign_description
-from tinymlaas.signing.stored_module import find_envelope
+from tinymlaas.module.signing.keys import PublicKey, SignatureRefused, Signer
+from tinymlaas.module.signing.pool_descriptions import sign_description
+from tinymlaas.module.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
 from tinymlaas.storage.health import StoreHealth
 from tinymlaas.storage.interruptible import InterruptibleStore, call_interruptibly

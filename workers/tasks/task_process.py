@@ -30,9 +30,9 @@ from tinymlaas.contract.errors import MachineFault
 from tinymlaas.contract.exit_status import is_killed_from_outside
 from tinymlaas.contract.job.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.progress import Silent, report_inputs_to
+from tinymlaas.module.toolchain import kernel_objects
 from tinymlaas.system import fork_server, guardian, tool_versions
 from tinymlaas.system.fork_server import last_log_line, launch
-from tinymlaas.toolchain import kernel_objects
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.tasks.execution import execute_task
 from tinymlaas.workers.tasks.observations import (

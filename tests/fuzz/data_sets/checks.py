@@ -16,14 +16,14 @@ from tests.fuzz.data_sets.layouts import Case, write_files
 from tinymlaas.contract.codes import code_of
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
-from tinymlaas.samples.folders.index_files import IndexFile
-from tinymlaas.samples.training_sets.given_recordings import read_for_training
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions, Recording
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
-from tinymlaas.samples.training_sets.written_index import write_index
+from tinymlaas.data.samples.folders.index_files import IndexFile
+from tinymlaas.data.samples.training_sets.given_recordings import read_for_training
+from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions, Recording
+from tinymlaas.data.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.data.samples.training_sets.written_index import write_index
+from tinymlaas.prepare.training.data_checks import split_recordings
+from tinymlaas.prepare.training.request import TrainingRequest
 from tinymlaas.targets import catalog
-from tinymlaas.training.data_checks import split_recordings
-from tinymlaas.training.request import TrainingRequest
 
 READ = "read rightly"
 EXPLAINED = "refused with the cause"
@@ -183,6 +183,6 @@ def _list_takes(data: DataSet, *, has_people: bool) -> Iterator[tuple[str, str, 
 
 def claims_to_learn(case: Case, folder: Path) -> bool:
     """Run the search at a tenth of its effort, and return whether it says that it beats chance."""
-    from tinymlaas.training.train_and_test import train_model
+    from tinymlaas.prepare.training.train_and_test import train_model
 
     return train_model(_make_request(read_case(case, folder))).report.learnt

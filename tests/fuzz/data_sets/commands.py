@@ -15,14 +15,14 @@ from tests.fuzz.data_sets.layouts import Case
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.samples import ModelTensors, load
-from tinymlaas.samples.events.log_takes import read_takes
-from tinymlaas.samples.events.sources import find_recordings
-from tinymlaas.samples.folder_samples import open_samples
-from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions
-from tinymlaas.samples.training_sets.whole_data_set import DataSet, read_data_set
-from tinymlaas.user_files.excerpts import ExcerptReader
+from tinymlaas.data.samples import ModelTensors, load
+from tinymlaas.data.samples.events.log_takes import read_takes
+from tinymlaas.data.samples.events.sources import find_recordings
+from tinymlaas.data.samples.folder_samples import open_samples
+from tinymlaas.data.samples.formats.clips import CutSettings
+from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.data.samples.training_sets.whole_data_set import DataSet, read_data_set
+from tinymlaas.data.user_files.excerpts import ExcerptReader
 
 WINDOW = 32
 Takes = Counter[tuple[str, object]]

@@ -47,16 +47,16 @@ from tinymlaas.contract.job.jobs import CandidateJob, Inspection
 from tinymlaas.contract.progress import Silent
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite import tflm_host
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import list_candidates
 from tinymlaas.scheduler.rules.rejections import find_rejection
-from tinymlaas.settings import from_environment
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.system.settings import from_environment
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.build_stages import Stages
 from tinymlaas.workers.build.verification.output_verification import promises_exactness
 from tinymlaas.workers.build.verification.stand_in_build import HOST, link_stand_ins

@@ -41,13 +41,13 @@ from tinymlaas.contract.module.stand_in import OTHER_CORE
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.reference import IntegerReference
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.settings import from_environment
 from tinymlaas.system import tool_paths
+from tinymlaas.system.settings import from_environment
 from tinymlaas.targets.xtensa import runs_on_xtensa
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.models.rounded_model import round_without_samples
 from tinymlaas.workers.build.verification.output_verification import promises_exactness
 from tinymlaas.workers.build.verification.reference_outputs import make_reference

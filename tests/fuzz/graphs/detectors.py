@@ -22,10 +22,10 @@ from tinymlaas.contract.models.detectors import find_image_size
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
 from tinymlaas.contract.models.head_description import HeadDescription
 from tinymlaas.contract.models.head_layouts import check_head_shapes
-from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
+from tinymlaas.data.evaluate.box_decoder import BoxDecoder, BoxLimits
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.detector_boxes import describe_detector, list_real_outputs
 from tinymlaas.workers.build.verification.reference_outputs import make_reference
 

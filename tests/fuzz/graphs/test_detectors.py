@@ -12,9 +12,9 @@ from benchmarks.faulty_module import FaultyModule
 from benchmarks.planted_faults import make_native_job, without_sandbox
 from tests.fuzz.graphs import detectors, raw_detectors
 from tests.fuzz.graphs.detector_ends import CYCLE, FAMILIES, draw_detector
-from tinymlaas.evaluate import score_columns
+from tinymlaas.data.evaluate import score_columns
 from tinymlaas.models.summary import inspect
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.output_verification import Verifier
 from tinymlaas.workers.build.verification.reference_outputs import make_reference
 from tinymlaas.workers.build.verification.verification_results import OutputMismatch

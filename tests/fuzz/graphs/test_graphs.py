@@ -16,7 +16,7 @@ from tests.fuzz.graphs.shrinking import shrunk
 from tests.fuzz.graphs.single_graphs import onnx, tflite
 from tests.support.optional import needs
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph.from_onnx import elementwise, table
+from tinymlaas.models.graph.from_onnx import elementwise, table
 
 _QUICK = 60
 

@@ -13,12 +13,12 @@ import pytest
 
 from tests.integration.accuracy.judge import Figure, Judge
 from tests.integration.accuracy.tasks import KINDS, Task, task_of
-from tinymlaas.compression.request import CompressionRequest
-from tinymlaas.compression.search import search_variants
+from tinymlaas.client.workflows.local import compression, quantisation
 from tinymlaas.contract.module.compression import Goal
-from tinymlaas.model_preparation import compression, quantisation
+from tinymlaas.data.user_files.excerpts import Excerpt
+from tinymlaas.prepare.compression.request import CompressionRequest
+from tinymlaas.prepare.compression.variant_search import search_variants
 from tinymlaas.targets import catalog
-from tinymlaas.user_files.excerpts import Excerpt
 from tinymlaas.workers.build.models import quantised_model
 
 BOARD = catalog.get("nucleo-l4r5zi")

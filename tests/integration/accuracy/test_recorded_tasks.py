@@ -15,10 +15,10 @@ from sklearn.metrics import accuracy_score, recall_score
 from tests.integration.accuracy.judge import LOST_RECALL, run_in_litert
 from tests.integration.accuracy.recordings import KINDS, RecordedTask
 from tests.support.accuracy.quantised_tasks import DAMAGED, HEALTHY, quantise_and_keep_plain
+from tinymlaas.client.workflows.local.quantisation import check_quality_limits
 from tinymlaas.contract.codes import Code, code_of
-from tinymlaas.model_preparation.quantisation import check_quality_limits
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest
 
 WARNINGS = (Code.POSSIBLE_LOSS, Code.TOO_FEW_SAMPLES)

@@ -19,9 +19,9 @@ from tests.support.accuracy.task_kinds import RECIPES, GeneratedTask
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Criteria
-from tinymlaas.evaluate.limits import check_default_limits, main_metrics
-from tinymlaas.samples import encode_npz
-from tinymlaas.user_files.excerpts import UserFile
+from tinymlaas.data.evaluate.limits import check_default_limits, main_metrics
+from tinymlaas.data.samples import encode_npz
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 """Losses in the task's metric: up to the first int8 must stay, and the second must not pass."""

@@ -28,7 +28,7 @@ from tinymlaas.broker.errors import BrokerUnavailable
 from tinymlaas.broker.health import ConnectionTimeouts
 from tinymlaas.broker.topology import Names, Queue, Topology
 from tinymlaas.broker.wakes import WakeListener, WakeSender
-from tinymlaas.client.farms.connection import BrokerConnection
+from tinymlaas.client.jobs.farms.connection import BrokerConnection
 from tinymlaas.contract.job.client_messages import JobName, StatusAsked
 from tinymlaas.farm.connections import declare_all, retry_until_success
 

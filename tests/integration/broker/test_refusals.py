@@ -20,7 +20,7 @@ from tinymlaas.broker.connection import connect
 from tinymlaas.broker.dramatiq_broker import QuorumBroker
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
 from tinymlaas.broker.topology import Names
-from tinymlaas.client.farms.connection import BrokerConnection
+from tinymlaas.client.jobs.farms.connection import BrokerConnection
 from tinymlaas.contract.errors import UsageError
 
 

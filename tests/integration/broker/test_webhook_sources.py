@@ -9,8 +9,8 @@ from tests.support.waiting import until
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import declare, delete_topology
 from tinymlaas.broker.topology import Names, Topology
-from tinymlaas.webhooks.dispatcher import Dispatcher
-from tinymlaas.webhooks.queues import with_webhook_queues
+from tinymlaas.farm.webhooks.dispatcher import Dispatcher
+from tinymlaas.farm.webhooks.queues import with_webhook_queues
 
 
 def test_an_event_that_came_through_another_exchange_calls_no_webhook(

@@ -54,7 +54,7 @@ TESTED_ELSEWHERE = {
         "test_the_files_of_the_training_are_no_test",
     ),
     Code.FAR_BEYOND_KEPT_RANGE: (
-        "unit/training/test_units.py",
+        "unit/prepare/training/test_units.py",
         "test_readings_that_the_module_would_clip_are_refused",
     ),
     Code.NO_SAMPLES_TO_JUDGE: (

@@ -20,15 +20,15 @@ from tests.fuzz.graphs.detectors import find_wrong_box, find_wrong_raw_box
 from tests.fuzz.graphs.raw_detectors import draw_raw_detector
 from tests.support.detectors import colour_detector
 from tests.support.docs.pages import blocks, read_page
-from tinymlaas.checks.audit import affected, recheck
+from tinymlaas.client.audit import affected, recheck
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.progress import Silent
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import encode_record, read_record
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.updates.new_weights import _check_box_layout
 from tinymlaas.workers.build.verification.detector_boxes import describe_detector, list_real_outputs
 from tinymlaas.workers.build.verification.reference_outputs import make_reference

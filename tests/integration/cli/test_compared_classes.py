@@ -9,17 +9,17 @@ import pytest
 
 from tests.support.cli.limited_modules import X, Y, compile_with_limits
 from tests.support.cli.runner import Cli
-from tinymlaas.client.new_weights import check_ready_weights
+from tinymlaas.client.fleet.fleet_preflight import check_before_start
+from tinymlaas.client.fleet.rollout_images import with_limits
+from tinymlaas.client.fleet.weights.new_weights import check_ready_weights
+from tinymlaas.client.inference.former_module import CandidateImage
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.contract.requests.options import SAMPLE_LIMITS, Options
-from tinymlaas.devices.management.fleet_preflight import check_before_start
-from tinymlaas.devices.management.rollout_images import with_limits
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
-from tinymlaas.running.former_module import CandidateImage
-from tinymlaas.verify.replay.archive_run import get_io_tensors
+from tinymlaas.module.verify.replay.archive_run import get_io_tensors
 
 
 @pytest.mark.slow

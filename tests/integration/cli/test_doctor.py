@@ -12,7 +12,7 @@ import pytest
 from tests.support.cli.runner import Cli
 from tests.support.project.project import ROOT
 from tests.support.toolchain.marked_toolchain import VERSION, toolchain
-from tinymlaas.checks.doctor import checks
+from tinymlaas.client.diagnostics.doctor import machine_checks
 from tinymlaas.system import zig
 from tinymlaas.targets import simulator_choice
 
@@ -66,18 +66,21 @@ def test_doctor_offers_the_pip_extra_for_missing_tools(monkeypatch: pytest.Monke
     monkeypatch.setenv("PATH", "")
     monkeypatch.setattr(zig, "find_program", lambda: None)
     monkeypatch.setattr(simulator_choice, "unicorn_folder", lambda: None)
-    found = {each.name: each for each in (*checks._check_toolchains(), *checks._check_simulators())}
+    found = {
+        each.name: each
+        for each in (*machine_checks._check_toolchains(), *machine_checks._check_simulators())
+    }
     for tool in ("arm-none-eabi-gcc", "riscv64-unknown-elf-gcc", "qemu-system-arm"):
         assert "[standalone]" in found[tool].alternatives[0]
     assert not found["avr-gcc"].alternatives
 
 
 def test_doctor_offers_no_extra_for_a_compiler_that_needs_linux(monkeypatch) -> None:
-    monkeypatch.setattr(checks.host_system, "is_linux", lambda: False)
+    monkeypatch.setattr(machine_checks.host_system, "is_linux", lambda: False)
     for name in ("tflm", "iree", "fpga"):
-        found = checks._missing_compiler_finding(name, "")
+        found = machine_checks._missing_compiler_finding(name, "")
         assert (found.detail.partition(";")[0], found.remedy) == ("needs Linux", None)
-    assert "[models]" in checks._missing_compiler_finding("native", "").remedy
+    assert "[models]" in machine_checks._missing_compiler_finding("native", "").remedy
 
 
 def test_a_toolchain_on_the_path_is_offered_and_a_chosen_one_is_shown(
@@ -91,12 +94,12 @@ def test_a_toolchain_on_the_path_is_offered_and_a_chosen_one_is_shown(
 
 
 def test_doctor_checks_only_the_farm_on_non_linux_systems(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checks, "has_job_runner", lambda: False)
+    monkeypatch.setattr(machine_checks, "has_job_runner", lambda: False)
     with socket.socket() as ours:  # bound, and never listening
         ours.bind(("127.0.0.1", 0))
         monkeypatch.setenv("TINYMLAAS_API_URL", f"http://127.0.0.1:{ours.getsockname()[1]}")
         monkeypatch.setenv("TINYMLAAS_API_TOKEN", "a-token-of-some-length")
-        found = checks.run_checks()
+        found = machine_checks.run_checks()
     assert (found.compiles, found.farm, found.ok) == (False, False, False)
     assert [each.area for each in found.findings] == ["system", "farm"]
     assert "a-token" not in found.model_dump_json()

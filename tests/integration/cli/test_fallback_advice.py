@@ -11,7 +11,7 @@ import pytest
 from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net, quantised
 from tests.support.optional import needs, optional
-from tinymlaas.graph import Affine, Graph, Tensor, to_tflite
+from tinymlaas.models.graph import Affine, Graph, Tensor, to_tflite
 from tinymlaas.system.extras import install_command
 
 pytestmark = pytest.mark.slow

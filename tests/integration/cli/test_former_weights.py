@@ -11,7 +11,7 @@ from tests.support.cli.runner import Cli
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.verify.replay.other_weights import with_image
+from tinymlaas.module.verify.replay.other_weights import with_image
 
 
 def test_weights_that_are_worse_than_the_modules_own_need_accept_worse(cli: Cli) -> None:

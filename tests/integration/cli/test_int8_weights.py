@@ -16,10 +16,10 @@ from tinymlaas.models.int8_weights import change_matrices
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
-from tinymlaas.quantise.int8_weights import round_weights
-from tinymlaas.quantise.source_model import read_float_model
-from tinymlaas.verify.reference import rounding_tolerance
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference import rounding_tolerance
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.prepare.quantise.int8_weights import round_weights
+from tinymlaas.prepare.quantise.source_model import read_float_model
 from tinymlaas.workers.build.verification.reference_outputs import make_reference
 
 pytestmark = pytest.mark.slow

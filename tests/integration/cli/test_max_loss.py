@@ -16,7 +16,7 @@ from tests.support.project.project import DIGITS
 from tinymlaas.contract.digest import sha256
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
-from tinymlaas.verify.replay.sources_run import HostLibrary
+from tinymlaas.module.verify.replay.sources_run import HostLibrary
 
 UNO = ("--board", "arduino-uno")
 FILES = ("--calibration", "fit.npz", "--data", "check.npz")

@@ -29,7 +29,7 @@ from tests.support.compiler.onnx_networks import Net
 from tests.support.detection import FEATURES
 from tests.support.graph.from_onnx.exported_models import normalised_between_reshapes
 from tests.support.retrained_models import WIDTH, samples
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.tensors import DType

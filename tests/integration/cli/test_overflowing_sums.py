@@ -13,7 +13,7 @@ from tests.support.cli.retraining import compile_module, make_image, predict, ru
 from tests.support.compiler.onnx_networks import Net, quantised
 from tests.support.compiler.operators.well_formed import biased
 from tests.support.optional import needs
-from tinymlaas.checks.audit import affected, recheck
+from tinymlaas.client.audit import affected, recheck
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.storage.directory import DirectoryStore

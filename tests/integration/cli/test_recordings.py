@@ -11,9 +11,9 @@ from scipy.io import wavfile
 from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net
 from tests.support.detection import FEATURES, sound, tone_model, write_wav
+from tinymlaas.client.inference import batches, modules
 from tinymlaas.contract.progress import Progress
-from tinymlaas.running import batches, modules
-from tinymlaas.samples import folder_batches, folder_samples, module_samples
+from tinymlaas.data.samples import folder_batches, folder_samples, module_samples
 
 HOP = 320
 # The noise estimate of this front end remembers all that it has heard.

@@ -14,7 +14,7 @@ from tinymlaas.contract.module.coverage import COVERAGE_PATH
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.example import build_example
-from tinymlaas.verify.replay.archive_run import may_keep_state, run_archive
+from tinymlaas.module.verify.replay.archive_run import may_keep_state, run_archive
 from tinymlaas.workers.build.delivery.device_image import make_image
 
 BOARD = ("--board", "nucleo-l4r5zi")

@@ -23,7 +23,7 @@ from tests.support.cli.retraining import (
     write_trainings,
 )
 from tests.support.cli.runner import Cli
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import Archive, read_archive

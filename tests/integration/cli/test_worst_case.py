@@ -8,8 +8,8 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper
 
-from tinymlaas.checks.fit.estimates import _verify_best_boards
-from tinymlaas.checks.fit.times import add_times
+from tinymlaas.client.workflows.fit.estimates import _verify_best_boards
+from tinymlaas.client.workflows.fit.times import add_times
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import BoardFit, Verdict

@@ -20,8 +20,8 @@ from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
 from tests.support.cli.runner import Cli
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.sandbox.namespace_rights import no_sandbox_error
-from tinymlaas.signing.keys import LocalSigner
 
 pytest.importorskip("skl2onnx", reason="skl2onnx (extra dev) is not installed")
 import pandas as pd

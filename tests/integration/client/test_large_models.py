@@ -8,9 +8,9 @@ import tinymlaas
 from tests.support.compiler.onnx_networks import Net, quantised
 from tests.support.workers.build.networks import build_with
 from tinymlaas.cli.progress import LineProgress
+from tinymlaas.client.reports.progress.condensed import CondensedProgress
 from tinymlaas.contract.errors import Failure
-from tinymlaas.reports.progress.condensed import CondensedProgress
-from tinymlaas.verify import run
+from tinymlaas.module.verify import run
 from tinymlaas.workers.build.verification import layer_batches
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 

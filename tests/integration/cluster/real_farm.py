@@ -27,7 +27,7 @@ from tinymlaas.contract.job.client_messages import CancelRequested, CompileReque
 from tinymlaas.contract.job.delivery import Delivery
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.farm.connections import declare_all
-from tinymlaas.signing.own_keyring import add_folder_keys
+from tinymlaas.module.signing.own_keyring import add_folder_keys
 
 # The others need an autoscaler, a second version, or servers and machines that fail at will.
 PLAYABLE_KINDS = frozenset(

@@ -17,7 +17,7 @@ from tests.support.farm import farm
 from tests.support.stub_compiler import install
 from tests.support.waiting import until
 from tinymlaas import Client
-from tinymlaas.client import Refused
+from tinymlaas.contract.client_errors import Refused
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.system import guardian
 

@@ -12,11 +12,11 @@ from tinymlaas.models.numerics import compare
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.toolchain.board_fit import link
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.board_fit import link
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 
 
 @dataclass(frozen=True)

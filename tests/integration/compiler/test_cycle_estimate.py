@@ -13,10 +13,10 @@ from tests.support.project.project import ROOT
 from tinymlaas.compiler.cycle_estimate import estimate_cycles, estimate_front_end_cycles
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.prepare.training.networks import fit_network
+from tinymlaas.prepare.training.request import Design
+from tinymlaas.prepare.training.windows import WindowPool
 from tinymlaas.targets import catalog, speed
-from tinymlaas.training.networks import fit_network
-from tinymlaas.training.request import Design
-from tinymlaas.training.windows import WindowPool
 
 
 @pytest.mark.wide("wake_word-flash-nucleo-l4r5zi")

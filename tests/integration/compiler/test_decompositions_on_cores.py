@@ -10,10 +10,10 @@ import pytest
 from tests.integration.compiler.measuring import measure
 from tests.support.compiler.onnx_networks import Net
 from tests.support.graph.from_onnx.transformers import decoder, transformer
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateStatus
-from tinymlaas.settings import Settings
+from tinymlaas.system.settings import Settings
 from tinymlaas.workers.compilers.native import plugin as native
 
 M4, AVR, MSP430 = "nucleo-f446re", "arduino-mega2560", "msp-exp430fr5994"

@@ -33,12 +33,12 @@ from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.library_job import compile_source
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import xtensa
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.library_job import compile_source
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native import plugin
 

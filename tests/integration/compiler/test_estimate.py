@@ -9,10 +9,10 @@ import pytest
 from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.simulate import NAME, compile_for
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
+from tinymlaas.module.toolchain.board_fit import link
+from tinymlaas.module.toolchain.static_library import build_library
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.board_fit import link
-from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.workers.compilers.native import plugin
 
 _DIGITS = Path(__file__).parents[3] / "examples" / "digits" / "digits_int8.tflite"

@@ -15,8 +15,8 @@ from tests.integration.compiler.fpu_layers import (
 )
 from tests.support.compiler.onnx_networks import Net, samples
 from tests.support.compiler.operators.simulate import CORES, compile_for, simulate
-from tinymlaas.toolchain.cflags import machine_flags
-from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.cflags import machine_flags
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.workers.compilers.native import plugin
 
 # The M33 has the M4's kernels. With `fma` against the default, the other assembly or plain C runs.

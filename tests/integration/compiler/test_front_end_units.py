@@ -10,9 +10,9 @@ import pytest
 from tests.support.compiler.signal_front_ends import computed, end_of
 from tests.support.optional import optional
 from tinymlaas.contract.front_ends.features import FrontEnd
-from tinymlaas.features.extraction import Extractor
+from tinymlaas.models.features.extraction import Extractor
+from tinymlaas.module.verify.reference.front_ends import make_signals
 from tinymlaas.targets import xtensa
-from tinymlaas.verify.reference.front_ends import make_signals
 
 M55, M4, S3 = "mps3-an547", "nucleo-l4r5zi", "esp32-s3-devkitc-1"
 _NEEDS_XTENSA = pytest.mark.skipif(

@@ -1,6 +1,6 @@
 """The C of front ends gives the bits of `compute_features`, on real and simulated cores.
 
-`tests/unit/features/` holds these against the libraries that define the features.
+`tests/unit/models/features/` holds these against the libraries that define the features.
 """
 
 from __future__ import annotations
@@ -22,8 +22,8 @@ from tests.support.compiler.signal_front_ends import (
 )
 from tests.support.feature_libraries import CASES
 from tinymlaas.contract.front_ends.features import FrontEnd
-from tinymlaas.features.extraction import Extractor
-from tinymlaas.verify.reference.front_ends import make_signals
+from tinymlaas.models.features.extraction import Extractor
+from tinymlaas.module.verify.reference.front_ends import make_signals
 
 
 def check(ends: list[FrontEnd], board: str, folder: Path, cache: Path, count: int = 12) -> None:

@@ -1,6 +1,6 @@
 """The C that reads a camera's frames gives the bytes of `compute_features`.
 
-`tests/unit/features/test_image.py` holds these against libraries.
+`tests/unit/models/features/test_image.py` holds these against libraries.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ import pytest
 from tests.support.compiler.camera_front_ends import front_ends
 from tests.support.compiler.signal_front_ends import computed
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
-from tinymlaas.features.image import preprocess
+from tinymlaas.models.features.image import preprocess
 
 
 def check(ends: list[ImageFrontEnd], board: str, folder: Path, cache: Path) -> None:

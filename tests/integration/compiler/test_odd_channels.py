@@ -14,9 +14,9 @@ from tests.support.updatable import describe_module, program_of
 from tinymlaas.compiler.memory import kernel_choice
 from tinymlaas.compiler.pipeline import assemble
 from tinymlaas.compiler.switches import Switches
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 
 pytestmark = pytest.mark.usefixtures("all_layers_large")
 

@@ -26,12 +26,12 @@ from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog, esp32_p4, simulator_choice
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.p4_pie_instructions import VERSIONS, encode_p4_pie
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.compilers.native import plugin
 

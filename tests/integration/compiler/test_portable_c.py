@@ -22,8 +22,8 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.models.summary import inspect
-from tinymlaas.toolchain.cflags import machine_flags
-from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.cflags import machine_flags
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 CORES = {**TARGETS, "msp430": CapabilityClass(core=Core.MSP430, cpu="msp430f5529")}

@@ -24,7 +24,7 @@ from tinymlaas.compiler.integer_io import with_integer_io
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import DoesNotFit, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.toolchain.firmware import CannotLink
+from tinymlaas.module.toolchain.firmware import CannotLink
 from tinymlaas.workers.compilers.native import plugin as native
 from tinymlaas.workers.compilers.native.with_tvm import generate
 

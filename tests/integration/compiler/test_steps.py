@@ -9,10 +9,10 @@ import pytest
 from tests.support.compiler.memory.tall_networks import Network
 from tests.support.compiler.operators.running import assert_equal
 from tests.support.compiler.operators.simulate import CORES, NAME, compile_for
+from tinymlaas.module.toolchain import c_interface
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.toolchain import c_interface
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 
 MAIN = """
 #include <string.h>

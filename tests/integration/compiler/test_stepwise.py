@@ -21,9 +21,9 @@ from tinymlaas.contract.module.manifest import PARTLY_STEPWISE, STEPWISE, Level
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
+from tinymlaas.module.verify.replay.archive_run import verify_golden
+from tinymlaas.module.verify.run import RunResult
 from tinymlaas.storage import keys
-from tinymlaas.verify.replay.archive_run import verify_golden
-from tinymlaas.verify.run import RunResult
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.native import plugin as native
 

@@ -11,9 +11,9 @@ from tests.support.compiler.int8_graphs import S3, Network
 from tests.support.compiler.operators.simulate import compile_for
 from tests.support.optional import optional
 from tinymlaas.compiler.kernels.common.pie.assembly import write_statement
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.targets import xtensa
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 
 pytestmark = pytest.mark.skipif(
     not xtensa.tools_installed(), reason=optional("this distribution has no clang-22")

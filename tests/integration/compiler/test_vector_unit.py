@@ -34,14 +34,14 @@ from tests.support.compiler.operators.simulate import compile_for
 from tests.support.optional import optional
 from tinymlaas.compiler.memory import kernel_choice
 from tinymlaas.contract.errors import Failure
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.library_job import compile_source
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify import run
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import xtensa
 from tinymlaas.targets.cores import record_of
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.library_job import compile_source
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify import run
-from tinymlaas.verify.run import run_module
 
 pytestmark = pytest.mark.skipif(
     not xtensa.tools_installed(), reason=optional("this distribution has no clang-22")

@@ -20,12 +20,12 @@ from tests.support.compiler.xtensa_tools import ESP32, with_tools
 from tinymlaas.compiler.memory import kernel_choice
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
+from tinymlaas.module.toolchain.cross_compilers import archiver_for
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.toolchain.xtensa import compile_object
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import xtensa
-from tinymlaas.toolchain.cross_compilers import archiver_for
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.toolchain.xtensa import compile_object
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native import plugin as native
 
 

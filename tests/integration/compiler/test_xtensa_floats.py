@@ -12,9 +12,9 @@ from tests.support.compiler.operators.simulate import compile_for, simulate
 from tests.support.compiler.xtensa_tools import ESP32, compile_with_gcc, with_tools
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 pytestmark = with_tools

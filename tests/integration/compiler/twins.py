@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tests.support.compiler.onnx_networks import Net, quantised
-from tinymlaas.graph import Tensor, from_tflite
+from tinymlaas.models.graph import Tensor, from_tflite
 
 
 def _real(tensor: Tensor) -> np.ndarray:

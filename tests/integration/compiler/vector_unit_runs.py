@@ -13,9 +13,9 @@ from tests.support.compiler.operators.schema import Model
 from tests.support.compiler.operators.simulate import compile_for
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.contract.module.compiler import Compiled
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 
 ESP32 = CapabilityClass(core=Core.XTENSA_LX6, fpu=Fpu.SINGLE)
 

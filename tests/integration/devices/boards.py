@@ -15,11 +15,11 @@ from aiocoap import Message
 from tests.support.devices.lines import Line, pumping
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.devices.simulation import AGENT, key_as_hex
-from tinymlaas.signing.keys import PublicKey
+from tinymlaas.module.signing.keys import PublicKey
+from tinymlaas.module.toolchain import linker_scripts
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.firmware import startup_sources
 from tinymlaas.targets.cores import record_of
-from tinymlaas.toolchain import linker_scripts
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.firmware import startup_sources
 
 M4 = CapabilityClass(core=Core.CORTEX_M4, fpu=Fpu.SINGLE, dsp=True, float_abi=FloatAbi.HARD)
 _END, _ESCAPE = b"\xc0", b"\xdb"

@@ -12,12 +12,12 @@ from typing import Any
 
 from tests.support.farm import FarmProcess
 from tests.support.ports import reserve_port
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.fleets.devices import DeviceStatus
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import RolloutStatus
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.simulation import SimulatedFleet
-from tinymlaas.signing.keys import LocalSigner, PublicKey
+from tinymlaas.module.signing.keys import LocalSigner, PublicKey
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 

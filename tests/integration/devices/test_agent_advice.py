@@ -10,9 +10,9 @@ import pytest
 
 from tests.integration.scheduler.services import dense
 from tests.support.cli.runner import Cli, Ran
+from tinymlaas.client.fleet.covered_journal import warn_of_covered_journal
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import flash_layout
-from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.updatable import count_min_image_bytes
 from tinymlaas.targets import catalog

@@ -20,17 +20,17 @@ from tests.support.devices.bench import SIGNER
 from tests.support.project.project import ROOT
 from tests.support.web.api.served_api import ACME, served
 from tinymlaas import HttpClient
-from tinymlaas.client.fleet_images import ImageMaker
+from tinymlaas.client.fleet.fleet import Fleet
+from tinymlaas.client.inference.former_module import match_outputs
+from tinymlaas.client.jobs.fleet_images import ImageMaker
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.contract.fleets.field import ExpectedChange
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts, DeviceProgress, RolloutStatus
 from tinymlaas.contract.module.compiler import ArenaTensor
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
-from tinymlaas.running.former_module import match_outputs
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.targets.reported import facts_from_profile

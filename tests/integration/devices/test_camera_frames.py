@@ -14,9 +14,9 @@ from benchmarks import mlperf
 from tests.support.compiler.onnx_networks import Net
 from tests.support.devices.bench import SIGNER
 from tests.support.devices.images import signed
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.fleet.agent_export import export_agent_sources
+from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.image import HEADER_BYTES, encode_selftest_table
 

@@ -16,7 +16,7 @@ from tests.integration.devices.fleets import Site
 from tests.support.devices.images import signed
 from tests.support.module.image.compiled_digits import module
 from tests.support.optional import optional
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.workers.build.delivery.device_image import make_image
 
 

@@ -10,9 +10,9 @@ import pytest
 from tests.integration.devices.fleets import Site
 from tests.support.devices import images
 from tests.support.devices.owners import Owner, ReadyMaker
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
-from tinymlaas.devices.management.fleet import Fleet
 
 AT_ONCE = RolloutPlan(groups=("100%",))
 

@@ -32,11 +32,11 @@ from tests.integration.devices.lives.product import Keyring, Product, with_wrong
 from tests.integration.devices.lives.story import find_broken_properties, live
 from tests.support.devices.bench import SIGNER
 from tests.support.devices.images import signed
-from tinymlaas.client.fleet_images import ImageMaker
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.fleet.agent_export import export_agent_sources
+from tinymlaas.client.fleet.images import warn_of_short_hop
+from tinymlaas.client.fleet.weights.new_weights import make_weights
+from tinymlaas.client.jobs.fleet_images import ImageMaker
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.devices.export import export_agent_sources
-from tinymlaas.devices.images import warn_of_short_hop
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.image import Image, decode
 from tinymlaas.module.record import read_record

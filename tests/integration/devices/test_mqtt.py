@@ -25,9 +25,9 @@ from tests.support.devices.updater_device import SOURCES
 from tests.support.ports import reserve_port
 from tests.support.project.project import ROOT
 from tests.support.web.api.served_api import ACME, served
+from tinymlaas.client.fleet.agent_export import export_agent_sources
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
-from tinymlaas.devices.export import export_agent_sources
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 

@@ -14,13 +14,13 @@ import pytest
 from tests.support.farm import farm
 from tests.support.workers.build.networks import five_layers
 from tinymlaas import Client, HttpClient, RolloutPlan
+from tinymlaas.client.fleet import images
+from tinymlaas.client.inference import modules
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutChanged
-from tinymlaas.devices import images
 from tinymlaas.devices.simulation import SimulatedFleet
 from tinymlaas.module import image
-from tinymlaas.running import modules
 
 TOKEN = "the-token-of-the-tenant"
 

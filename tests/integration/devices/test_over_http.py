@@ -12,8 +12,8 @@ from tests.support.http_api import Http
 from tests.support.web.api.served_api import ACME, served
 from tests.support.web.status.facts import Farm
 from tests.support.web.status.page_text import text_of
+from tinymlaas.farm.web.status.fleets import FleetCache
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.web.status.fleets import FleetCache
 
 
 def test_good_and_bad_rollouts_are_tracked_over_http(

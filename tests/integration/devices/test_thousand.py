@@ -10,7 +10,7 @@ import pytest
 from tests.integration.devices.fleets import Site
 from tests.support.devices import images
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutStatus
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 PLAN = {"groups": ("5", "20%", "100%"), "timeout": 60}
 USUAL, MOVING, SLEEPING, STRANGERS, FLIPPED = 83, 10, 5, 2, 1  # of every hundred devices

@@ -20,7 +20,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.module.image import Image
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 GROUPS = ("1", "100%")
 Command = Callable[..., tuple[int, str]]

@@ -14,7 +14,7 @@ from tests.integration.devices.lives.product import write_jolt_model
 from tests.integration.devices.lives.releases import RELEASES, Release
 from tests.support.cli.runner import Cli
 from tests.support.optional import optional
-from tinymlaas.signing.keys import LocalSigner, PublicKey
+from tinymlaas.module.signing.keys import LocalSigner, PublicKey
 
 BOARD = ("--board", "nucleo-f446re")
 REGIONS_FILE = "tinymlaas_flash.ld"

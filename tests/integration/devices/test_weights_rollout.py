@@ -16,14 +16,14 @@ from tests.support.cli.ramp_detectors import STREAM, write_detector, write_ramps
 from tests.support.cli.retraining import compile_module, predict
 from tests.support.cli.runner import Cli, Ran
 from tests.support.web.api.served_api import ACME, served
-from tinymlaas.client.http.client import HttpClient
+from tinymlaas.client.fleet.linked_code import updatable_sources
+from tinymlaas.client.jobs.http.client import HttpClient
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.contract.fleets.rollout_order import RolloutPlan
-from tinymlaas.devices.linked_code import updatable_sources
 from tinymlaas.devices.simulation import compile_simulator
 from tinymlaas.module.archive import read_archive
-from tinymlaas.signing.keys import load_public_key
+from tinymlaas.module.signing.keys import load_public_key
 
 
 @pytest.mark.slow

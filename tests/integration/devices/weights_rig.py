@@ -16,19 +16,19 @@ import numpy as np
 
 from tests.support.devices.images import signed
 from tests.support.devices.updater_device import SIGNER, SOURCES
-from tinymlaas.devices.export import trusted_keys_header
-from tinymlaas.devices.linked_code import updatable_sources
+from tinymlaas.client.fleet.agent_export import trusted_keys_header
+from tinymlaas.client.fleet.linked_code import updatable_sources
 from tinymlaas.devices.simulation import AGENT, WEIGHTS_ONLY
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
+from tinymlaas.module.toolchain import firmware, linker_scripts
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.library_job import compile_source
 from tinymlaas.module.updatable import read_constants
+from tinymlaas.module.verify import machines
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
-from tinymlaas.toolchain import firmware, linker_scripts
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.library_job import compile_source
-from tinymlaas.verify import machines
 
 _HARNESS = Path(machines.__file__).with_name("harness")
 _PIE_MODEL = _HARNESS / "pie_model.c"

@@ -5,12 +5,12 @@ import pytest
 
 from tests.support.compiler.stream.running import Module
 from tests.support.optional import needs
+from tinymlaas.client.orders.model_files import serialise_model
 from tinymlaas.contract.codes import Code
-from tinymlaas.frameworks.pytorch import convert_to_onnx
-from tinymlaas.frameworks.pytorch_batches import warn_of_mixed_rows
-from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
+from tinymlaas.prepare.frameworks.pytorch import convert_to_onnx
+from tinymlaas.prepare.frameworks.pytorch_batches import warn_of_mixed_rows
 
 pytestmark = [pytest.mark.slow, pytest.mark.filterwarnings("ignore")]
 

@@ -6,12 +6,12 @@ import onnx
 import pytest
 
 import tinymlaas
+from tinymlaas.client.inference import modules
 from tinymlaas.contract.module.export_check import NOT_CHECKED, ExportCheck
 from tinymlaas.models import user_names
 from tinymlaas.models.export_mark import add_mark, read_check
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
-from tinymlaas.running import modules
 
 DIGITS = Path(__file__).parents[3] / "examples/digits"
 

@@ -12,20 +12,20 @@ from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
 from tests.support.quantise.models import with_tensorflow
-from tinymlaas.compression.judging import measure_loss
+from tinymlaas.client.orders.model_files import serialise_model
+from tinymlaas.client.workflows.local import compression
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.inputs.model_files import serialise_model
-from tinymlaas.model_preparation import compression
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.state_pairs import declare_state
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
-from tinymlaas.quantise.deviation import run_quantised
+from tinymlaas.module.verify.replay.archive_run import run_archive
+from tinymlaas.prepare.compression.judging import measure_loss
+from tinymlaas.prepare.quantise.deviation import run_quantised
 from tinymlaas.targets import catalog
-from tinymlaas.verify.replay.archive_run import run_archive
 
 CALLS = 1000
 X = np.random.default_rng(0).normal(size=(CALLS, 1, 3)).astype(np.float32)

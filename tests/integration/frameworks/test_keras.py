@@ -10,11 +10,11 @@ import pytest
 import tinymlaas
 from tests.support.optional import needs
 from tests.support.quantise.models import with_tensorflow
+from tinymlaas.client.orders.model_files import serialise_model
 from tinymlaas.contract.codes import Code, fields_of
 from tinymlaas.contract.errors import Rejection, UsageError
-from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.module.archive import read_archive
-from tinymlaas.verify.replay.archive_run import run_archive
+from tinymlaas.module.verify.replay.archive_run import run_archive
 
 needs("tensorflow", "quantize")
 pytestmark = pytest.mark.slow

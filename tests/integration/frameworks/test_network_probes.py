@@ -3,8 +3,8 @@
 import numpy as np
 import pytest
 
-from tinymlaas.frameworks.keras_names import find_layer
-from tinymlaas.frameworks.network_probes import (
+from tinymlaas.prepare.frameworks.keras_names import find_layer
+from tinymlaas.prepare.frameworks.network_probes import (
     describe_weakness,
     find_learnt_ranges,
     search_classes,

@@ -11,18 +11,18 @@ import pytest
 
 import tinymlaas
 from tests.support.cli.runner import Cli
-from tinymlaas.client.orders import load_job_model
+from tinymlaas.client.orders.compile_order import load_job_model
+from tinymlaas.client.orders.model_files import read_model, serialise_model
 from tinymlaas.contract.codes import fields_of
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.inputs.model_files import read_model, serialise_model
 from tinymlaas.models import user_names
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
-from tinymlaas.verify.replay.archive_run import run_archive
+from tinymlaas.module.verify.replay.archive_run import run_archive
 
 pytestmark = pytest.mark.slow
 

@@ -16,12 +16,12 @@ from tests.support.compiler.operators.simulate import NAME, compile_for
 from tests.support.samples.files import npz
 from tinymlaas.compiler.integer_io import with_integer_io
 from tinymlaas.contract.models.evaluation import Criteria
-from tinymlaas.graph.from_onnx.reading import OnnxModel
+from tinymlaas.models.graph.from_onnx.reading import OnnxModel
+from tinymlaas.module.toolchain.board_fit import link
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.board_fit import link
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 _SHARE = 0.05

@@ -15,8 +15,8 @@ from tests.support.quantisation_errors import signal_to_noise_db
 from tests.support.samples.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.results.quantisation import Activations
-from tinymlaas.frameworks import libraries
 from tinymlaas.models.tflite.model import read_tflite
+from tinymlaas.prepare.frameworks import libraries
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 Cases = dict[str, tuple[Callable[..., Any], list[tuple[int, ...]]]]

@@ -12,7 +12,7 @@ from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph.operators import OPERATORS
+from tinymlaas.models.graph.operators import OPERATORS
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise

@@ -15,9 +15,9 @@ from sklearn.metrics import recall_score
 from tests.support.optional import needs
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.evaluation import Criteria
-from tinymlaas.evaluate.limits import check_default_limits
-from tinymlaas.samples import encode_npz
-from tinymlaas.user_files.excerpts import UserFile
+from tinymlaas.data.evaluate.limits import check_default_limits
+from tinymlaas.data.samples import encode_npz
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 needs("tflite_micro", "tflm")

@@ -13,9 +13,9 @@ from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph.convert import convert_and_check
-from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE
-from tinymlaas.graph.operators import OPERATORS
+from tinymlaas.models.graph.convert import convert_and_check
+from tinymlaas.models.graph.from_onnx.table import NOT_IN_TFLITE
+from tinymlaas.models.graph.operators import OPERATORS
 from tinymlaas.models.reference import OnnxReference, TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise

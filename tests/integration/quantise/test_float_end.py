@@ -9,6 +9,7 @@ from tests.support.compiler.operators.options import FullyConnectedOptions
 from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.quantise.models import onnx_model
 from tests.support.samples.files import npz
+from tinymlaas.client.reports.quantisation import mixed_rows
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelFormat
@@ -16,8 +17,7 @@ from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
-from tinymlaas.quantise.deviation import with_real_values
-from tinymlaas.reports.quantisation import mixed_rows
+from tinymlaas.prepare.quantise.deviation import with_real_values
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 node = helper.make_node

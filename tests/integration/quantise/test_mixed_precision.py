@@ -21,7 +21,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models import state_pairs
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import summarise
-from tinymlaas.quantise import mixed_precision, repair
+from tinymlaas.prepare.quantise import mixed_precision, repair
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 MODELS = ("detector", "weather", "weather_window", "three_units", "spectrum", "recurrent")

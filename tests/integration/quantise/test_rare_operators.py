@@ -13,9 +13,9 @@ from tests.support.samples.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.results.quantisation import Activations
-from tinymlaas.graph.from_onnx.reading import translate
+from tinymlaas.models.graph.from_onnx.reading import translate
 from tinymlaas.models.reference import open_reference
-from tinymlaas.quantise.deviation import with_real_values
+from tinymlaas.prepare.quantise.deviation import with_real_values
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 # The result's type and the nodes, from x of 2×3×4, a float s, and k of 2×1×1 with numbers -2 to 1.

@@ -23,9 +23,9 @@ from tinymlaas.compiler.pipeline import assemble, to_program, unroll_while_loops
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.results.quantisation import Activations
-from tinymlaas.graph import convert, float_run, from_tflite, to_onnx
-from tinymlaas.graph.dequantise import to_float
-from tinymlaas.graph.loops import reroll_loops, unroll_loops
+from tinymlaas.models.graph import convert, float_run, from_tflite, to_onnx
+from tinymlaas.models.graph.dequantise import to_float
+from tinymlaas.models.graph.loops import reroll_loops, unroll_loops
 from tinymlaas.models.reference import (
     IntegerReference,
     OnnxReference,

@@ -13,8 +13,8 @@ from tests.support.optional import needs
 from tests.support.quantise.models import quantised, with_tensorflow
 from tests.support.samples.files import npz
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.frameworks.saved_models import pack
-from tinymlaas.graph import from_tflite
+from tinymlaas.models.graph import from_tflite
+from tinymlaas.prepare.frameworks.saved_models import pack
 
 needs("tensorflow", "quantize")
 

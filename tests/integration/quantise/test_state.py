@@ -13,11 +13,11 @@ from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.stream.running import Module
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.stream import StreamRequest
-from tinymlaas.evaluate.limits import check_default_limits
+from tinymlaas.data.evaluate.limits import check_default_limits
+from tinymlaas.data.samples import Samples
+from tinymlaas.data.user_files.excerpts import Excerpt
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.quantise import evaluator, playback
-from tinymlaas.samples import Samples
-from tinymlaas.user_files.excerpts import Excerpt
+from tinymlaas.prepare.quantise import evaluator, playback
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 UNITS = 16

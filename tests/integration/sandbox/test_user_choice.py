@@ -12,7 +12,7 @@ import pytest
 from tests.support.cli.runner import Cli
 from tests.support.project.project import DIGITS
 from tinymlaas.farm import scheduler, worker
-from tinymlaas.settings import sandbox as sandbox_settings
+from tinymlaas.sandbox import configuration as sandbox_settings
 
 # A float model: TFLM, which judges integer ones and exists only on Linux, is tried in a fork.
 MODEL, BOARD = DIGITS / "digits.onnx", "nucleo-l4r5zi"

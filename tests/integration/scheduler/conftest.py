@@ -4,7 +4,7 @@ from pathlib import Path
 import pytest
 
 from tests.integration.scheduler.services import Laptop
-from tinymlaas.settings import Settings
+from tinymlaas.system.settings import Settings
 
 
 @pytest.fixture

@@ -8,11 +8,11 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.scheduler.services import Laptop
+from tinymlaas.client.inference.profiles import board_of, profile_of
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import read_archive
-from tinymlaas.running.profiles import board_of, profile_of
 
 NUMBERS = {
     Objective.LATENCY: "cycles",

@@ -9,9 +9,9 @@ from onnx import helper
 from benchmarks import mlperf
 from tests.support.models.builders import float_onnx
 from tests.support.project.project import PLUGIN
-from tinymlaas.client.compilation import CompileOutcome, compile_here
+from tinymlaas.client.workflows.compilation import CompileOutcome, compile_here
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.settings import Settings
+from tinymlaas.system.settings import Settings
 
 MLPERF = mlperf.FOLDER
 

@@ -67,7 +67,7 @@ def test_race_history_puts_the_likely_winner_first(
     tmp_path: Path, cache: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # Of two that are built at once, the second guess may end first.
-    monkeypatch.setattr("tinymlaas.client.embedded.workers._THREADS", 1)
+    monkeypatch.setattr("tinymlaas.client.jobs.embedded.workers._THREADS", 1)
     racing = service(tmp_path, cache, PLUGIN)
     model = relu(tmp_path)
     full = racing.compile(model, BOARD, Options(), tmp_path).result

@@ -11,7 +11,7 @@ from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net
 from tests.support.project.project import DIGITS
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.quantise.sizing_model import quantise_for_sizes
+from tinymlaas.prepare.quantise.sizing_model import quantise_for_sizes
 
 
 @pytest.mark.slow

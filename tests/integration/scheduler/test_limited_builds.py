@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 import tinymlaas
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.codes import code_of
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options

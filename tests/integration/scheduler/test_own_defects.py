@@ -14,7 +14,7 @@ import pytest
 from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tests.support.optional import optional
-from tinymlaas.client import Client
+from tinymlaas.client.jobs.client import Client
 from tinymlaas.contract.codes import Code
 
 ROOT = Path(__file__).parents[3]

@@ -7,8 +7,8 @@ import pytest
 
 from tests.integration.scheduler.services import dense, planted, relu
 from tests.support.cli.runner import Cli
+from tinymlaas.client.audit.rebuild.module_rebuild import differences
 from tinymlaas.module.archive import read_archive, write_archive
-from tinymlaas.rebuild.module_rebuild import differences
 
 NATIVE = ("--compiler", "native")  # the choice is no matter here
 

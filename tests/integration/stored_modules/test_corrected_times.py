@@ -10,7 +10,7 @@ import pytest
 from sklearn.ensemble import RandomForestRegressor
 
 import tinymlaas
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.module.module_record import ModuleLimits, TimeLimit

@@ -12,8 +12,8 @@ import pytest
 
 import tinymlaas
 from tests.support.retrained_models import LOG_MEL, stretching
-from tinymlaas.checks.audit.recheck import _recheck_archive
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.audit.recheck import _recheck_archive
+from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.quantising import quantised, to_real_values
@@ -22,9 +22,9 @@ from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.module.updatable import linked_weights
-from tinymlaas.settings import from_environment
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.system.settings import from_environment
 from tinymlaas.workers.build.updates.image_of_weights import run_weights_image
 from tinymlaas.workers.build.verification.verification_results import OutputMismatch
 

@@ -16,11 +16,11 @@ from tests.support.compiler.int8_graphs import Network
 from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.xtensa_tools import with_tools
 from tests.support.project.project import ROOT
+from tinymlaas.module.toolchain import xtensa
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.firmware import firmware_objects, startup_sources
 from tinymlaas.targets import catalog
 from tinymlaas.targets.machines import XTENSA_SIM
-from tinymlaas.toolchain import xtensa
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.firmware import firmware_objects, startup_sources
 
 ORDER = ("compile", "net.onnx", "--compiler", "native", "--option", "objective=latency")
 SCRIPT = """
@@ -123,7 +123,7 @@ def run_export_with_psram(cli: Cli, board: str) -> int:
     for source in sources:
         done = xtensa.compile_object(clang, str(source), f"{source.stem}.o", cli.home, 600)
         assert done.returncode == 0, done.stderr
-    traps = (ROOT / "tinymlaas/verify/harness" / name for name in XTENSA_SIM.support)
+    traps = (ROOT / "tinymlaas/module/verify/harness" / name for name in XTENSA_SIM.support)
     around = (*startup_sources(target.core), *traps)
     for name, content in firmware_objects(around, target).items():
         (cli.home / name).write_bytes(content)

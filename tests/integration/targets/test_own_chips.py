@@ -11,10 +11,10 @@ import pytest
 
 import tinymlaas
 from tests.support.project.project import DIGITS
+from tinymlaas.client.inference.profiles import board_of
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import read_archive
-from tinymlaas.running.profiles import board_of
 
 MODEL = DIGITS / "digits.onnx"
 

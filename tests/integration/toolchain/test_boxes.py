@@ -10,12 +10,12 @@ from tests.integration.module.exports.flag_sets import STRICT_WARNINGS
 from tests.support.detectors import EXPORTS, RAW_HEADS, DetectorOutputs, make_export, make_raw_heads
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
-from tinymlaas.evaluate.box_decoder import BoxDecoder, BoxLimits
-from tinymlaas.evaluate.box_scenes import make_scene
+from tinymlaas.data.evaluate.box_decoder import BoxDecoder, BoxLimits
+from tinymlaas.data.evaluate.box_scenes import make_scene
+from tinymlaas.module.toolchain.c_interface import generate_header
+from tinymlaas.module.verify.box_check import BoxCase, check_decoder, list_test_cases
+from tinymlaas.module.verify.run import RunFailed
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.c_interface import generate_header
-from tinymlaas.verify.box_check import BoxCase, check_decoder, list_test_cases
-from tinymlaas.verify.run import RunFailed
 
 HOST = CapabilityClass(core=Core.HOST)
 ROOM = 80

@@ -5,7 +5,7 @@ import pytest
 
 from tests.support.toolchain.handmade import M4F, NAME, TARGETS, body
 from tinymlaas.contract.module.timing import CACHE_BYTES
-from tinymlaas.verify import run as running
+from tinymlaas.module.verify import run as running
 
 _TURNS = "uint32_t n = *(uint32_t *)arena;"
 _THUMB = '__asm volatile(".syntax unified\\n1: subs %0, #1\\n bne 1b" : "+l"(n) : : "cc");'

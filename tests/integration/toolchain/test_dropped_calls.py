@@ -14,9 +14,9 @@ import pytest
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS
+from tinymlaas.module.toolchain.cflags import machine_flags
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.cflags import machine_flags
-from tinymlaas.toolchain.cross_compilers import toolchain_for
 
 M4 = catalog.get("nucleo-l4r5zi").capability_class()
 _STORED = Path(__file__).parents[1] / "stored_modules/2026-12/float-m4.zip"

@@ -6,7 +6,7 @@ from tests.support.toolchain.handmade import DENSE, HOST, M4F, NAME, TARGETS, bo
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.contract.module.manifest import Level
-from tinymlaas.toolchain.board_fit import ModuleDoesNotFit, link
+from tinymlaas.module.toolchain.board_fit import ModuleDoesNotFit, link
 
 
 def on(memory_map, target=M4F):

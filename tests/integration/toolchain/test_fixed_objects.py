@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tinymlaas import sandbox
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.image import linking
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.image import linking
 
 SOURCE = b"#include <math.h>\nfloat f(float x);\nfloat f(float x) { return x * powf(x, x); }\n"
 

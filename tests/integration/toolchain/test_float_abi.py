@@ -22,8 +22,8 @@ from tests.support.toolchain.handmade import (
 )
 from tinymlaas.contract.device import FloatAbi
 from tinymlaas.contract.tensors import DType
-from tinymlaas.toolchain import float_abi
-from tinymlaas.verify.run import run_module
+from tinymlaas.module.toolchain import float_abi
+from tinymlaas.module.verify.run import run_module
 
 SOFTFP = TARGETS["m4f-softfp"]
 # As a profile has it that names an FPU and no ABI.

@@ -16,10 +16,10 @@ from tests.support.toolchain.handmade import (
 )
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.toolchain import elf_image
-from tinymlaas.toolchain.board_fit import ModuleDoesNotFit, object_footprint
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.static_library import build_library
+from tinymlaas.module.toolchain import elf_image
+from tinymlaas.module.toolchain.board_fit import ModuleDoesNotFit, object_footprint
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.static_library import build_library
 
 CALLS = ("init", "input", "invoke", "output", "setup", "run")
 

@@ -5,8 +5,8 @@ import pytest
 
 from tests.support.toolchain.handmade import MSP430, NAME, Handmade, compiled, tensor
 from tinymlaas.contract.tensors import DType
-from tinymlaas.toolchain.board_fit import link
-from tinymlaas.verify.run import RunFailed, run_module
+from tinymlaas.module.toolchain.board_fit import link
+from tinymlaas.module.verify.run import RunFailed, run_module
 
 COUNT = 144
 RNG = np.random.default_rng(0)

@@ -13,8 +13,8 @@ from tests.support.cli.runner import Cli
 from tests.support.project.project import ROOT
 from tests.support.toolchain.marked_toolchain import GCC, MARK, VERSION, toolchain
 from tinymlaas.contract.errors import ToolchainError, UsageError
+from tinymlaas.module.toolchain.cross_compilers import cores_by_toolchain
 from tinymlaas.system import tool_paths, tools
-from tinymlaas.toolchain.cross_compilers import cores_by_toolchain
 
 
 def test_the_chosen_toolchain_builds_and_one_on_the_path_does_not(tmp_path: Path) -> None:

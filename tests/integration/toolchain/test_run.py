@@ -23,10 +23,10 @@ from tests.support.toolchain.handwritten_runs import integer_samples, number
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.tensors import DType
+from tinymlaas.module.verify.machines import CannotSimulate
+from tinymlaas.module.verify.run import RunFailed, link_and_run, run_module
 from tinymlaas.targets import catalog
 from tinymlaas.targets.families import load_family_table
-from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.run import RunFailed, link_and_run, run_module
 
 MACHINES = {
     "m0": "microbit",
@@ -262,7 +262,9 @@ def _running_below(folder):
 @pytest.mark.parametrize("core", ["m4f", "rv32imac", "avr6", "host"])
 def test_an_endless_loop_is_ended_and_leaves_nothing(core, run, own_tmp, tmp_path, monkeypatch):
     # Outside the sandbox, whose end would take along a simulator that was left running.
-    monkeypatch.setattr("tinymlaas.verify.run.call_shared", lambda _, job, **__: link_and_run(job))
+    monkeypatch.setattr(
+        "tinymlaas.module.verify.run.call_shared", lambda _, job, **__: link_and_run(job)
+    )
     monkeypatch.chdir(tmp_path)
     endless = body('for (;;) { __asm volatile(""); }')
     with pytest.raises(RunFailed, match=f"did not finish on {MACHINES[core]} within 1 s"):

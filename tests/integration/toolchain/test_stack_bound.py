@@ -7,8 +7,8 @@ import pytest
 
 from tests.fuzz import stack as random_graphs
 from tests.support.toolchain.handmade import NAME, STACK, TARGETS, body
-from tinymlaas.verify import run
-from tinymlaas.verify.run_job import StackUse
+from tinymlaas.module.verify import run
+from tinymlaas.module.verify.run_job import StackUse
 
 CORES = ["m0", "m4f", "rv32imac"]
 FRAMES = """

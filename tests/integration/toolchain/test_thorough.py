@@ -22,8 +22,8 @@ from tests.support.toolchain.handwritten_runs import FAULTS, numbers, summing
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.progress import report_inputs_to
 from tinymlaas.contract.tensors import DType
-from tinymlaas.verify import run_progress
-from tinymlaas.verify.run import RunFailed, run_module
+from tinymlaas.module.verify import run_progress
+from tinymlaas.module.verify.run import RunFailed, run_module
 
 PORTS = {
     "qemu": M4F,

@@ -20,10 +20,10 @@ from tests.support.project.project import DIGITS
 from tests.support.toolchain.handmade import DENSE, INTEGER, M4F, NAME, TARGETS, body, unpacked
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import ToolNotInstalled
+from tinymlaas.module.toolchain import board_fit, float_abi
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.system.tool_paths import VARIABLE
-from tinymlaas.toolchain import board_fit, float_abi
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.verify.run import run_module
 
 needs("ziglang", "standalone")
 BARE_METAL = {name: each for name, each in TARGETS.items() if name.startswith(("m", "rv32"))}

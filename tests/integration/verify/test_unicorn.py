@@ -29,14 +29,14 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import header_path, library_path
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.module.verify import avr_chips
+from tinymlaas.module.verify.machines import CannotSimulate, machines_for
+from tinymlaas.module.verify.run import RunFailed, run_module
 from tinymlaas.targets import simulator_choice as choice
-from tinymlaas.verify import avr_chips
-from tinymlaas.verify.machines import CannotSimulate, machines_for
-from tinymlaas.verify.run import RunFailed, run_module
 
 needs("unicorn", "standalone")
 DIGITS = ROOT / "examples/digits/digits_int8.tflite"
-SCRIPT = ROOT / "tinymlaas/verify/simulators/unicorn_script.py"
+SCRIPT = ROOT / "tinymlaas/module/verify/simulators/unicorn_script.py"
 MAX_JUMP_CYCLES = 10  # a mispredicted branch on an M7, and the pair that it breaks up
 CORES = TARGETS | {
     "rv32imafc": CapabilityClass(
@@ -290,7 +290,9 @@ def test_unicorn_is_found_once_it_is_installed_as_in_a_running_notebook(monkeypa
 def test_a_missing_simavr_is_an_error_although_unicorn_is_installed(monkeypatch):
     """No digest says whether simavr is there, so a stored `built` would outlive its lack."""
     monkeypatch.setenv("PATH", "")
-    monkeypatch.setattr("tinymlaas.verify.machines.chips_for", lambda _: avr_chips.simavr_path())
+    monkeypatch.setattr(
+        "tinymlaas.module.verify.machines.chips_for", lambda _: avr_chips.simavr_path()
+    )
     with pytest.raises(ToolNotInstalled, match="apt-get install simavr"):
         machines_for(TARGETS["avr5"])
 

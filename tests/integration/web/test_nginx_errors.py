@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.certificates import Authority
 from tests.support.nginx import run_nginx
-from tinymlaas.client.http.requests import RequestBody, Requests
+from tinymlaas.client.jobs.http.requests import RequestBody, Requests
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.errors import Failure, StoreError
 from tinymlaas.storage.s3_client import S3ClientFactory, translate_errors

@@ -37,10 +37,10 @@ from tests.support.stub_compiler import FAST, model
 from tests.support.web.status.evaluations import EVALUATED
 from tests.support.web.status.facts import order
 from tinymlaas import Client
+from tinymlaas.client.reports.page import render_report
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.reports.page import render_report
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides

@@ -43,9 +43,9 @@ from tests.support.cli.runner import Cli
 from tests.support.cli.unsorted_takes import correct_index, write_unsorted_takes
 from tests.support.project.project import DIGITS
 from tests.support.samples.logs import noise, to_lines, write
+from tinymlaas.client.reports.training import describe_doubts
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.reports.training import describe_doubts
 
 __all__ = ["own_browser", "page"]  # pytest finds them by name
 

@@ -31,7 +31,7 @@ from tests.support.browser import chromium
 from tests.support.relay import Relay
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
-from tinymlaas.samples import encode_npz
+from tinymlaas.data.samples import encode_npz
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 from tinymlaas.workers.compilers.tvm import plugin as tvm
 

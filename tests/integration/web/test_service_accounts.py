@@ -17,7 +17,7 @@ from tests.support.http_api import Http
 from tests.support.web.api.served_api import served
 from tests.support.web.api.sign_in_recipes import recipe
 from tinymlaas import HttpClient
-from tinymlaas.web.api import own_cluster
+from tinymlaas.farm.web.api import own_cluster
 
 pytestmark = pytest.mark.slow
 

@@ -19,7 +19,7 @@ from tests.integration.web.keyboard import SECONDS, focused, overflow, press, ta
 from tests.support.browser import console, emulate, requests_of, tree
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
-from tinymlaas.client import Job
+from tinymlaas.client.jobs.job_client import Job
 
 
 def submit(client: Client, name: str, does: str = "work", milliseconds: int = 0) -> Job:

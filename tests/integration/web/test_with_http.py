@@ -15,12 +15,12 @@ from tests.integration.web.conftest import API_TOKENS, TOKEN, Place
 from tests.support.http_api import Http
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client, HttpClient
+from tinymlaas.client.delivery.exporting import export
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import PackageMetadata
 from tinymlaas.module.exports.systems import find_build_systems
-from tinymlaas.outputs.exporting import export
 from tinymlaas.storage import keys
 
 

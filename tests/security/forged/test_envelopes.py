@@ -36,10 +36,10 @@ from tests.security.forged.world import (
 )
 from tests.support.signing.keyrings import entry
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keyring import KEYRING_TYPE
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import LOCAL_BUILDER, PAYLOAD_TYPE
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.keyring import KEYRING_TYPE
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER, PAYLOAD_TYPE
 
 ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 SIGNATURE = base64.b64decode(json.loads(ENVELOPE)["signatures"][0]["sig"])

@@ -28,17 +28,17 @@ from tests.security.forged.world import (
 from tests.support.signing.keyrings import DAY, NOW, ROOT, entry, keyring, retiring, revoked
 from tinymlaas.contract.digest import canonical_json
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.signing import dsse
-from tinymlaas.signing.bundle import check_bundle, extract_envelope, sigstore_bundle
-from tinymlaas.signing.keyring import (
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.bundle import check_bundle, extract_envelope, sigstore_bundle
+from tinymlaas.module.signing.keyring import (
     KEYRING_TYPE,
     Keyring,
     merge_entries,
     open_keyring,
     sign_keyring,
 )
-from tinymlaas.signing.keyring_versions import check_version
-from tinymlaas.signing.verify import verify_module
+from tinymlaas.module.signing.keyring_versions import check_version
+from tinymlaas.module.signing.verify import verify_module
 
 RING = keyring(entry(SIGNER, TVM), retiring(SECOND, NOW + DAY, TVM))
 KEYRING = sign_keyring(RING, ROOT)

@@ -15,10 +15,10 @@ from tinymlaas.contract.errors import VerificationError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.sbom import SBOM_PATH, bill_of_materials
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keyring import KeyEntry
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import (
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.keyring import KeyEntry
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import (
     PAYLOAD_TYPE,
     Builder,
     build_statement,
@@ -26,7 +26,7 @@ from tinymlaas.signing.provenance import (
     pool_builder,
     sign_module,
 )
-from tinymlaas.signing.verify import TrustedKey, VerifiedModule, verify_module
+from tinymlaas.module.signing.verify import TrustedKey, VerifiedModule, verify_module
 
 TVM = pool_builder("tvm")
 TFLM = pool_builder("tflm")

@@ -10,7 +10,7 @@ from ai_edge_litert.interpreter import Interpreter, OpResolverType
 
 from tinymlaas.contract.results.quantisation import Quantised
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.quantise import repair
+from tinymlaas.prepare.quantise import repair
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
 HEALTHY, DAMAGED = 0.01, 0.05

@@ -5,10 +5,10 @@ import tomllib
 
 import typer
 
-from tinymlaas.checks.gate.config import ModelEntry
 from tinymlaas.cli.options import job_options
+from tinymlaas.client.ci_gate.config import ModelEntry
 from tinymlaas.contract.requests.options import Options, unalias
-from tinymlaas.web.api.job_routes import NewJob
+from tinymlaas.farm.web.api.job_routes import NewJob
 
 TYPED = {
     **{"name": "kws", "compiler": "TVM", "objective": "flash=0.5, ram=2", "first": "yes"},

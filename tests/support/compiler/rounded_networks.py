@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 
 from tests.support.compiler.onnx_networks import Net
-from tinymlaas.quantise.int8_weights import round_weights
-from tinymlaas.quantise.source_model import read_float_model
+from tinymlaas.prepare.quantise.int8_weights import round_weights
+from tinymlaas.prepare.quantise.source_model import read_float_model
 
 
 def with_int8_weights(model: bytes) -> bytes:

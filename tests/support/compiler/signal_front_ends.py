@@ -16,10 +16,10 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.front_ends.features import FrontEnd, front_end
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import Quantization, TensorSpec
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 
 _FLOAT, _INT8 = ("float32", None), ("int8", Quantization(scale=0.31, zero_point=17))
 _INT16, _UINT8 = ("int16", Quantization(scale=0.003, zero_point=0)), ("uint8", None)

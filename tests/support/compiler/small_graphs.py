@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.graph import Affine, Graph, Operator, Tensor, constant, indices
-from tinymlaas.graph.to_tflite import write
+from tinymlaas.models.graph import Affine, Graph, Operator, Tensor, constant, indices
+from tinymlaas.models.graph.to_tflite import write
 from tinymlaas.models.tflite.editing import pack, unpack
 
 STEPS = 6

@@ -7,8 +7,8 @@ import onnx
 from ai_edge_litert.interpreter import Interpreter, OpResolverType
 from onnx import TensorProto, helper, numpy_helper
 
-from tinymlaas.compression.network import to_graph
-from tinymlaas.graph import Graph, Tensor, constant, indices, to_tflite
+from tinymlaas.models.graph import Graph, Tensor, constant, indices, to_tflite
+from tinymlaas.prepare.compression.network import to_graph
 
 SAME, VALID, RELU, RELU6 = 0, 1, 1, 3
 

@@ -13,7 +13,7 @@ from aiocoap import Code, Message, Type
 from aiocoap.optiontypes import BlockOption
 
 from tinymlaas.devices.simulation import AGENT, key_as_hex
-from tinymlaas.signing.keys import LocalSigner, PublicKey
+from tinymlaas.module.signing.keys import LocalSigner, PublicKey
 
 FLASH_BYTES = 2 * 65536 + 2 * 256
 SIGNER = LocalSigner.generate()

@@ -11,9 +11,9 @@ from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module import image
 from tinymlaas.module.image import HEADER_BYTES, Image
-from tinymlaas.signing import image_signature
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.toolchain.image.linking import ImageRecipe, link
+from tinymlaas.module.signing import image_signature
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.toolchain.image.linking import ImageRecipe, link
 from tinymlaas.workers.build.delivery.image_self_test import generate_self_test_inputs
 
 _SOURCE = """\

@@ -7,8 +7,8 @@ import struct
 from aiocoap import Code
 
 from tests.support.devices.bench import Device
-from tinymlaas.signing import key_list
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing import key_list
+from tinymlaas.module.signing.keys import LocalSigner
 
 ROOT, NEW_ROOT, SECOND, THIRD = (LocalSigner.generate() for _ in range(4))
 PORT = {"root": ROOT.public_key.point.hex(), "page_bytes": 1024}

@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.client.fleet_images import ImageMaker
+from tinymlaas.client.jobs.fleet_images import ImageMaker
 from tinymlaas.module.image import Image
-from tinymlaas.signing import key_folder, own_keyring
-from tinymlaas.signing.keys import LocalSigner, PublicKey
-from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.module.signing import key_folder, own_keyring
+from tinymlaas.module.signing.keys import LocalSigner, PublicKey
+from tinymlaas.module.signing.provenance import pool_builder
 
 
 class ReadyMaker(ImageMaker):

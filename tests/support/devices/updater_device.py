@@ -11,7 +11,7 @@ from tests.support.devices.bench import SIGNER
 from tinymlaas.contract.fleets.device_report import DeviceReport, decode_report
 from tinymlaas.contract.fleets.field import AnswerComparison
 from tinymlaas.devices.simulation import AGENT
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 ROOT = LocalSigner.generate()
 KEY = bytes(range(16))

@@ -6,11 +6,11 @@ import random
 from dataclasses import dataclass, replace
 
 from tests.support.devices.images import INPUT, OUTPUT, SEED
+from tinymlaas.client.fleet.linked_code import describe_code
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import Quantization
-from tinymlaas.devices.linked_code import describe_code
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.module.weights_image import Weights, with_weights

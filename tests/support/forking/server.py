@@ -39,16 +39,16 @@ _IMPORTS = {
         "tinymlaas.workers.build.evaluation.anomaly_threshold",
         "tinymlaas.workers.build.build_stages",
         "tinymlaas.workers.build.models.quantised_model",
-        "tinymlaas.running.modules",
-        "tinymlaas.reports.render.jobs",
-        "tinymlaas.reports.render.reports",
+        "tinymlaas.client.inference.modules",
+        "tinymlaas.client.reports.render.jobs",
+        "tinymlaas.client.reports.render.reports",
         "boto3",
         "pika",
     ),
     "tinymlaas.scheduler": ("tinymlaas.farm.scheduler", "boto3"),
     "tinymlaas.workers": ("tinymlaas.farm.worker", "tinymlaas.workers.compilers.native.plugin"),
     "tinymlaas.devices": ("tinymlaas.farm.device_server",),
-    _SIGNER: ("tinymlaas.signing.signer",),
+    _SIGNER: ("tinymlaas.module.signing.signer",),
 }
 
 
@@ -141,14 +141,18 @@ class _ForkedSigner(Fork):
 
 def _fork_signers() -> None:
     """Fork a program's signers too: a new one costs as much as the program's own process."""
-    from tinymlaas.signing import signer_process
+    from tinymlaas.module.signing import signer_process
 
     start = functools.partial(_ForkedSigner, start_server(_SIGNER, os.environ))
     signer_process.subprocess = SimpleNamespace(**vars(subprocess) | {"Popen": start})
 
 
 def _import_commands() -> None:
-    for package in ("tinymlaas.cli", "tinymlaas.client.embedded", "tinymlaas.client.farms"):
+    for package in (
+        "tinymlaas.cli",
+        "tinymlaas.client.jobs.embedded",
+        "tinymlaas.client.jobs.farms",
+    ):
         folder = importlib.import_module(package).__path__
         for module in pkgutil.walk_packages(folder, f"{package}."):
             if not module.name.endswith(("plot", ".remote")):  # heavy, and seldom needed

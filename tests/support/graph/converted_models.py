@@ -7,11 +7,11 @@ import numpy as np
 from tests.support.compiler.onnx_networks import Net, samples
 from tests.support.graph.from_onnx.quantised_forms import ONNX
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Graph, from_tflite
-from tinymlaas.graph.convert import convert_and_check
+from tinymlaas.models.graph import Graph, from_tflite
+from tinymlaas.models.graph.convert import convert_and_check
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
-from tinymlaas.verify.reference.stepwise.onnx_stretches import OnnxStretches
+from tinymlaas.module.verify.reference.stepwise.onnx_stretches import OnnxStretches
 from tinymlaas.workers.build.verification.converted_verification import run_converted_layers
 
 

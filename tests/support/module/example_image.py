@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.module import image
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 SIGNER = LocalSigner.generate()
 IMAGE = image.Image(

@@ -14,8 +14,8 @@ from tinymlaas.contract.module.manifest import (
 )
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module.archive_layout import pack
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import Builder, ExternalParameters, sign_module
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import Builder, ExternalParameters, sign_module
 
 TARGET = CapabilityClass(
     core=Core.CORTEX_M4,

@@ -13,7 +13,7 @@ import struct
 from collections.abc import Iterator
 
 from tests.support.probe.boards import HELPERS
-from tinymlaas.verify.probe.remote import GdbClient, GdbError
+from tinymlaas.module.verify.probe.remote import GdbClient, GdbError
 
 _ROM, _SCS, _DWT, _FPB = 0xE00FF000, 0xE000E000, 0xE0001000, 0xE0002000
 _AIRCR, _DFSR = 0xE000ED0C, 0xE000ED30

@@ -14,9 +14,9 @@ from pathlib import Path
 from tests.support.probe import jtag
 from tests.support.probe.boards import QemuBoard, qemu_board
 from tests.support.waiting import until
+from tinymlaas.module.verify.probe.remote import GdbClient
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
-from tinymlaas.verify.probe.remote import GdbClient
 
 _ROOT = Path(__file__).parents[3]
 ERASED = range(0x1000, 0x3_F000)

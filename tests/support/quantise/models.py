@@ -54,7 +54,7 @@ def with_tensorflow(program: str, folder: Path, **given: object) -> Path:
         returns=job_files.Files,
         step=sandbox.WorkKind.QUANTISE,
         what="making models",
-        preload=("tinymlaas.frameworks.warm",),
+        preload=("tinymlaas.prepare.frameworks.warm",),
     )
     job_files.write(folder, files)
     return folder

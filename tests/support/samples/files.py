@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
-from tinymlaas.samples import ModelTensors, Samples, load
-from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.data.samples import ModelTensors, Samples, load
+from tinymlaas.data.user_files.excerpts import Excerpt, ExcerptReader
 
 
 def npz(**arrays: Any) -> bytes:

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.samples import ModelTensors, Samples, load
-from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.data.samples import ModelTensors, Samples, load
+from tinymlaas.data.user_files.excerpts import Excerpt, ExcerptReader
 
 
 def load_samples(

@@ -7,9 +7,9 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.job.training import Training
-from tinymlaas.samples.training_sets.given_recordings import read_for_training
-from tinymlaas.samples.training_sets.recording_reader import ReadOptions
-from tinymlaas.samples.training_sets.whole_data_set import DataSet
+from tinymlaas.data.samples.training_sets.given_recordings import read_for_training
+from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions
+from tinymlaas.data.samples.training_sets.whole_data_set import DataSet
 
 
 def noise(seed: int, rows: int = 100, axes: int = 3) -> np.ndarray:

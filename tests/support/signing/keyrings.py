@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from datetime import UTC, datetime, timedelta
 
-from tinymlaas.signing.keyring import KeyEntry, Keyring, KeyStatus
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import LOCAL_BUILDER
+from tinymlaas.module.signing.keyring import KeyEntry, Keyring, KeyStatus
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER
 
 NOW = datetime(2026, 6, 1, 12, tzinfo=UTC)
 DAY = timedelta(days=1)

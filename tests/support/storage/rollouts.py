@@ -5,8 +5,8 @@ from __future__ import annotations
 from tests.support.devices.documented_image import IMAGE
 from tests.support.devices.images import M55, signed
 from tests.support.storage.stored_modules import SIGNER
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.port import ObjectStore
 

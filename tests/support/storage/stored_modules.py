@@ -10,9 +10,9 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import encode_record
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keys import LocalSigner, Signer
-from tinymlaas.signing.provenance import PAYLOAD_TYPE, Builder, pool_builder, sign_module
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.keys import LocalSigner, Signer
+from tinymlaas.module.signing.provenance import PAYLOAD_TYPE, Builder, pool_builder, sign_module
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import AgedStore, ObjectStore

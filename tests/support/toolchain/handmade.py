@@ -14,7 +14,7 @@ from tinymlaas.contract.device import (
 )
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
-from tinymlaas.toolchain.static_library import Library, build_library
+from tinymlaas.module.toolchain.static_library import Library, build_library
 
 NAME = "hand"
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.optional import optional
-from tinymlaas.settings import from_environment, writable_cache
+from tinymlaas.system.settings import from_environment, writable_cache
 
 
 def test_default_cache_folder_is_used_when_it_can_be_created(tmp_path: Path) -> None:

@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
+from tinymlaas.client.reports.hints import next_steps
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CompileResult
-from tinymlaas.reports.hints import next_steps
 
 
 def test_missed_deadline_does_not_suggest_running_doctor() -> None:

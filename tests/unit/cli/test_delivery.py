@@ -2,8 +2,8 @@ from pathlib import Path
 
 import pytest
 
+from tinymlaas.client.delivery.module_files import check_directory, check_file, write_module
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.outputs.delivery import check_directory, check_file, write_module
 
 
 def test_checking_the_output_folder_creates_nothing(tmp_path: Path) -> None:

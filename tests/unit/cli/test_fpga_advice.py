@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.checks.chip_check import check_chip
+from tinymlaas.client.diagnostics.chip_check import check_chip
+from tinymlaas.client.reports.hints import next_steps
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.module.chips import Chip
 from tinymlaas.contract.requests.options import Options
@@ -16,7 +17,6 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
-from tinymlaas.reports.hints import next_steps
 from tinymlaas.targets import catalog, check
 
 PROFILE = catalog.find("colorlight-i5").path.read_text()

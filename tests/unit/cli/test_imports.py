@@ -22,9 +22,10 @@ def loaded(code: str) -> set[str]:
 
 def test_starting_loads_no_heavy_library() -> None:
     found = loaded(
-        "import tinymlaas.cli.compile, tinymlaas.client.farms.local, tinymlaas.client.compilation"
+        "import tinymlaas.cli.compile, tinymlaas.client.jobs.farms.local, "
+        "tinymlaas.client.workflows.compilation"
     )
-    assert "tinymlaas.client.farms.local" in found
+    assert "tinymlaas.client.jobs.farms.local" in found
     assert not HEAVY & found
 
 
@@ -57,18 +58,20 @@ def test_command_list_shows_each_commands_first_help_line() -> None:
 
 
 def test_compiling_loads_nothing_that_only_some_jobs_need() -> None:
-    found = loaded("import tinymlaas.client.farms.local, tinymlaas.client.compilation")
+    found = loaded(
+        "import tinymlaas.client.jobs.farms.local, tinymlaas.client.workflows.compilation"
+    )
     found -= loaded("pass")  # coverage.py imports multiprocessing when Python starts
     assert not {"multiprocessing", "tinymlaas.targets.platformio_ini"} & found
 
 
 def test_the_summary_in_a_terminal_loads_no_template_engine() -> None:
-    assert "jinja2" not in loaded("import tinymlaas.reports.summary")
+    assert "jinja2" not in loaded("import tinymlaas.client.reports.summary")
 
 
 def test_a_build_without_samples_loads_no_reader_of_them() -> None:
     found = loaded("import tinymlaas.workers.build.build_stages")
-    assert "tinymlaas.samples" not in found
+    assert "tinymlaas.data.samples" not in found
 
 
 def test_the_sandbox_compiles_a_tflite_model_without_onnx() -> None:

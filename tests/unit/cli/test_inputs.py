@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.data.user_files import excerpts
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
-from tinymlaas.user_files import excerpts
-from tinymlaas.user_files.excerpts import UserFile
 
 
 def test_files_and_pipes_are_read_up_to_the_size_limit(tmp_path: Path) -> None:

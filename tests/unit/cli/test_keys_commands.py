@@ -14,8 +14,8 @@ from typer.testing import CliRunner
 from tests.support.module import modules
 from tinymlaas.cli.app import app
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.signing.key_folder import signing_key
-from tinymlaas.signing.provenance import Builder, pool_builder, sign_module
+from tinymlaas.module.signing.key_folder import signing_key
+from tinymlaas.module.signing.provenance import Builder, pool_builder, sign_module
 
 TVM = pool_builder("tvm")
 

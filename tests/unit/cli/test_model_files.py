@@ -14,11 +14,11 @@ from onnx import TensorProto, helper, numpy_helper
 from onnx.external_data_helper import convert_model_to_external_data
 
 from tests.support.models.builders import cnn, tiny_onnx, tiny_tflite
-from tinymlaas.client.orders import make_farm_order
+from tinymlaas.client.orders.compile_order import make_farm_order
+from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.onnx import external_data as onnx_external_data
 from tinymlaas.models.summary import inspect
 
@@ -246,7 +246,7 @@ def test_external_tensors_together_cannot_exceed_the_model_size_limit(tmp_path):
 def test_without_a_sandbox_a_pytorch_program_under_another_name_is_not_loaded(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tinymlaas.frameworks.dispatch.is_linux", lambda: False)
+    monkeypatch.setattr("tinymlaas.prepare.frameworks.dispatch.is_linux", lambda: False)
     with zipfile.ZipFile(path := tmp_path / "model.onnx", "w") as archive:
         archive.writestr("model/archive_format", "pt2")
         archive.writestr("model/models/model.json", "{}")
@@ -258,7 +258,7 @@ def test_without_a_sandbox_a_pytorch_program_under_another_name_is_not_loaded(
 def test_without_a_sandbox_a_pickle_under_another_name_is_not_loaded(
     suffix: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("tinymlaas.frameworks.dispatch.is_linux", lambda: False)
+    monkeypatch.setattr("tinymlaas.prepare.frameworks.dispatch.is_linux", lambda: False)
     (path := tmp_path / f"model.{suffix}").write_bytes(pickle.dumps("sklearn.tree"))
     with pytest.raises(UsageError, match=r"is a pickle, which can run code .* ends in \.joblib"):
         read_model(path, LIMIT)

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from tests.support.user_files.archives import zip_files
+from tinymlaas.client.orders.data_set_summary import is_data_set
+from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.frameworks import dispatch
-from tinymlaas.frameworks.model_folders import find_model
-from tinymlaas.inputs.data_set_summary import is_data_set
-from tinymlaas.inputs.model_files import read_model
+from tinymlaas.prepare.frameworks import dispatch
+from tinymlaas.prepare.frameworks.model_folders import find_model
 
 
 @pytest.mark.parametrize(

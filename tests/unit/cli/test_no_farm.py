@@ -2,9 +2,9 @@
 
 import pytest
 
-from tinymlaas import settings
 from tinymlaas.cli.jobs import _open_farm_client
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.system import settings
 
 
 def test_error_names_both_ways_to_reach_a_farm(monkeypatch: pytest.MonkeyPatch) -> None:

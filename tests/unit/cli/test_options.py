@@ -13,7 +13,7 @@ from tests.support.cli.option_forms import (
     from_python,
     from_toml,
 )
-from tinymlaas.client.orders import make_farm_order
+from tinymlaas.client.orders.compile_order import make_farm_order
 from tinymlaas.contract import quantities as read
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import OPTIONS, Options, flag, unalias

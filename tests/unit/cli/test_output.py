@@ -10,9 +10,9 @@ from rich.progress import Progress as Bar
 
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.progress import LineProgress
+from tinymlaas.client.reports.progress.spinner import _SpinnerProgress
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.progress import PrefixedProgress
-from tinymlaas.reports.progress.spinner import _SpinnerProgress
 from tinymlaas.targets.catalog import BoardList
 
 

@@ -1,6 +1,6 @@
 from pathlib import Path
 
-from tinymlaas.settings import from_environment
+from tinymlaas.system.settings import from_environment
 
 
 def test_default_folders_are_under_home() -> None:

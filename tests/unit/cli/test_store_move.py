@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.settings import from_environment
+from tinymlaas.system.settings import from_environment
 
 FILES = {f"fleets/local/{number}.json": f"key {number}".encode() for number in range(4)}
 WRITTEN_AT = 1_700_000_000

@@ -9,13 +9,13 @@ import pytest
 from tests.support.cli.large_results import LARGE, ended
 from tests.support.cli.models import small_onnx, write
 from tinymlaas.cli.export import keep_exportable_ways
+from tinymlaas.client.reports import hints as compile_hints
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.module.exports.systems import find_build_systems
-from tinymlaas.reports import hints as compile_hints
 from tinymlaas.targets import catalog, external_memory, profile_files
 
 

@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.compiler.operators.running import Oracle
 from tests.support.project.project import ROOT
-from tinymlaas.graph import from_tflite
+from tinymlaas.models.graph import from_tflite
 
 
 @pytest.fixture(scope="module")

@@ -19,7 +19,7 @@ from tests.support.workers.compilers.tvm import harness
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph.from_onnx.reading import OnnxModel
+from tinymlaas.models.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.with_tvm import generate

@@ -21,12 +21,12 @@ from tests.support.workers.compilers.tvm import harness
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph import Affine, from_tflite
+from tinymlaas.models.graph import Affine, from_tflite
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.loop_shapes import set_shapes_by_running
-from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
+from tinymlaas.module.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import Any
 
-from tinymlaas.client.orders import make_farm_order
+from tinymlaas.client.orders.compile_order import make_farm_order
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskSent
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.scheduler.work_items import WorkItem, make_quantise_task
-from tinymlaas.user_files.excerpts import UserFile
 
 SAMPLES = UserFile.of(b"samples", "samples.npz")
 

@@ -17,14 +17,14 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from tinymlaas.client.fleet.fleet_devices import Devices
+from tinymlaas.client.orders.feature_files import MAX_TOML_BYTES, read_features
 from tinymlaas.contract import wire
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.device_conditions import read_condition
 from tinymlaas.contract.job.client_messages import CompileRequested
 from tinymlaas.contract.models.classes import MAX_CLASS_TEXT_CHARS, MAX_CLASSES, read_classes
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS, NotToml, load_toml
-from tinymlaas.devices.management.fleet_devices import Devices
-from tinymlaas.inputs.feature_files import MAX_TOML_BYTES, read_features
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 

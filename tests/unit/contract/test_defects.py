@@ -12,11 +12,11 @@ import pytest
 from tinymlaas.contract import errors
 from tinymlaas.contract.results.defects import has_own_defect, mark_defect
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.module.toolchain.firmware import CannotLink, LinkOverflow, LinkRejected
+from tinymlaas.module.toolchain.library_job import compile_source
+from tinymlaas.module.verify.run_job import RunFailed, RunTimedOut, StackTooDeep
 from tinymlaas.sandbox import error_transfer, job_files
 from tinymlaas.system.tools import TimedOut
-from tinymlaas.toolchain.firmware import CannotLink, LinkOverflow, LinkRejected
-from tinymlaas.toolchain.library_job import compile_source
-from tinymlaas.verify.run_job import RunFailed, RunTimedOut, StackTooDeep
 
 DEFECTS = (errors.Failure, errors.CompilerCrashed, LinkRejected, RunFailed)
 OF_THE_MODEL = (errors.UnsupportedModel, errors.TooBigToAddress, LinkOverflow, StackTooDeep)

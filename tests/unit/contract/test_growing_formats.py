@@ -12,7 +12,7 @@ import pytest
 from pydantic import BaseModel, ValidationError
 
 from tests.support.module import example_record, modules
-from tinymlaas.checks.audit import evidence
+from tinymlaas.client.audit import evidence
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError, VerificationError
 from tinymlaas.contract.job.client_messages import CompileRequested, JobChanged, JobEnded
@@ -22,16 +22,16 @@ from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import MANIFEST_PATH, decode_manifest, read_archive
 from tinymlaas.module.golden_files import GOLDEN_INDEX, GoldenIndex, read_golden_files
 from tinymlaas.module.record import add_job_facts, read_record
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import (
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import (
     PAYLOAD_TYPE,
     Builder,
     build_statement,
     decode_statement,
     encode_statement,
 )
-from tinymlaas.signing.verify import trusted_key, verify_module
+from tinymlaas.module.signing.verify import trusted_key, verify_module
 
 EXAMPLES = json.loads((Path(__file__).parents[3] / "docs/reference/examples.json").read_text())
 SIGNER = LocalSigner.generate()

@@ -16,9 +16,9 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quoting import command_line, format_message
 from tinymlaas.contract.requests.spelling import PYTHON
-from tinymlaas.frameworks.fixed_inputs import input_spec
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.models.static_shapes import DeclaredInput, resolve
+from tinymlaas.prepare.frameworks.fixed_inputs import input_spec
 
 NAMES = ["a$(echo b)", "`echo b`", "a;echo b", 'it\'s "$HOME"', "a\\", "*", "{a,b}", "°C (in)"]
 # The options whose values come from users' files.

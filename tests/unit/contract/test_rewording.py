@@ -15,7 +15,8 @@ from tests.support.project.project import ROOT
 from tests.support.rewording import MARK, reword_messages
 from tests.support.scheduler import compressing_farm, outages, races
 from tests.support.scheduler.world import BOARD, World, ended
-from tinymlaas.checks.doctor import trial_jobs
+from tinymlaas.client.diagnostics.doctor import trial_jobs
+from tinymlaas.client.reports.summary import notes_to_show
 from tinymlaas.contract.codes import Code, code_of, fields_of
 from tinymlaas.contract.errors import DoesNotFit, Failure
 from tinymlaas.contract.fleets.rollout_status import (
@@ -32,7 +33,6 @@ from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.contract.wire import parse_stored
-from tinymlaas.reports.summary import notes_to_show
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
 from tinymlaas.workers.build.compiling.size_estimate import check_estimate_fits
 
@@ -141,12 +141,12 @@ READS_TEXT = re.compile(
     rf"|str\({MESSAGE} [=!]= |{MESSAGE} [=!]= _?[A-Z_]+\b"
 )
 NO_WORDING = {
-    "tinymlaas/client/compilation.py",  # puts the user's file name in place of the farm's
-    "tinymlaas/checks/gate/checking.py",  # takes a scratch folder out of paths
-    "tinymlaas/samples/folders/data_sets.py",  # groups notes without their file's name
-    "tinymlaas/graph/from_onnx/decompositions/table.py",  # takes the operator's name off
+    "tinymlaas/client/workflows/compilation.py",  # puts the user's file name in place of the farm's
+    "tinymlaas/client/ci_gate/checking.py",  # takes a scratch folder out of paths
+    "tinymlaas/data/samples/folders/data_sets.py",  # groups notes without their file's name
+    "tinymlaas/models/graph/from_onnx/decompositions/table.py",  # takes the operator's name off
     "tinymlaas/sandbox/zygotes.py",  # reads what bubblewrap prints
-    "tinymlaas/verify/simulators/simavr.py",  # reads what the test firmware prints
+    "tinymlaas/module/verify/simulators/simavr.py",  # reads what the test firmware prints
 }
 
 

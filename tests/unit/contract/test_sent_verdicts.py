@@ -14,9 +14,9 @@ from tinymlaas.contract.job.queue_messages import summarise
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.contract.wire import parse_stored
-from tinymlaas.web.api.job_routes import Candidates
-from tinymlaas.web.api.routing import event
-from tinymlaas.webhooks.events import to_webhook_event
+from tinymlaas.farm.web.api.job_routes import Candidates
+from tinymlaas.farm.web.api.routing import event
+from tinymlaas.farm.webhooks.events import to_webhook_event
 
 NEAR = {"bit_exact": False, "max_rel_error": 0.012}
 OWN_ARITHMETIC = {"status": "built", "own_arithmetic": OwnArithmetic(reference="LiteRT")}

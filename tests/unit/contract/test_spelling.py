@@ -6,8 +6,8 @@ import pytest
 
 import tinymlaas
 from tests.support.project.project import ROOT
-from tinymlaas.checks.gate.config import ModelEntry
-from tinymlaas.client.orders import make_farm_order
+from tinymlaas.client.ci_gate.config import ModelEntry
+from tinymlaas.client.orders.compile_order import make_farm_order
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.compressed_modules import suggest_compressing

@@ -17,9 +17,9 @@ from deploy.compose import backup, nightly, ownership, replacement, state, switc
 from deploy.compose.__main__ import main
 from deploy.compose.state import TenantChanges, read_own_keys, write_state
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.signing import dsse, key_folder, own_keyring
-from tinymlaas.signing.keyring import open_keyring
-from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.module.signing import dsse, key_folder, own_keyring
+from tinymlaas.module.signing.keyring import open_keyring
+from tinymlaas.module.signing.provenance import pool_builder
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.system import files

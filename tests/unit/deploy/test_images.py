@@ -247,7 +247,7 @@ def test_the_scheduler_imports_nothing_that_its_image_lacks():
     rooms = ("web/api", "web/status", "scheduler")
     files = [p for room in rooms for p in (ROOT / "tinymlaas" / room).iterdir() if p.is_file()]
     late = [m for p in files for m in re.findall(r"from (tinymlaas\S+) import", p.read_text())]
-    names = ", ".join({"tinymlaas.farm.scheduler", "tinymlaas.client.fleet_images", *late})
+    names = ", ".join({"tinymlaas.farm.scheduler", "tinymlaas.client.jobs.fleet_images", *late})
     program = f"import sys; sys.modules.update(numpy=None, elftools=None); import {names}"
     ran = subprocess.run([sys.executable, "-c", program], capture_output=True, check=False)
     assert ran.returncode == 0, ran.stderr.decode()

@@ -229,7 +229,7 @@ def test_the_ingress_leads_to_every_page_and_to_nothing_else(rendered):
     """Each path that the page's own code compares with is led to; metrics and probes are not."""
     rules = rendered["production"].get("Ingress", "status-page")["spec"]["rules"]
     paths = {each["path"]: each["pathType"] for each in rules[0]["http"]["paths"]}
-    source = (ROOT / "tinymlaas" / "web" / "status" / "site.py").read_text()
+    source = (ROOT / "tinymlaas" / "farm" / "web" / "status" / "site.py").read_text()
     named = {f"/{each}" for each in re.findall(r"[\"'|]/([a-z]+)", source)}
     assert {"/login", "/logout", "/static", "/jobs", "/tenants", "/fleets"} <= named & set(paths)
     assert paths["/"] == "Exact"

@@ -18,7 +18,7 @@ from tests.support.devices.bench import FLASH_BYTES, SIGNER, Device, PowerCut
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.devices import delta
 from tinymlaas.module.image import Image
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 
 def test_agent_registers_and_describes_the_device(device: Device) -> None:

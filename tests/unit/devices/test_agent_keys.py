@@ -25,10 +25,10 @@ from tests.support.devices.key_lists import (
     report,
     send,
 )
-from tinymlaas.devices.export import export_agent_sources
+from tinymlaas.client.fleet.agent_export import export_agent_sources
 from tinymlaas.module.image import Image
-from tinymlaas.signing import device_signature, dsse, key_list
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing import device_signature, dsse, key_list
+from tinymlaas.module.signing.keys import LocalSigner
 
 LPC55 = {**PORT, "write_bytes": 512, "erase_bytes": 512, "ecc": 1}
 REVOKED = 10

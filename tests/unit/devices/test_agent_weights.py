@@ -30,7 +30,7 @@ from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.devices.tally import decode_counters
 from tinymlaas.module.image import Image
 from tinymlaas.module.image_sequence import with_sequence
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 LINKED = NET.linked_factor
 UNSUITABLE = 54

@@ -10,7 +10,7 @@ import pytest
 
 from tinymlaas.contract.fleets.field import Counters, Signal
 from tinymlaas.contract.models.evaluation import Meaning
-from tinymlaas.devices.comparison import ControlGroupComparison, Regression, Snapshots
+from tinymlaas.devices.control_group import ControlGroupComparison, Regression, Snapshots
 
 HOUR = 3600.0
 Counts = dict[str, Any]

@@ -11,7 +11,7 @@ from aiocoap import Code
 from tests.support.devices import images
 from tests.support.devices.bench import Device, compile_bench
 from tinymlaas.devices import delta
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 SIGNER = LocalSigner.generate()
 DELTA = 65042

@@ -11,10 +11,10 @@ import unicorn
 from unicorn import arm_const
 
 from tests.support.devices.weights import NET
+from tinymlaas.client.fleet.agent_export import export_agent_sources, flash_layout_notes
 from tinymlaas.devices import flash_layout
-from tinymlaas.devices.export import export_agent_sources, flash_layout_notes
 from tinymlaas.module import image
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.targets import catalog
 
 GCC = ("arm-none-eabi-gcc", "-mthumb", "-mcpu=cortex-m4", "-DTINYMLAAS_WITHOUT_LWM2M")

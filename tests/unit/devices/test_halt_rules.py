@@ -9,7 +9,7 @@ import pytest
 
 from tinymlaas.contract.fleets.field import LIMITS, Counters, Signal, Watch
 from tinymlaas.contract.fleets.rollout_status import Gates, Step
-from tinymlaas.devices.comparison import Regression
+from tinymlaas.devices.control_group import Regression
 from tinymlaas.devices.differences import ModuleDifference
 from tinymlaas.devices.events import EventVerdict
 from tinymlaas.devices.judgement import RolloutEvaluator, _choose_finding, _start_counters

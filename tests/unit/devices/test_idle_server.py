@@ -12,15 +12,15 @@ import pytest
 
 from tests.support.devices.rollout_world import IMAGE
 from tests.support.ports import reserve_port
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus, Registration
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.service import DeviceService, ListenAddresses
-from tinymlaas.observability.metrics import DeviceMetrics
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.port import StoreUnavailable
+from tinymlaas.system.observability.metrics import DeviceMetrics
 
 AT_ONCE = 1.3  # seconds: a server that polls needs a second and a turn of its loop
 

@@ -13,10 +13,10 @@ from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module import image
-from tinymlaas.signing import dsse, image_signature
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.permission import SigningPolicy, SigningRefused
-from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
+from tinymlaas.module.signing import dsse, image_signature
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.permission import SigningPolicy, SigningRefused
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER, pool_builder
 
 
 def test_image_bytes_match_the_documented_layout() -> None:

@@ -13,12 +13,12 @@ from tests.support.devices.bench import SIGNER, Device
 from tests.support.web.api.served_api import ACME, served
 from tests.unit.devices.journal_layout import JOURNAL, PAGE_BYTES, SLOT_BYTES, start_with
 from tinymlaas import HttpClient
+from tinymlaas.client.fleet.covered_journal import warn_of_covered_journal
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.devices.flash_layout import find_firmware_room, layout_for_board
-from tinymlaas.devices.management.covered_journal import warn_of_covered_journal
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.module.image import Image
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog

@@ -14,10 +14,10 @@ from tests.support.devices.key_lists import listing
 from tests.support.devices.updater_device import KEY, OK, ROOT, SIGNER, SLOT_BYTES, UpdaterDevice
 from tests.support.http_api import Http
 from tests.support.web.api.served_api import ACME, served
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.errors import Rejection, VerificationError
 from tinymlaas.contract.fleets.device_report import Action, LastReport, ReportAnswer, decode_report
 from tinymlaas.contract.fleets.devices import DeviceList
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.registry import Registry
 from tinymlaas.devices.relay import ReportInbox
 from tinymlaas.module.image import Image

@@ -14,8 +14,8 @@ from tests.support.devices.key_lists import PORT, SECOND, expected, listing, rep
 from tests.support.optional import optional
 from tests.support.project.project import ROOT
 from tests.unit.devices.journal_layout import JOURNAL, PAGE_BYTES, start_with
+from tinymlaas.client.fleet.agent_export import export_agent_sources
 from tinymlaas.devices import delta
-from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.module.image import Image
 
 RELEASE = "6a0176d7"

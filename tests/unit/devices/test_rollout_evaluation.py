@@ -15,7 +15,7 @@ from tinymlaas.cli.rollout_view import state_lines
 from tinymlaas.contract.fleets.rollout_status import Command, RolloutStatus
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices.rollout import Rollout
-from tinymlaas.observability.metrics import DeviceMetrics
+from tinymlaas.system.observability.metrics import DeviceMetrics
 
 
 @pytest.mark.parametrize(

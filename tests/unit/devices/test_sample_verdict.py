@@ -6,13 +6,13 @@ import numpy as np
 import pytest
 
 from tests.unit.devices.compared_answers import of_values
+from tinymlaas.client.inference.former_module import choose_rows
 from tinymlaas.contract.fleets.field import LIMITS
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.data.evaluate.meanings import Context
+from tinymlaas.data.evaluate.sample_verdict import SampleVerdict, judge_samples, match_classes
+from tinymlaas.data.evaluate.truth import Truth, TruthKind
 from tinymlaas.devices.answers import judge_answers
-from tinymlaas.evaluate.meanings import Context
-from tinymlaas.evaluate.sample_verdict import SampleVerdict, judge_samples, match_classes
-from tinymlaas.evaluate.truth import Truth, TruthKind
-from tinymlaas.running.former_module import choose_rows
 
 LABELS = np.arange(400) % 4
 DRIFTED = np.maximum(LABELS, 1)  # class 0 is taken for class 1

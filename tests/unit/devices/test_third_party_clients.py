@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
+from tinymlaas.client.fleet import key_table
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import refusals, senml, udp
-from tinymlaas.devices.management import key_table
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.resources import MalformedPayload
 from tinymlaas.devices.transport import Peer, Port
 from tinymlaas.farm import device_server

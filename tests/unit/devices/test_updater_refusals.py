@@ -19,8 +19,8 @@ from tests.support.devices.updater_device import (
     UpdaterDevice,
 )
 from tinymlaas.module.image import Image
-from tinymlaas.signing.key_list import KeyList, sign_key_list
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.key_list import KeyList, sign_key_list
+from tinymlaas.module.signing.keys import LocalSigner
 
 OTHER = LocalSigner.generate()
 TOO_LITTLE_RAM = 51

@@ -11,8 +11,8 @@ from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import up
 from tinymlaas.farm.environment import from_environment, parse_pools
-from tinymlaas.observability.logs import LogSettings
 from tinymlaas.sandbox.step_limits import DEFAULTS
+from tinymlaas.system.observability.logs import LogSettings
 
 SOUND = {"TINYMLAAS_AMQP_URL": "amqp://broker", "TINYMLAAS_S3_BUCKET": "modules", "HOME": "/home/x"}
 

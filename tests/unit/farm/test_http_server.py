@@ -19,9 +19,9 @@ from tests.support.waiting import until
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import HttpServer
-from tinymlaas.web.api import tokens
-from tinymlaas.web.api.application import Api
-from tinymlaas.web.status.application import Health, Pages
+from tinymlaas.farm.web.api import tokens
+from tinymlaas.farm.web.api.application import Api
+from tinymlaas.farm.web.status.application import Health, Pages
 
 TOKEN = "the-token-of-tenant-acme"
 HEADERS = {"Authorization": f"Bearer {TOKEN}", "Content-Type": "application/json"}

@@ -40,8 +40,8 @@ def test_doctor_builds_its_job_request_without_numpy() -> None:
     code = """
 import sys
 sys.modules["numpy"] = None
-from tinymlaas.checks.doctor import sample_model
-from tinymlaas.client.orders import Options, make_http_order
+from tinymlaas.client.diagnostics.doctor import sample_model
+from tinymlaas.client.orders.compile_order import Options, make_http_order
 options = Options("nucleo-l4r5zi", calibration=sample_model.make_calibration_samples())
 order, files = make_http_order(b"a model", options)
 print(order.calibration is not None, len(files))

@@ -13,8 +13,8 @@ from tests.support.project.project import ROOT
 from tinymlaas.broker.rights import make_definitions
 from tinymlaas.broker.topology import Names, topology
 from tinymlaas.farm.roles import Role, build_roles, roles_report
+from tinymlaas.farm.webhooks.queues import with_webhook_queues
 from tinymlaas.storage import keys
-from tinymlaas.webhooks.queues import with_webhook_queues
 
 POOLS = ("cmsis-nn", "native", "tflm", "tvm", "prepare")
 FOUND = build_roles(POOLS, ["acme"], Names())

@@ -14,14 +14,14 @@ from tinymlaas.contract.job.load import PoolLoad, TenantLoad
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.module.board_times import BoardOffer
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.observability.metrics import (
+from tinymlaas.system.observability.metrics import (
     METRICS,
     ExportingProcess,
     Kind,
     SchedulerMetrics,
     WorkerMetrics,
 )
-from tinymlaas.observability.metrics.worker import BoardMetrics
+from tinymlaas.system.observability.metrics.worker import BoardMetrics
 
 ACTION = "0" * 64
 
@@ -272,7 +272,7 @@ def test_metric_names_are_defined_in_one_place() -> None:
     sources = [p for folder in ("tinymlaas", "scheduler", "workers", "broker", "storage")
                for p in (ROOT / folder).rglob("*.py")]  # fmt: skip
     holders = [p for p in sources if '"tinymlaas_job' in p.read_text()]
-    assert holders == [ROOT / Path("tinymlaas/observability/metrics/table.py")]
+    assert holders == [ROOT / Path("tinymlaas/system/observability/metrics/table.py")]
 
 
 def test_missing_kernels_are_exported_with_their_variable_until_they_are_there() -> None:

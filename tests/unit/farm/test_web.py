@@ -26,9 +26,9 @@ from tests.support.web.status.facts import TOKEN, Farm
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import serve
-from tinymlaas.web.status import application
-from tinymlaas.web.status.application import Health, Pages
-from tinymlaas.web.status.http import ClosingStream, text_answer
+from tinymlaas.farm.web.status import application
+from tinymlaas.farm.web.status.application import Health, Pages
+from tinymlaas.farm.web.status.http import ClosingStream, text_answer
 
 
 def test_server_serves_metrics_and_health_endpoints() -> None:

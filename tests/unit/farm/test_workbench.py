@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.farm.workbench import WorkbenchConfig, open_workbench
-from tinymlaas.settings import from_environment
-from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.storage.keys import LOCAL_POOL
+from tinymlaas.system.settings import from_environment
 
 
 @pytest.mark.parametrize(

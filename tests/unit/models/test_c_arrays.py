@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.project.project import DIGITS
+from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.contract.errors import InvalidModel
-from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.c_arrays import extract_tflite
 
 MODEL = b"\x1c\0\0\0TFL3" + bytes(range(256))

@@ -9,8 +9,8 @@ import pytest
 
 from tests.support.detectors import colour_detector
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph.detector_facts import read_graph_facts
 from tinymlaas.models.detector_metadata import read_yolo_metadata
+from tinymlaas.models.graph.detector_facts import read_graph_facts
 from tinymlaas.models.summary import inspect
 
 ENTRIES = {"task": "obb", "names": {0: "plane", 1: "ship"}}

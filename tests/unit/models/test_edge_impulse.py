@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.contract.errors import InvalidModel, UsageError
-from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.file_check import check_format
 
 SOURCE = '#include "edge-impulse-sdk/tensorflow/lite/c/common.h"\nTfLiteStatus net_invoke();\n'

@@ -8,7 +8,7 @@ from tests.support.compiler.operators.options import FullyConnectedOptions
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.project.project import DIGITS
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import from_tflite
+from tinymlaas.models.graph import from_tflite
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack

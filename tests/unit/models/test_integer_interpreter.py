@@ -32,8 +32,8 @@ from tinymlaas.models.reference import (
 )
 from tinymlaas.models.summary import inspect, summarise
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.verify.reference.jobs import Effort, generate_vectors
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.jobs import Effort, generate_vectors
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.compilers.native import plugin as native
 
 _MODULES = (

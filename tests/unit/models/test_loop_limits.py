@@ -8,7 +8,7 @@ from onnx import TensorProto, helper, numpy_helper
 
 from tests.support.compiler.small_graphs import open_subgraph, tensor, write_while
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import constant, indices
+from tinymlaas.models.graph import constant, indices
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.loop_shapes import run_on_zeros, set_shapes_by_running

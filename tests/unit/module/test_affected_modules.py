@@ -10,23 +10,23 @@ from pathlib import Path
 import pytest
 
 from tests.support.module import modules
-from tinymlaas.checks.audit.affected import (
+from tinymlaas.client.audit.affected import (
     keep_made_from,
     parse_version_range,
     search,
     write_modules,
 )
-from tinymlaas.client.orders import make_order
+from tinymlaas.client.audit.rebuild.module_rebuild import compiler_and_kernels_of
+from tinymlaas.client.orders.compile_order import make_order
+from tinymlaas.client.orders.sample_files import DATA, open_job_samples
+from tinymlaas.client.orders.user_digests import digest_user_files
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.module.module_record import ModuleRecord, Origin
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.inputs.sample_files import DATA, open_job_samples
-from tinymlaas.inputs.user_digests import digest_user_files
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import encode_record
 from tinymlaas.module.sbom import SBOM_PATH
-from tinymlaas.rebuild.module_rebuild import compiler_and_kernels_of
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.memory import MemoryStore

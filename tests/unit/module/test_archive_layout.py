@@ -10,11 +10,11 @@ from tests.unit.storage import processes
 from tinymlaas.contract.errors import Failure
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack, write_to_new_folder
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 _PACK = """
 from tests.support.module import modules
-from tinymlaas.signing.keys import load_signer
+from tinymlaas.module.signing.keys import load_signer
 import sys
 archive = modules.archive()
 signer = load_signer(sys.stdin.buffer.read())

@@ -12,9 +12,9 @@ from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.module import image
-from tinymlaas.signing import dsse, image_signature
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.permission import SigningPolicy, SigningRefused
+from tinymlaas.module.signing import dsse, image_signature
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.permission import SigningPolicy, SigningRefused
 
 
 @pytest.mark.parametrize(

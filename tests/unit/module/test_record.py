@@ -22,9 +22,9 @@ from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import read_archive, write_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import add_job_facts, encode_record, read_record
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import Builder, build_statement
-from tinymlaas.signing.verify import trusted_key, verify_module
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import Builder, build_statement
+from tinymlaas.module.signing.verify import trusted_key, verify_module
 from tinymlaas.targets import profile_text
 
 # As commit 504001e4 wrote them.

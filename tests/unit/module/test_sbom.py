@@ -15,7 +15,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.materials import installed_versions, make_bill_of_materials
 from tinymlaas.module.sbom import SBOM_PATH, SBOM_TYPE, bill_of_materials
-from tinymlaas.signing.provenance import Builder, build_statement
+from tinymlaas.module.signing.provenance import Builder, build_statement
 
 SCHEMA = json.loads(
     (Path(__file__).parents[2] / "support" / "schemas" / "cyclonedx-1.6.schema.json").read_text()

@@ -12,8 +12,8 @@ from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module import image
+from tinymlaas.module.signing import image_signature
 from tinymlaas.module.weights_image import Weights, decode_weights, with_weights
-from tinymlaas.signing import image_signature
 
 TENSORS = [ArenaTensor(spec=TensorSpec(name="x", shape=(2,), dtype=DType.INT8), offset=4)] * 3
 WEIGHTS = Weights("cd" * 32, b"12345678", ("yes", "nä"), (0.5, 2.0))

@@ -24,12 +24,18 @@ VIOLATIONS = [
     ("layers", "scheduler", "import tinymlaas.workers"),
     ("layers", "workers", "import tinymlaas.scheduler"),
     ("layers", "workers", "import tinymlaas.cli"),
+    ("layers", "tinymlaas/models", "import tinymlaas.data.evaluate"),
+    ("folders", "tinymlaas/compiler", "import tinymlaas.module.toolchain"),
+    ("folders", "tinymlaas/module", "import tinymlaas.module.verify"),
+    ("folders", "tinymlaas/prepare/quantise", "import tinymlaas.compiler"),
+    ("folders", "tinymlaas/client/orders", "import tinymlaas.client.jobs"),
+    ("folders", "tinymlaas/farm/webhooks", "import tinymlaas.farm.web"),
     ("core", "workers/build", "import tinymlaas.workers.compilers.ethos_u"),
-    ("core", "tinymlaas/verify", "import tinymlaas.storage.fleet_store"),
+    ("core", "tinymlaas/module/verify", "import tinymlaas.storage.fleet_store"),
     ("core", "workers/tasks", "import tinymlaas.storage.s3"),
     ("compiler", "tinymlaas/compiler/passes", "import tinymlaas.compiler.emit"),
     ("kernels", "tinymlaas/compiler/kernels/dense", "import tinymlaas.compiler.kernels.pooling"),
-    ("samples", "tinymlaas/training", "import tinymlaas.samples.tables.logs"),
+    ("samples", "tinymlaas/prepare/training", "import tinymlaas.data.samples.tables.logs"),
     ("scheduler", "scheduler", "import onnx"),
     ("scheduler", "scheduler", "def late():\n    import pika\n"),
     ("contract", "tinymlaas/contract", "from pathlib import Path"),
@@ -55,7 +61,7 @@ def sources(folder: Path) -> Path:
     """Copy into `folder` what the linter reads."""
     ours = tracked(*packages())
     found = [path for path in ours if path.suffix == ".py" or (ROOT / path).is_symlink()]
-    return copy([*found, Path(".importlinter")], folder)
+    return copy([*found, Path(".importlinter"), Path("scripts/import_contracts.py")], folder)
 
 
 @pytest.fixture

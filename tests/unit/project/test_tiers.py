@@ -32,8 +32,8 @@ def test_every_file_is_in_one_area() -> None:
 def test_a_word_selects_its_area_and_every_path_that_has_it() -> None:
     assert tiers.is_in_area("tests/unit/broker/test_link.py", "farm")
     assert tiers.is_in_area("tests/security/test_farm.py", "farm")
-    assert tiers.is_in_area("tests/unit/graph/test_other_format.py", "unit/graph")
-    assert not tiers.is_in_area("tests/unit/graph/test_other_format.py", "farm")
+    assert tiers.is_in_area("tests/unit/models/graph/test_other_format.py", "unit/models/graph")
+    assert not tiers.is_in_area("tests/unit/models/graph/test_other_format.py", "farm")
 
 
 def test_every_declared_file_and_test_exists() -> None:

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import CompilerCrashed, Failure, RetryableFailure, TinymlaasError
+from tinymlaas.module.toolchain.firmware import CannotLink
 from tinymlaas.sandbox import error_transfer
-from tinymlaas.toolchain.firmware import CannotLink
 
 
 def test_import_error_explains_a_library_found_only_on_pythonpath(

@@ -8,8 +8,8 @@ import numpy as np
 
 from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.models.evaluation import Evaluation
-from tinymlaas.evaluate.evaluation import evaluate
-from tinymlaas.evaluate.meanings import Context
+from tinymlaas.data.evaluate.evaluation import evaluate
+from tinymlaas.data.evaluate.meanings import Context
 
 SAMPLES, DATA = Payload.of(b"samples", "a"), Payload.of(b"data", "a")
 LABELS = np.repeat([0, 1], [900, 100])

@@ -6,12 +6,12 @@ import pytest
 
 from tests.support.scheduler.facts import compiler, inspection, summary
 from tests.support.scheduler.races import CORES, PLAIN, race
+from tinymlaas.client.reports.report_text import unused_accelerator
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
-from tinymlaas.reports.report_text import unused_accelerator
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.work_items import candidate_of
 from tinymlaas.targets import catalog, speed

@@ -23,12 +23,12 @@ from tinymlaas.contract.job.queue_messages import (
     QueueQuestion,
     QueueStatusReply,
 )
+from tinymlaas.farm.web.status.views import overview_values
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.effects import PublishStatus
 from tinymlaas.scheduler.farm_status import answer_query, farm_overview
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.runtime.incoming_messages import MessageDispatcher
-from tinymlaas.web.status.views import overview_values
 
 
 def asked(world: World) -> QueueStatusReply:

@@ -8,7 +8,7 @@ import pytest
 
 from tests.support.scheduler.world import World, request
 from tests.unit.scheduler.calibrated_jobs import calibrated
-from tinymlaas.client.compilation import _follow_farm_job
+from tinymlaas.client.workflows.compilation import _follow_farm_job
 from tinymlaas.contract.codes import Message
 from tinymlaas.contract.job.client_messages import (
     JobChanged,
@@ -21,7 +21,7 @@ from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
 from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.wire import parse
-from tinymlaas.webhooks.events import to_webhook_event
+from tinymlaas.farm.webhooks.events import to_webhook_event
 
 DATA = Payload.of(b"labelled", "a", "data.npz")
 

@@ -11,7 +11,6 @@ from tests.support.scheduler import world as worlds
 from tests.support.scheduler.facts import quantisation
 from tests.support.scheduler.world import World, built, ended, request
 from tests.unit.scheduler.judged_jobs import DATA, LABELS, SAMPLES, compared, recall
-from tinymlaas.compression.judging import summarise_loss
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome
@@ -22,8 +21,9 @@ from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.quantisation import LayerPrecision, QuantisationOutcome
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, name_of
 from tinymlaas.contract.tensors import DType
-from tinymlaas.evaluate.evaluation import evaluate
-from tinymlaas.evaluate.meanings import Context
+from tinymlaas.data.evaluate.evaluation import evaluate
+from tinymlaas.data.evaluate.meanings import Context
+from tinymlaas.prepare.compression.judging import summarise_loss
 from tinymlaas.scheduler.rules.quality import QualityChecks, check_own_arithmetic
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 

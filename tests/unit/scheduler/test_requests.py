@@ -13,9 +13,9 @@ from tinymlaas.contract.job.order import BoardName
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import MalformedMessage
+from tinymlaas.farm.web.api.job_routes import _board_name_or_profile
 from tinymlaas.scheduler.jobs.job import read_order
 from tinymlaas.targets import board_table, catalog
-from tinymlaas.web.api.job_routes import _board_name_or_profile
 
 SPELLINGS = ["STM32G474RE", "NUCLEO-G474RE", "Arduino Nano", "esp32-s3+psram=8M", "nRF52840"]
 SPELLINGS += ["nrf52840dk/nrf52840", "nucleo_l4r5zi"]

@@ -12,8 +12,8 @@ from tinymlaas.contract.errors import MachineFault, ToolNotInstalled
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.faults import Cause, Fault
 from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerStanding
+from tinymlaas.farm.web.status.views import overview_values
 from tinymlaas.scheduler.farm_status import farm_overview
-from tinymlaas.web.status.views import overview_values
 
 KILLED = (TaskStatus.RETRY, MachineFault("cc1 was killed by SIGKILL").reasons)
 NO_TOOL = (TaskStatus.FAILED, ToolNotInstalled("avr-gcc is not installed").reasons)

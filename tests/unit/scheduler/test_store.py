@@ -21,14 +21,14 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
 )
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES
+from tinymlaas.module.signing import key_folder, own_keyring
+from tinymlaas.module.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.module.signing.dsse import MAX_ENVELOPE_BYTES
+from tinymlaas.module.signing.provenance import pool_builder
+from tinymlaas.module.signing.result_keys import PoolResultKeys
 from tinymlaas.scheduler.ports import ModuleLost
 from tinymlaas.scheduler.runtime import finisher
 from tinymlaas.scheduler.runtime.store import FarmStore
-from tinymlaas.signing import key_folder, own_keyring
-from tinymlaas.signing.authenticated_store import AuthenticatedStore
-from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
-from tinymlaas.signing.provenance import pool_builder
-from tinymlaas.signing.result_keys import PoolResultKeys
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.support.scheduler.facts import compiler, inspection, summary
-from tinymlaas.client.orders import make_farm_order
+from tinymlaas.client.orders.compile_order import make_farm_order
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.scheduler.rules.order_builds import make_build_work_items

@@ -21,13 +21,13 @@ from tinymlaas.contract.job.pool_messages import (
     TaskStatus,
     WorkerStanding,
 )
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.pool_descriptions import is_signed_by_pool, sign_description
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.dispatch.messages import WAKE_ACTION
 from tinymlaas.scheduler.ports import Unreachable
 from tinymlaas.scheduler.runtime.store import FarmStore
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.pool_descriptions import is_signed_by_pool, sign_description
 from tinymlaas.storage.memory import MemoryStore
 
 

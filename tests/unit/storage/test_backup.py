@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.support.storage.stored_modules import store_module
+from tinymlaas.client.fleet.fleet import Fleet
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage import keys
 from tinymlaas.storage.backup import CHECKSUMS, back_up, restore
 from tinymlaas.storage.fleet_store import FleetStore

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.storage.rollouts import roll_out
 from tests.support.storage.stored_modules import keys_in, store_module, sweep_years_later
-from tinymlaas.checks.audit.affected import search
+from tinymlaas.client.audit.affected import search
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.storage import fleet_store, keys, pins
 from tinymlaas.storage.directory import DirectoryStore

@@ -13,15 +13,15 @@ import pytest
 
 from tests.support.certificates import REFUSALS, Authority
 from tests.support.gateways import fixed_answer, forward_proxy
-from tinymlaas.client.http.requests import Requests
+from tinymlaas.client.jobs.http.requests import Requests
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.trace_session import TraceSession
-from tinymlaas.settings.traces import route_to_collector
+from tinymlaas.farm.web.api import oidc
+from tinymlaas.farm.web.api.access_file import OidcRule
+from tinymlaas.farm.webhooks import hosts, sending
 from tinymlaas.storage import attempts, s3_client
-from tinymlaas.web.api import oidc
-from tinymlaas.web.api.access_file import OidcRule
-from tinymlaas.webhooks import hosts, sending
+from tinymlaas.system.settings.traces import route_to_collector
 
 HOST, ADDRESS, PASSWORD = "farm.test", "198.51.100.7", "hunter/2@secret"
 NGINX = {"Server": "nginx/1.22.1", "Content-Type": "text/html"}
@@ -57,7 +57,7 @@ def sign_in_keys(url: str) -> str:
 
 def traces(url: str) -> str:
     reasons: list[str] = []
-    handler, log = logging.Handler(), logging.getLogger("tinymlaas.observability.otlp")
+    handler, log = logging.Handler(), logging.getLogger("tinymlaas.system.observability.otlp")
     handler.emit = lambda record: reasons.append(record.reason)
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)

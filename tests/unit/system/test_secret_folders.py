@@ -6,7 +6,7 @@ import subprocess
 from pathlib import Path
 
 from tinymlaas.farm.services.state import lock_state_folder
-from tinymlaas.signing import key_folder
+from tinymlaas.module.signing import key_folder
 from tinymlaas.storage.directory import DirectoryStore
 
 

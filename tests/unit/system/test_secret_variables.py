@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.support.gateways import fixed_answer
-from tinymlaas import settings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import environment, up
 from tinymlaas.storage.s3_client import S3ClientFactory
+from tinymlaas.system import settings
 
 URL, TOKEN = "amqp://user:secret@mq.test/%2F", "0123456789abcdef"
 FARM = {"TINYMLAAS_AMQP_URL": URL, "TINYMLAAS_S3_BUCKET": "farm"}

@@ -11,13 +11,13 @@ from tinymlaas import Client
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import ToolNotInstalled, UsageError
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.system import tool_paths, zig
-from tinymlaas.toolchain.cross_compilers import (
+from tinymlaas.module.toolchain.cross_compilers import (
     ZigToolchain,
     host_compiler,
     toolchain_for,
     why_toolchain_declines,
 )
+from tinymlaas.system import tool_paths, zig
 
 pytestmark = pytest.mark.full_setup
 VARIABLE, M4 = tool_paths.VARIABLE, Core.CORTEX_M4

@@ -6,8 +6,8 @@ import pytest
 from tests.support.waiting import alive, eventually
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for, why_cannot_link
 from tinymlaas.system import tools
-from tinymlaas.toolchain.cross_compilers import toolchain_for, why_cannot_link
 
 
 def _gone(pid):

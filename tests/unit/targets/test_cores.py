@@ -20,11 +20,11 @@ MAY_NAME = {
     "contract/module/compiler.py",  # the cores of the first release, for its readers
     "contract/names.py",  # macros that C compilers predefine
     "sandbox/seccomp.py",  # this machine's processor, as Linux names it
-    "verify/cycles/plugin.py",  # this machine's processor, as zig names it
-    "cli/comparison.py",  # a board that is called as its core
-    "devices/export.py",  # the example in a port that the user fills in
+    "module/verify/cycles/plugin.py",  # this machine's processor, as zig names it
+    "cli/board_comparison.py",  # a board that is called as its core
+    "client/fleet/agent_export.py",  # the example in a port that the user fills in
     "targets/map_profile.py",  # the second cores of chips, as a refusal tells users to type them
-    "verify/probe/servers.py",  # the name of a target of pyOCD's
+    "module/verify/probe/servers.py",  # the name of a target of pyOCD's
     # Plugins, which like a vendor's know the interface's names and not our records.
     "workers/compilers/emx/__main__.py",
     "workers/compilers/iree/llvm_targets.py",

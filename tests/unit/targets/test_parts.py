@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.targets.units import KIB, MHZ, sizes
-from tinymlaas.client.orders import make_order
+from tinymlaas.client.orders.compile_order import make_order
 from tinymlaas.contract.device import Core, DeviceProfile, FloatAbi, Fpu
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.requests.options import Options

@@ -3,10 +3,10 @@
 import pytest
 
 from tests.support.targets.machine_code import code
+from tinymlaas.module.verify.cycles import msp430
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.instructions import decode_riscv
 from tinymlaas.targets.pipelines import Rv32, count_cycles
-from tinymlaas.verify.cycles import msp430
 
 
 def count_loop_cycles(core, text, iterations):

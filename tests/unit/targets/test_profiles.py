@@ -8,12 +8,12 @@ import pytest
 
 from tinymlaas.contract.device import Core, DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
+from tinymlaas.module.verify import machines
+from tinymlaas.module.verify.simulators import mspdebug
 from tinymlaas.targets import catalog
 from tinymlaas.targets.check import check_file
 from tinymlaas.targets.cores import non_custom_cores, record_of
 from tinymlaas.targets.xtensa import rv32_stand_in_target
-from tinymlaas.verify import machines
-from tinymlaas.verify.simulators import mspdebug
 
 SIMULATED = {"mps2-an385", "mps2-an386", "mps2-an500", "mps2-an505", "mps3-an547"}
 ALL = catalog.all_boards()

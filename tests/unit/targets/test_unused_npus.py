@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from tests.support.scheduler.amqp_orders import order_for
+from tinymlaas.client.reports.render.catalog import unused_npu_lines
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
-from tinymlaas.reports.render.catalog import unused_npu_lines
 from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.targets import catalog

@@ -23,9 +23,10 @@ from typing import NamedTuple, Protocol
 from pydantic import ValidationError
 
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
+from tinymlaas.client.delivery.written_modules import OutputGuard
 from tinymlaas.client.jobs.events import EventKey, Inbox, ReceivedEvent, is_refusal, refusal_error
 from tinymlaas.client.jobs.timeouts import run_within
-from tinymlaas.client.orders import Source
+from tinymlaas.client.orders.compile_order import Source
 from tinymlaas.contract.client_errors import FarmBusy, JobLost, NoScheduler, Refused, UnknownJob
 from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import StoreError, UsageError
@@ -44,8 +45,7 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import parse_stored
-from tinymlaas.outputs.written_modules import OutputGuard
-from tinymlaas.signing.trust import Trust
+from tinymlaas.module.signing.trust import Trust
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore, StoreUnavailable
 

@@ -8,6 +8,14 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from tinymlaas.client.delivery.module_files import (
+    check_directory,
+    check_module_path,
+    image_name,
+    write_file,
+    write_module,
+)
+from tinymlaas.client.delivery.written_modules import OutputGuard
 from tinymlaas.client.jobs.access import Farm
 from tinymlaas.contract.client_errors import NoModule
 from tinymlaas.contract.compiler_names import pools_of
@@ -19,18 +27,10 @@ from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.module.former_files import board_file_of
 from tinymlaas.module.record import has_record
-from tinymlaas.outputs.delivery import (
-    check_directory,
-    check_module_path,
-    image_name,
-    write_file,
-    write_module,
-)
-from tinymlaas.outputs.written_modules import OutputGuard
-from tinymlaas.signing import dsse
-from tinymlaas.signing.provenance import LOCAL_BUILDER, envelope_name, pool_builder
-from tinymlaas.signing.trust import Trust
-from tinymlaas.signing.verify import TrustedKey, VerifiedModule, trusted_key, verify_module
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER, envelope_name, pool_builder
+from tinymlaas.module.signing.trust import Trust
+from tinymlaas.module.signing.verify import TrustedKey, VerifiedModule, trusted_key, verify_module
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 from tinymlaas.system import tool_paths

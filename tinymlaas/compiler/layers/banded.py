@@ -18,7 +18,7 @@ from tinymlaas.compiler.layers.float32 import UNBOUNDED, Bounds, FloatLayer, Flo
 from tinymlaas.compiler.strides import Shape
 
 if TYPE_CHECKING:
-    from tinymlaas.features.tables import SparseFilterBank
+    from tinymlaas.models.features.tables import SparseFilterBank
 
 
 @dataclass(frozen=True)

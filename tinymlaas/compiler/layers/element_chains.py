@@ -12,7 +12,7 @@ from tinymlaas.compiler.layers import (
     ReluS16Layer,
     SigmoidS16Layer,
 )
-from tinymlaas.compiler.layers.evaluation import as_elementwise_layer
+from tinymlaas.compiler.layers.constant_evaluation import as_elementwise_layer
 from tinymlaas.compiler.strides import Shape, contiguous
 from tinymlaas.contract.tensors import DType
 

@@ -13,7 +13,7 @@ from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.tensors import DType
 
 if TYPE_CHECKING:
-    from tinymlaas.features.tables import SparseFilterBank
+    from tinymlaas.models.features.tables import SparseFilterBank
 
 
 @dataclass(frozen=True, eq=False)

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import numpy as np
 
 from tinymlaas.compiler.layers.float32 import ActivationF32Layer
-from tinymlaas.graph.operators import OPERATORS
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph.operators import OPERATORS
 
 _erfc = np.vectorize(math.erfc, otypes=[float])
 _FUNCTIONS: dict[str, Callable[..., Array]] = {

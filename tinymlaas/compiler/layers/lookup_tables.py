@@ -18,8 +18,8 @@ from tinymlaas.compiler.layers.arithmetic import (
 )
 from tinymlaas.compiler.layers.scales import RANGES, input_radius, ratio
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import Affine
 
 Table = NDArray[np.int8]
 _INPUT_BITS = 4  # the integer bits of the fixed-point input of logistic and tanh

@@ -13,8 +13,8 @@ import numpy as np
 
 from tinymlaas.compiler.layers.arithmetic import round_half_away
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import Affine
 
 RANGES = {
     **{DType.INT8: (-128, 127), DType.INT16: (-32768, 32767)},

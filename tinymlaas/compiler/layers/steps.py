@@ -12,8 +12,8 @@ from math import prod
 
 from tinymlaas.compiler.layers import Layer, ReshapeLayer
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import TensorSource
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import TensorSource
 
 
 @dataclass(frozen=True, eq=False)

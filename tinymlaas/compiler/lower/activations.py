@@ -22,12 +22,12 @@ from tinymlaas.compiler.layers import (
     lookup_tables,
 )
 from tinymlaas.compiler.layers.arithmetic import quantize_multiplier
-from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.constant_evaluation import evaluate
 from tinymlaas.compiler.layers.scales import RANGES, input_radius, quantised, ratio
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine, require_type
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine
+from tinymlaas.models.graph import Affine
 
 _INTEGERS = (DType.INT8, DType.INT16, DType.UINT8)
 _BYTES = (DType.INT8, DType.UINT8)

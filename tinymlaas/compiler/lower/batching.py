@@ -12,7 +12,7 @@ from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_type
 from tinymlaas.compiler.strides import contiguous
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Tensor
+from tinymlaas.models.graph import Tensor
 
 
 def lower_space_batch_operator(context: Context) -> None:

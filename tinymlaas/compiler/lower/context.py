@@ -17,10 +17,10 @@ from tinymlaas.compiler.lower.numbering import TensorNumbering
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine, require_type
 from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import ABSENT, Affine, Graph, Operator, Tensor
-from tinymlaas.graph.operators import ACTIVATION, CLAMPS, FUSED, FUSED_TANH
-from tinymlaas.graph.saturation import SATURATES
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import ABSENT, Affine, Graph, Operator, Tensor
+from tinymlaas.models.graph.operators import ACTIVATION, CLAMPS, FUSED, FUSED_TANH
+from tinymlaas.models.graph.saturation import SATURATES
 
 LAYER = "LAYER"
 """An operator that a rewrite inside the compiler has lowered already, to its option ``layer``."""

@@ -19,7 +19,7 @@ from tinymlaas.compiler.lower.tensor_checks import (
 )
 from tinymlaas.compiler.strides import Shape, contiguous, permute_axes, slice_layout
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Tensor
+from tinymlaas.models.graph import Tensor
 
 _QUANTISED = (DType.INT8, DType.UINT8, DType.INT16)
 

@@ -16,8 +16,8 @@ from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine
 from tinymlaas.compiler.strides import Shape, broadcast_strides
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine
-from tinymlaas.graph.divisions import division_factor
+from tinymlaas.models.graph import Affine
+from tinymlaas.models.graph.divisions import division_factor
 
 # The bits by which TFLite shifts both inputs to the left before it rescales them, for precision.
 _LEFT_SHIFTS = {"add": (20, 15), "sub": (20, 15), "squared_difference": (7, 0)}  # int8, int16

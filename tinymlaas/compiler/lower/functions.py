@@ -13,7 +13,7 @@ from tinymlaas.compiler.lower.activations import checked_element_count
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import require_affine
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph.operators import CLAMPS, OPERATORS
+from tinymlaas.models.graph.operators import CLAMPS, OPERATORS
 
 _IN_INTEGERS = {"ABS": lookup_tables.abs_table, "RSQRT": lookup_tables.rsqrt_table}
 OF_INT8 = (*_IN_INTEGERS, "ELU", "EXP", "GELU", "LOG")

@@ -10,8 +10,8 @@ from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import Graph, Tensor
-from tinymlaas.graph.while_loops import Unconvertible, while_to_loop
+from tinymlaas.models.graph import Graph, Tensor
+from tinymlaas.models.graph.while_loops import Unconvertible, while_to_loop
 
 
 def loop(context: Context, lower: Callable[[Graph], Program]) -> None:

@@ -9,7 +9,7 @@ from functools import partial
 
 from tinymlaas.compiler.layers import DelegatedLayer, ReshapeLayer
 from tinymlaas.compiler.layers.arithmetic import UnusableScale
-from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.constant_evaluation import evaluate
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.lower import loops, own_operators, unsigned
 from tinymlaas.compiler.lower.context import LAYER, Context
@@ -18,10 +18,10 @@ from tinymlaas.compiler.lower.table import BY_TYPE, LOWERINGS, Lowering
 from tinymlaas.compiler.lower.tensor_checks import MALFORMED, CannotLower
 from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import ABSENT, Graph, Origin
-from tinymlaas.graph.composites import NotExpandable, expand_composite, is_composite
-from tinymlaas.graph.operators import traits
-from tinymlaas.graph.spectra import replace_complex_operators
+from tinymlaas.models.graph import ABSENT, Graph, Origin
+from tinymlaas.models.graph.composites import NotExpandable, expand_composite, is_composite
+from tinymlaas.models.graph.operators import traits
+from tinymlaas.models.graph.spectra import replace_complex_operators
 
 
 def lower(

@@ -8,8 +8,8 @@ from tinymlaas.compiler.lower.activations import checked_element_count, softmax_
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine
-from tinymlaas.graph.operators import traits
+from tinymlaas.models.graph import Affine
+from tinymlaas.models.graph.operators import traits
 
 _MAX_ROW_ELEMENTS = (2**31 - 1) // 255**2
 """The sum of the squares of a longer row may not fit into 32 bits."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tinymlaas.graph import Graph, Tensor
+from tinymlaas.models.graph import Graph, Tensor
 
 
 class TensorNumbering:

@@ -7,8 +7,12 @@ from collections.abc import Collection
 from tinymlaas.compiler.lower import float32, own_operators
 from tinymlaas.compiler.lower.table import FURTHER, MOVES, OPERATORS
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS, FOR_KERNELS, QLINEAR
-from tinymlaas.graph.from_onnx.table import FOLDED, READERS, TABULATED
+from tinymlaas.models.graph.from_onnx.decompositions.table import (
+    DECOMPOSITIONS,
+    FOR_KERNELS,
+    QLINEAR,
+)
+from tinymlaas.models.graph.from_onnx.table import FOLDED, READERS, TABULATED
 
 
 def onnx_names_for(operators: Collection[str]) -> set[str]:

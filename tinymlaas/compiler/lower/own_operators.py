@@ -17,7 +17,7 @@ from tinymlaas.compiler.layers import (
     ScatterLayer,
 )
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer, TreesLayer
-from tinymlaas.compiler.layers.evaluation import strided_indices
+from tinymlaas.compiler.layers.constant_evaluation import strided_indices
 from tinymlaas.compiler.layers.features import FilterBankLayer, FourierLayer
 from tinymlaas.compiler.layers.float32 import (
     UNBOUNDED,

@@ -14,7 +14,7 @@ from tinymlaas.compiler.lower.indexing import INTEGERS
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, as_nhwc, require_type
 from tinymlaas.compiler.strides import broadcast_strides, contiguous, permute_axes, slice_layout
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Tensor
+from tinymlaas.models.graph import Tensor
 
 _SYMMETRIC = 1  # in the schema's MirrorPadMode: the border itself is mirrored too
 

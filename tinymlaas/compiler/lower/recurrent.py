@@ -20,8 +20,8 @@ from tinymlaas.compiler.lower.state import mark_state
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine, require_type
 from tinymlaas.compiler.strides import contiguous, permute_axes
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine, Tensor
-from tinymlaas.graph.operators import ACTIVATION, FUSED_TANH
+from tinymlaas.models.graph import Affine, Tensor
+from tinymlaas.models.graph.operators import ACTIVATION, FUSED_TANH
 
 _GATES = ("input", "forget", "cell", "output")
 _SWAP_BATCH_AND_TIME = (1, 0, 2)

@@ -8,7 +8,7 @@ from tinymlaas.compiler.layers.selection import DetectionLayer, DetectorInput, T
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine, require_type
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Tensor
+from tinymlaas.models.graph import Tensor
 
 ORDERED = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16, DType.INT32, DType.INT64)
 _PER_CLASS = 100  # TFLite's default

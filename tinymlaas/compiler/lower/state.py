@@ -13,7 +13,7 @@ from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower
 from tinymlaas.compiler.lower.variables import ASSIGN
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Tensor
+from tinymlaas.models.graph import Tensor
 
 
 def var_handle(context: Context) -> None:

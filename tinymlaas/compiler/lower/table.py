@@ -31,7 +31,7 @@ from tinymlaas.compiler.lower import (
 )
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph.operators import traits
+from tinymlaas.models.graph.operators import traits
 from tinymlaas.models.tflite.complex_tensors import PARTS, TRANSFORM
 from tinymlaas.models.tflite.detections import DETECTION
 

@@ -6,7 +6,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine, Tensor
+from tinymlaas.models.graph import Affine, Tensor
 
 # Errors that a malformed operator may cause where no check finds it first.
 MALFORMED = (ValueError, LookupError, TypeError, ArithmeticError, AttributeError)

@@ -19,9 +19,9 @@ from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.convolution_and_dense import read_transposed_conv
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_type
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Tensor
-from tinymlaas.graph.operators import MIN_NONZERO_WEIGHTS
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import Tensor
+from tinymlaas.models.graph.operators import MIN_NONZERO_WEIGHTS
 
 
 @dataclass(frozen=True)

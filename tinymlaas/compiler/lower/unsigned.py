@@ -29,9 +29,9 @@ from tinymlaas.compiler.layers.unsigned import NineBitWeightsLayer, UnsignedAver
 from tinymlaas.compiler.lower import convolution_and_dense, pooling
 from tinymlaas.compiler.lower.context import LAYER, Context
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine, Graph, Operator, Tensor
-from tinymlaas.graph.operators import traits
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import Affine, Graph, Operator, Tensor
+from tinymlaas.models.graph.operators import traits
 
 WIDE = "WIDE_WEIGHTS"
 """An operator for a layer with nine-bit weights.

@@ -9,8 +9,8 @@ import numpy as np
 
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_type
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Graph, Operator, Tensor
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import Graph, Operator, Tensor
 
 ASSIGN = "ASSIGN_VARIABLE"
 VariableName = tuple[str, str]

@@ -6,7 +6,7 @@ from tinymlaas.compiler.layers import Pair, Shape4
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower
 from tinymlaas.compiler.strides import Shape
-from tinymlaas.graph.operators import SAME
+from tinymlaas.models.graph.operators import SAME
 
 
 def stride_dilation_padding(

@@ -14,7 +14,7 @@ from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import Layout
 from tinymlaas.contract.module.compiler import ArenaTensor, Tap
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.graph import TensorSource
+from tinymlaas.models.graph import TensorSource
 
 _ALIGNMENT = 16
 

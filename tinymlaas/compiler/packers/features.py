@@ -19,7 +19,7 @@ def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str
     `units` has the real value of one raw step of each feature. The arrays ``limits`` (the minimum
     and maximum result) and ``base`` are shared by all features.
     """
-    from tinymlaas.features.conversion import for_frames  # few modules need it
+    from tinymlaas.models.features.conversion import for_frames  # few modules need it
 
     # The front end computes the features, and its `feeds` describes the network's input.
     front_end = layer.front_end
@@ -43,7 +43,7 @@ def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str
 @packer("pixel-tables/1")
 def pack_pixel_tables(layer: CameraLayer) -> dict[str, Array]:
     """Pack a lookup table for each channel, from a pixel's byte to the network's input value."""
-    from tinymlaas.features.image import ImagePlan  # few modules need it
+    from tinymlaas.models.features.image import ImagePlan  # few modules need it
 
     tables = ImagePlan(layer.front_end.features, layer.front_end.feeds).tables
     return {f"values{channel}": table for channel, table in enumerate(tables)}

@@ -12,7 +12,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas.compiler.layers import Requantisation
-from tinymlaas.compiler.layers.evaluation import requantise
+from tinymlaas.compiler.layers.constant_evaluation import requantise
 
 Int32 = NDArray[np.int32]
 _HALF = 1 << 30  # a multiplier of one half

@@ -14,7 +14,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers import AddLayer, ElementwiseLayer, LutLayer, SoftmaxLayer, SvdfLayer
 from tinymlaas.compiler.layers.arithmetic import doubling_high_mul
-from tinymlaas.compiler.layers.evaluation import as_elementwise_layer, evaluate_pair
+from tinymlaas.compiler.layers.constant_evaluation import as_elementwise_layer, evaluate_pair
 from tinymlaas.compiler.layers.fixed_point import exp_negative
 from tinymlaas.compiler.packers.registry import packer
 from tinymlaas.models.arrays import Array

@@ -19,7 +19,7 @@ from functools import lru_cache
 import numpy as np
 
 from tinymlaas.compiler.layers import ElementwiseLayer
-from tinymlaas.compiler.layers.evaluation import evaluate_pair
+from tinymlaas.compiler.layers.constant_evaluation import evaluate_pair
 from tinymlaas.compiler.packers.int8_elements import weighted_sum_factors
 from tinymlaas.compiler.packers.registry import packer
 from tinymlaas.models.arrays import Array

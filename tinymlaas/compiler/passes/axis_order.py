@@ -18,7 +18,7 @@ from itertools import pairwise
 from math import prod
 
 from tinymlaas.compiler.layers import ElementwiseLayer, MoveLayer, ReduceLayer, Region, ReshapeLayer
-from tinymlaas.compiler.layers.evaluation import strided_indices
+from tinymlaas.compiler.layers.constant_evaluation import strided_indices
 from tinymlaas.compiler.layers.float32 import BinaryF32Layer, ReduceF32Layer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.layers.strips import PER_ELEMENT

@@ -20,8 +20,8 @@ from tinymlaas.compiler.layers.float32 import SHORT_SUM, ConvF32Layer
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
-from tinymlaas.features.tables import SparseFilterBank
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.features.tables import SparseFilterBank
 
 _MAX_SHARE = 0.4  # of a matrix that its bands may cover
 

@@ -25,7 +25,7 @@ from tinymlaas.compiler.layers import (
     ReshapeLayer,
 )
 from tinymlaas.compiler.layers.arithmetic import requantize
-from tinymlaas.compiler.layers.evaluation import evaluate_pair, requantise
+from tinymlaas.compiler.layers.constant_evaluation import evaluate_pair, requantise
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array

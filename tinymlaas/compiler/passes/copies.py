@@ -9,7 +9,7 @@ from math import prod
 import numpy as np
 
 from tinymlaas.compiler.layers import Layer, MoveLayer, Region, ReshapeLayer, ScatterLayer
-from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.constant_evaluation import evaluate
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.strides import contiguous
 from tinymlaas.models.arrays import Array

@@ -20,7 +20,7 @@ from tinymlaas.compiler.layers import (
     ReshapeLayer,
     TransposeConvLayer,
 )
-from tinymlaas.compiler.layers.evaluation import evaluate_pair
+from tinymlaas.compiler.layers.constant_evaluation import evaluate_pair
 from tinymlaas.compiler.layers.float32 import (
     UNBOUNDED,
     ActivationF32Layer,

@@ -11,7 +11,7 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.compiler.layers import AddLayer, ElementwiseLayer, LutLayer
-from tinymlaas.compiler.layers.evaluation import evaluate_pair
+from tinymlaas.compiler.layers.constant_evaluation import evaluate_pair
 from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.passes.fusion import drop_unread

@@ -26,7 +26,7 @@ from tinymlaas.compiler.layers import (
     ReduceLayer,
     ReshapeLayer,
 )
-from tinymlaas.compiler.layers.evaluation import as_elementwise_layer, evaluate_pair
+from tinymlaas.compiler.layers.constant_evaluation import as_elementwise_layer, evaluate_pair
 from tinymlaas.compiler.layers.float32 import (
     UNBOUNDED,
     ActivationF32Layer,

@@ -14,7 +14,7 @@ from math import prod
 import numpy as np
 
 from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer, ScatterLayer
-from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.constant_evaluation import evaluate
 from tinymlaas.compiler.layers.float32 import BinaryF32Layer, RecurrentF32Layer
 from tinymlaas.compiler.layers.history import HistoryLayer, history_init_steps
 from tinymlaas.compiler.layers.indexing import ScatterNdLayer

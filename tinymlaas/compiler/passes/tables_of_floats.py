@@ -12,7 +12,7 @@ from functools import partial
 import numpy as np
 
 from tinymlaas.compiler.layers import DequantizeLayer, LutLayer, QuantizeLayer
-from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.constant_evaluation import evaluate
 from tinymlaas.compiler.layers.float32 import ActivationF32Layer
 from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
 from tinymlaas.compiler.layers.steps import Program, Step

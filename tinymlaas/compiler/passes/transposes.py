@@ -11,7 +11,7 @@ from math import prod
 import numpy as np
 
 from tinymlaas.compiler.layers import DenseLayer, MoveLayer, ReshapeLayer
-from tinymlaas.compiler.layers.evaluation import evaluate
+from tinymlaas.compiler.layers.constant_evaluation import evaluate
 from tinymlaas.compiler.layers.float32 import ConvF32Layer
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.passes.fusion import drop_unread

@@ -16,7 +16,7 @@ from tinymlaas.contract.front_ends.sensor import TrainedWindows
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Interval
 from tinymlaas.contract.models.left_out import LeftOut
-from tinymlaas.contract.module.comparison import FormerComparison
+from tinymlaas.contract.module.retraining_comparison import FormerComparison
 
 # A small drawing of a recording, as hexadecimal bytes; see `DataPreview`.
 _Sketch = Annotated[str, Field(pattern=r"^([0-9a-f]{2} ?)*$")]

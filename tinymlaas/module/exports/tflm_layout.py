@@ -19,7 +19,7 @@ from tinymlaas.module.record import read_record
 _MAX_RANK = 6
 
 FRONT_END_KERNEL_PATH = "src/tinymlaas/tflm/frontend_kernel.h"
-# That header's content for an export without --features. outputs/tflm_front_end.py generates this
+# That header's content for an export without --features. delivery/tflm_front_end.py generates this
 # default, and also the header of an export with --features.
 MICRO_SPEECH_KERNEL = Path(__file__).parent / "templates/tflm/micro_speech_kernel.h"
 

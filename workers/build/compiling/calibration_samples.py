@@ -13,12 +13,12 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.compiler import CalibrationSamples, CompileTask
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.data.samples import ModelTensors, read_samples
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models import class_names, input_columns
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples import ModelTensors, read_samples
-from tinymlaas.user_files.excerpts import UserFile
-from tinymlaas.verify import harness_streams
-from tinymlaas.verify.harness_streams import Sample
+from tinymlaas.module.verify import harness_streams
+from tinymlaas.module.verify.harness_streams import Sample
 
 MAX_CALIBRATION_BYTES = 64 << 20
 

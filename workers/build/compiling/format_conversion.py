@@ -92,14 +92,14 @@ def restore_tensor_names(compiled: Compiled, summary: ModelSummary) -> Compiled:
 
 def convert(model: bytes, summary: ModelSummary) -> tuple[bytes, ModelSummary]:
     """Convert a model between ONNX and TFLite; imports the libraries only in the sandbox."""
-    from tinymlaas.graph.convert import convert_and_check
+    from tinymlaas.models.graph.convert import convert_and_check
 
     return convert_and_check(model, summary)
 
 
 def unroll(model: bytes, summary: ModelSummary) -> tuple[bytes, ModelSummary]:
     """Unroll the model's loops; only the sandbox's job loads the libraries for that."""
-    from tinymlaas.graph import convert
+    from tinymlaas.models.graph import convert
     from tinymlaas.models.summary import summarise
 
     data = convert.unroll_tflite_loops(model)

@@ -11,10 +11,10 @@ import threading
 
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.module.toolchain.kernel_objects import use_shared_objects
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_intact
 from tinymlaas.storage.port import ObjectStore
-from tinymlaas.toolchain.kernel_objects import use_shared_objects
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.interface import Compiler
 

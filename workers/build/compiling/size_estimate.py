@@ -16,9 +16,9 @@ from tinymlaas.contract.errors import DoesNotFit, Failure, MachineFault, Rejecti
 from tinymlaas.contract.job.jobs import VariantEstimate
 from tinymlaas.contract.module.compiler import CompileTask, Estimate
 from tinymlaas.contract.module.variants import variants_to_estimate
-from tinymlaas.toolchain.cross_compilers import why_toolchain_declines
-from tinymlaas.toolchain.footprint import format_size
-from tinymlaas.verify.machines import too_large_to_run
+from tinymlaas.module.toolchain.cross_compilers import why_toolchain_declines
+from tinymlaas.module.toolchain.footprint import format_size
+from tinymlaas.module.verify.machines import too_large_to_run
 from tinymlaas.workers.build.compiling.job_limits import estimated_sizes
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler, Hint
 from tinymlaas.workers.compilers.interface import Compiler

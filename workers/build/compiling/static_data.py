@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tinymlaas.contract.errors import CompilerCrashed, one_line
 from tinymlaas.contract.module.compiler import Compiled
-from tinymlaas.toolchain.static_library import Library
+from tinymlaas.module.toolchain.static_library import Library
 
 _LISTED = 3  # how many variables a message names
 _MAX_NAME_CHARS = 60

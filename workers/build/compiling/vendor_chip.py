@@ -7,17 +7,17 @@ from tinymlaas.contract.errors import CompilerCrashed, DoesNotFit
 from tinymlaas.contract.module.chips import Chip, Ran
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.contract.module.manifest import Footprint, Level
-from tinymlaas.toolchain.board_fit import object_footprint
-from tinymlaas.toolchain.board_fit_job import default_placement
-from tinymlaas.toolchain.elf_image import ModuleBytes, Section
-from tinymlaas.toolchain.footprint import (
+from tinymlaas.module.toolchain.board_fit import object_footprint
+from tinymlaas.module.toolchain.board_fit_job import default_placement
+from tinymlaas.module.toolchain.elf_image import ModuleBytes, Section
+from tinymlaas.module.toolchain.footprint import (
     ARENA,
     ModuleDoesNotFit,
     Sizes,
     footprint_of,
     overflow_reasons,
 )
-from tinymlaas.toolchain.static_library import Library
+from tinymlaas.module.toolchain.static_library import Library
 
 
 class ChipTooSmall(DoesNotFit):

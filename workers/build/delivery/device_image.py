@@ -20,26 +20,26 @@ from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.image import Image
 from tinymlaas.module.image_layers import LayerEntries, layer_entries
 from tinymlaas.module.micropython_glue import GLUE_SYMBOLS, Glue, generate_glue
-from tinymlaas.sandbox import WorkKind
-from tinymlaas.sandbox.shared_calls import call_shared
-from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import family_of
-from tinymlaas.toolchain import zig_runtime
-from tinymlaas.toolchain.cross_compilers import (
+from tinymlaas.module.toolchain import zig_runtime
+from tinymlaas.module.toolchain.cross_compilers import (
     toolchain_for,
     why_cannot_link,
     why_toolchain_declines,
 )
-from tinymlaas.toolchain.image.linking import (
+from tinymlaas.module.toolchain.image.linking import (
     ImageRecipe,
     LinkedImage,
     NoImage,
     add_own_objects,
     link,
 )
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.replay.archive_run import may_keep_state, verify_golden
-from tinymlaas.verify.run import ModuleInterface, RunResult, run_module
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.replay.archive_run import may_keep_state, verify_golden
+from tinymlaas.module.verify.run import ModuleInterface, RunResult, run_module
+from tinymlaas.sandbox import WorkKind
+from tinymlaas.sandbox.shared_calls import call_shared
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 from tinymlaas.workers.build.delivery.image_self_test import (
     add_test_sequence,
     first_seed,

@@ -21,8 +21,8 @@ from tinymlaas.module.golden_vectors import stack
 from tinymlaas.module.image import Image, encode_selftest_table
 from tinymlaas.module.image_sequence import count_sequence_calls, with_sequence
 from tinymlaas.module.self_test_choice import SENSITIVE, measure_sensitivity
+from tinymlaas.module.verify.run import RunFailed
 from tinymlaas.targets.cores import record_of
-from tinymlaas.verify.run import RunFailed
 
 Outputs = Sequence[Array]
 Run = Callable[[list[list[Array]]], Sequence[Outputs]]

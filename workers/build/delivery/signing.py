@@ -5,13 +5,13 @@ from __future__ import annotations
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.jobs import CandidateJob, Outcome
-from tinymlaas.signing.provenance import (
+from tinymlaas.module.signing.provenance import (
     Builder,
     ExternalParameters,
     Statement,
     sign_module,
 )
-from tinymlaas.signing.stored_module import find_envelope
+from tinymlaas.module.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery.stored_image import StoredImage, store_device_image

@@ -20,7 +20,7 @@ from tinymlaas.contract.errors import (
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.signing.keys import SignerUnavailable
+from tinymlaas.module.signing.keys import SignerUnavailable
 from tinymlaas.storage import keys
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of

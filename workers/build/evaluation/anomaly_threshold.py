@@ -26,16 +26,16 @@ from tinymlaas.contract.module.anomaly import (
 )
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import DType
-from tinymlaas.evaluate import intervals
-from tinymlaas.evaluate.anomalies import anomaly_scores, threshold_for_false_alarms
+from tinymlaas.data.evaluate import intervals
+from tinymlaas.data.evaluate.anomalies import anomaly_scores, threshold_for_false_alarms
+from tinymlaas.data.samples import ModelTensors, read_samples
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models import input_columns
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.quantising import quantised, to_real_values
-from tinymlaas.samples import ModelTensors, read_samples
-from tinymlaas.user_files.excerpts import UserFile
-from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.reference_outputs import reference_for_user_samples
 
 Run = Callable[[list[list[Array]]], Sequence[Sequence[Array]]]

@@ -10,9 +10,9 @@ import numpy as np
 
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, sizes_by_layout
 from tinymlaas.contract.models.box_layout import BoxUnit
-from tinymlaas.evaluate.box_decoder import BoxLimits
-from tinymlaas.features.image import frame_to_picture
+from tinymlaas.data.evaluate.box_decoder import BoxLimits
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.features.image import frame_to_picture
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.boxes import find_decoder
 from tinymlaas.storage.box_pictures import BoxPicture

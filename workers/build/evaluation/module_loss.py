@@ -15,8 +15,6 @@ from functools import partial
 
 import numpy as np
 
-from tinymlaas.compression import judging
-from tinymlaas.compression.judging import HeldOutSet
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Failure, MachineFault, UsageError
@@ -27,26 +25,28 @@ from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
 from tinymlaas.contract.models.graph_facts import GraphFacts
 from tinymlaas.contract.module.compression import Loss
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.evaluate.limits import largest_error
-from tinymlaas.evaluate.meanings import Context
-from tinymlaas.evaluate.truth import Truth, TruthKind
+from tinymlaas.data.evaluate.limits import largest_error
+from tinymlaas.data.evaluate.meanings import Context
+from tinymlaas.data.evaluate.truth import Truth, TruthKind
+from tinymlaas.data.samples import load_module_samples
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.predicted_classes import confusion_counts
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.quantise.network_inputs import history_in_calls
-from tinymlaas.samples import load_module_samples
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.replay.archive_run import get_io_tensors, run_archive
+from tinymlaas.module.verify.replay.evaluating import is_logit
+from tinymlaas.module.verify.replay.sources_run import HostLibrary
+from tinymlaas.module.verify.run import RunResult
+from tinymlaas.prepare.compression import judging
+from tinymlaas.prepare.compression.judging import HeldOutSet
+from tinymlaas.prepare.quantise.network_inputs import history_in_calls
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.targets.cores import record_of
-from tinymlaas.user_files.excerpts import UserFile
-from tinymlaas.verify.reference import budget
-from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
-from tinymlaas.verify.replay.evaluating import is_logit
-from tinymlaas.verify.replay.sources_run import HostLibrary
-from tinymlaas.verify.run import RunResult
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.compiling.calibration_samples import find_unseen
 from tinymlaas.workers.build.evaluation.task_loss import list_seen_samples

@@ -17,22 +17,22 @@ from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import SampleWork
 from tinymlaas.contract.module.variants import is_slow_to_simulate
+from tinymlaas.data.samples import load_module_samples, read_samples
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
-from tinymlaas.samples import load_module_samples, read_samples
+from tinymlaas.module.verify.cycles.sample_work import measure_sample_work
+from tinymlaas.module.verify.harness_streams import Sample
+from tinymlaas.module.verify.reference.budget import MAX_USER_SAMPLES
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import sample_check_key
 from tinymlaas.storage.box_pictures import box_picture_key
 from tinymlaas.storage.finished_work import CachedWork
-from tinymlaas.user_files.excerpts import UserFile
-from tinymlaas.verify.cycles.sample_work import measure_sample_work
-from tinymlaas.verify.harness_streams import Sample
-from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.evaluation.box_picture import make_box_picture
 from tinymlaas.workers.build.evaluation.sample_selection import count_user_samples, select_samples

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.arrays import Array
-from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.reference_outputs import classify_samples, rank_samples
 
 # If at most this many samples are selected, up to half are chosen by the channels they activate.

@@ -14,26 +14,26 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.compression import judging
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.pool_messages import JudgeTask
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.module.coverage import SampleCheck
-from tinymlaas.evaluate.evaluation import stack_outputs
-from tinymlaas.evaluate.truth import take_truth
+from tinymlaas.data.evaluate.evaluation import stack_outputs
+from tinymlaas.data.evaluate.truth import take_truth
+from tinymlaas.data.samples import Samples, load_module_samples
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models.arrays import Array, take_rows
 from tinymlaas.models.quantising import real_values
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import split_samples
 from tinymlaas.module.record import read_record
-from tinymlaas.samples import Samples, load_module_samples
+from tinymlaas.module.verify.reference.budget import MAX_USER_SAMPLES
+from tinymlaas.module.verify.replay.archive_run import get_io_tensors, run_archive
+from tinymlaas.module.verify.replay.evaluating import evaluate_outputs
+from tinymlaas.prepare.compression import judging
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
-from tinymlaas.user_files.excerpts import UserFile
-from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
-from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
-from tinymlaas.verify.replay.evaluating import evaluate_outputs
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.compiling.calibration_samples import find_unseen, select_calibration
 from tinymlaas.workers.build.verification.plausible_outputs import check_plausible

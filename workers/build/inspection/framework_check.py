@@ -11,10 +11,10 @@ from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.job.pool_messages import ModelFile
 from tinymlaas.contract.job.task_kinds import CompareTask
-from tinymlaas.frameworks.conversion import UserSamples
-from tinymlaas.frameworks.from_tensorflow import compare_on_samples
+from tinymlaas.data.user_files.excerpts import UserFile
+from tinymlaas.prepare.frameworks.conversion import UserSamples
+from tinymlaas.prepare.frameworks.from_tensorflow import compare_on_samples
 from tinymlaas.system import guardian
-from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.inspection.model_inspection import TENSORFLOW_MODULES
 

@@ -18,7 +18,6 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.contract.tensors import Quantization
-from tinymlaas.frameworks import libraries
 from tinymlaas.models import class_names, state_pairs, user_names
 from tinymlaas.models.other_files import is_tensorflow_model
 from tinymlaas.models.static_shapes import Shapes
@@ -28,6 +27,7 @@ from tinymlaas.models.summary import (
 )
 from tinymlaas.models.tflite.schema import ACCESSORS, IDENTIFIER
 from tinymlaas.module.graph_scales import is_unscaled_integer
+from tinymlaas.prepare.frameworks import libraries
 from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
@@ -38,7 +38,7 @@ from tinymlaas.workers.build.size_limits import check_size_limits
 
 _MAX_NOTES = 16
 _MAX_NOTE_CHARS = 1000
-TENSORFLOW_MODULES = ("tinymlaas.frameworks.warm",)
+TENSORFLOW_MODULES = ("tinymlaas.prepare.frameworks.warm",)
 """The modules to preload for sandbox jobs with TensorFlow."""
 
 
@@ -166,7 +166,7 @@ def _pick_reader(
     """
     activity = "inspecting the model"
     if is_tensorflow_model(data):
-        from tinymlaas.frameworks.from_tensorflow import convert_and_inspect
+        from tinymlaas.prepare.frameworks.from_tensorflow import convert_and_inspect
 
         libraries.require_libraries(FloatFormat.KERAS)
         warm = TENSORFLOW_MODULES
@@ -177,7 +177,7 @@ def _pick_reader(
     # A TFLite file, which has its identifier at these bytes, needs none of ONNX's modules.
     if data[4:8] == IDENTIFIER:
         imports = (*(name for name in imports if "onnx" not in name.split(".")), ACCESSORS)
-        imports += ("tinymlaas.graph.accumulators", "tinymlaas.graph.from_tflite")
+        imports += ("tinymlaas.models.graph.accumulators", "tinymlaas.models.graph.from_tflite")
     return inspect_with_sums, JobOptions(
         step=sandbox.WorkKind.INSPECT, what=activity, imports=imports
     )

@@ -22,14 +22,14 @@ def name_overflowing_layers(model: bytes, format: ModelFormat, *, dynamic: bool 
 
     With `dynamic`, the dynamic-range layers are checked instead of the integer ones.
     """
-    from tinymlaas.graph import from_tflite
-    from tinymlaas.graph.accumulators import find_dynamic_overflows, find_overflows
+    from tinymlaas.models.graph import from_tflite
+    from tinymlaas.models.graph.accumulators import find_dynamic_overflows, find_overflows
 
     try:
         if format is ModelFormat.TFLITE:
             graph = from_tflite.read(model)
         else:
-            from tinymlaas.graph.from_onnx.reading import OnnxModel
+            from tinymlaas.models.graph.from_onnx.reading import OnnxModel
 
             graph = OnnxModel(model, refused=()).read(bound_sums=False)
     except Rejection:  # the compilers say why
@@ -59,8 +59,8 @@ def _warn_of_divisions(inspection: InspectedModel) -> list[str]:
     """Return a note on the first faulty division, which may also be inside an IF or a WHILE."""
     if not any(use.name in ("DIV", "IF", "WHILE") for use in inspection.summary.operators):
         return []
-    from tinymlaas.graph import from_tflite
-    from tinymlaas.graph.divisions import find_faulty_divisions
+    from tinymlaas.models.graph import from_tflite
+    from tinymlaas.models.graph.divisions import find_faulty_divisions
 
     try:
         faulty = find_faulty_divisions(from_tflite.read(inspection.model))

@@ -19,15 +19,15 @@ from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import PACKED_RECORDINGS, Training
 from tinymlaas.contract.job.unpacking import UnpackedFile, UnpackTask
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
+from tinymlaas.data.user_files.unzipping import FARM_LIMITS, unzip
 from tinymlaas.models.c_arrays import may_hold_c_array
 from tinymlaas.models.other_files import is_tensorflow_model
 from tinymlaas.models.zip_formats import is_zip, is_zipped_folder
 from tinymlaas.storage import keys
-from tinymlaas.user_files.unzipping import FARM_LIMITS, unzip
 from tinymlaas.workers.build.build_tools import BuildTools
 
 if TYPE_CHECKING:
-    from tinymlaas.samples import ReadOptions
+    from tinymlaas.data.samples import ReadOptions
 
 _MODEL_ROLES = ("model", "student")  # a student is a smaller model to train in place of the first
 # The room for files in the sandbox. So much also gives it an inode for each member of a ZIP file.
@@ -144,9 +144,9 @@ def _name_by_content(data: bytes, name: str) -> Path:
 
 
 def _read_model(path: Path, name: str) -> _Content:
-    from tinymlaas.frameworks.model_folders import find_model
-    from tinymlaas.frameworks.plain_models import read_plain_model
     from tinymlaas.models.file_check import check_format
+    from tinymlaas.prepare.frameworks.model_folders import find_model
+    from tinymlaas.prepare.frameworks.plain_models import read_plain_model
 
     notes: tuple[str, ...] = ()
     if path.is_dir():
@@ -161,7 +161,7 @@ def _read_model(path: Path, name: str) -> _Content:
 def _note_unused_samples(folder: Path) -> tuple[str, ...]:
     """Return a note if the `folder` of a model holds samples too, which its sender may count on."""
     from tinymlaas.contract.text import join_names
-    from tinymlaas.frameworks.model_folders import list_sample_files
+    from tinymlaas.prepare.frameworks.model_folders import list_sample_files
 
     names = list_sample_files(sorted(path.relative_to(folder).parts for path in folder.rglob("*")))
     if not names:
@@ -170,7 +170,7 @@ def _note_unused_samples(folder: Path) -> tuple[str, ...]:
 
 
 def _read_samples(path: Path, task: UnpackTask, index: bytes) -> _Content:
-    from tinymlaas.samples import IndexFile, open_job_path
+    from tinymlaas.data.samples import IndexFile, open_job_path
 
     packed = open_job_path(
         path,
@@ -187,8 +187,8 @@ def _refuse_known_recordings(path: Path, task: UnpackTask, index: bytes) -> None
     """Raise UsageError if the recordings of a test have trained its model."""
     if (training_data := task.known_recordings) is None:
         return
-    from tinymlaas.samples import read_for_training
-    from tinymlaas.training.fingerprints import repeats_training
+    from tinymlaas.data.samples import read_for_training
+    from tinymlaas.prepare.training.fingerprints import repeats_training
 
     # A fingerprint matches only if the recordings are read as they were for the training.
     options = replace(
@@ -204,9 +204,9 @@ def _refuse_known_recordings(path: Path, task: UnpackTask, index: bytes) -> None
 
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
     """Read recordings for training, and pack them. `index` is the table that describes them."""
-    from tinymlaas.samples import read_for_training
-    from tinymlaas.training.packing import pack_data_set
-    from tinymlaas.training.previews import summarise_for_page
+    from tinymlaas.data.samples import read_for_training
+    from tinymlaas.prepare.training.packing import pack_data_set
+    from tinymlaas.prepare.training.previews import summarise_for_page
 
     options = _to_read_options(task, index)
     data = read_for_training(path, None, options, task.training or Training(), task.classes)
@@ -214,7 +214,7 @@ def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
 
 
 def _to_read_options(task: UnpackTask, index: bytes) -> ReadOptions:
-    from tinymlaas.samples import IndexFile, ReadOptions
+    from tinymlaas.data.samples import IndexFile, ReadOptions
 
     sensor = task.sensor or Sensor()
     index_file = task.index or task.data_index

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from tinymlaas.compression import sandboxed
-from tinymlaas.compression.request import CompressionRequest
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.front_ends.stream import StreamRequest
@@ -17,10 +15,12 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.module.compression import Goal
 from tinymlaas.contract.progress import Silent
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models.state_pairs import may_declare_state
+from tinymlaas.prepare.compression import sandboxed
+from tinymlaas.prepare.compression.request import CompressionRequest
 from tinymlaas.storage import keys
 from tinymlaas.system import guardian
-from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.evaluation.module_loss import encode_original_outputs
 from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached

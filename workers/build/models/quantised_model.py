@@ -18,7 +18,6 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas import sandbox
-from tinymlaas.compression.plain import improve_for_int8
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
@@ -38,9 +37,9 @@ from tinymlaas.contract.results.quantisation import (
     Quantised,
 )
 from tinymlaas.contract.tensors import DType
-from tinymlaas.evaluate.scales import warn_of_other_scale
-from tinymlaas.frameworks import libraries
-from tinymlaas.frameworks.from_tensorflow import ConvertedModel
+from tinymlaas.data.evaluate.scales import warn_of_other_scale
+from tinymlaas.data.samples import MAX_OUT_BYTES, has_state_arrays
+from tinymlaas.data.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.models.predicted_classes import accuracy
@@ -52,35 +51,50 @@ from tinymlaas.models.state_pairs import (
 )
 from tinymlaas.models.summary import READER_MODULES
 from tinymlaas.module.source_digest import service_sources_digest
-from tinymlaas.quantise import deviation, precheck
-from tinymlaas.quantise.calibration import CalibrationSet, from_recording, load_calibration
-from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
-from tinymlaas.quantise.from_onnx import FloatOnnxModel
-from tinymlaas.quantise.from_tflite import FloatTfliteModel
-from tinymlaas.quantise.int8_weights import RoundedModel, round_weights
-from tinymlaas.quantise.integer_model import (
+from tinymlaas.prepare.compression.plain import improve_for_int8
+from tinymlaas.prepare.frameworks import libraries
+from tinymlaas.prepare.frameworks.from_tensorflow import ConvertedModel
+from tinymlaas.prepare.quantise import deviation, precheck
+from tinymlaas.prepare.quantise.calibration import CalibrationSet, from_recording, load_calibration
+from tinymlaas.prepare.quantise.evaluator import Evaluator, damage_warnings, load_data
+from tinymlaas.prepare.quantise.from_onnx import FloatOnnxModel
+from tinymlaas.prepare.quantise.from_tflite import FloatTfliteModel
+from tinymlaas.prepare.quantise.int8_weights import RoundedModel, round_weights
+from tinymlaas.prepare.quantise.integer_model import (
     Samples,
     name_origins,
     prepare_and_calibrate,
     share_state_ranges,
 )
-from tinymlaas.quantise.playback import (
+from tinymlaas.prepare.quantise.playback import (
     Playback,
     from_single_calls,
     read_playback,
     stream_of,
     warn_of_short_recording,
 )
-from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_format, inspect_samples
-from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model, quantise_and_repair
-from tinymlaas.quantise.scales import share_scales_always
-from tinymlaas.quantise.source_model import FloatModel, RunWithVariables, reject_non_finite_outputs
-from tinymlaas.samples import MAX_OUT_BYTES, has_state_arrays
+from tinymlaas.prepare.quantise.precheck import (
+    ModelInput,
+    choose_signature,
+    detect_format,
+    inspect_samples,
+)
+from tinymlaas.prepare.quantise.repair import (
+    EvaluatedModel,
+    Judges,
+    evaluate_model,
+    quantise_and_repair,
+)
+from tinymlaas.prepare.quantise.scales import share_scales_always
+from tinymlaas.prepare.quantise.source_model import (
+    FloatModel,
+    RunWithVariables,
+    reject_non_finite_outputs,
+)
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
-from tinymlaas.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.workers.build.inspection.model_inspection import TENSORFLOW_MODULES
 from tinymlaas.workers.build.models.task_keys import make_result_key
 
@@ -482,7 +496,7 @@ def _summarise_module_with_state(
     if not (has_variables or (stream and len(model.boundary.inputs) > 1)):
         return None
     # These load the compiler, which only the sandbox may.
-    from tinymlaas.compression.source import inspect_as_is
+    from tinymlaas.prepare.compression.source import inspect_as_is
     from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 
     shapes = request.shapes or {}

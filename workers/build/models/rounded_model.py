@@ -14,12 +14,12 @@ from tinymlaas.contract.results.quantisation import (
     QuantisationReport,
     Quantised,
 )
-from tinymlaas.frameworks import libraries
-from tinymlaas.frameworks.from_tensorflow import ConvertedModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.module.source_digest import service_sources_digest
-from tinymlaas.quantise.precheck import choose_signature, detect_format
-from tinymlaas.quantise.source_model import is_keras, read_float_model
+from tinymlaas.prepare.frameworks import libraries
+from tinymlaas.prepare.frameworks.from_tensorflow import ConvertedModel
+from tinymlaas.prepare.quantise.precheck import choose_signature, detect_format
+from tinymlaas.prepare.quantise.source_model import is_keras, read_float_model
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.system import guardian

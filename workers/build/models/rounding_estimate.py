@@ -19,13 +19,13 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.module.golden_vectors import stack
-from tinymlaas.quantise.int8_weights import RoundedModel, round_weights
-from tinymlaas.quantise.source_model import ModelInterface
-from tinymlaas.quantise.typical_inputs import InputRange, infer_input_ranges
-from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.jobs import find_input_hints
-from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.reference.jobs import find_input_hints
+from tinymlaas.module.verify.reference.random_inputs import InputGenerator, Sample
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.prepare.quantise.int8_weights import RoundedModel, round_weights
+from tinymlaas.prepare.quantise.source_model import ModelInterface
+from tinymlaas.prepare.quantise.typical_inputs import InputRange, infer_input_ranges
 
 # Errors are shares of the answers' deviation; int8 weights usually cost 1 to 3%.
 _MAX_ERROR_OF_ALL_INT8 = 0.05  # a smaller one is not worth the flash of a layer in float

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.task_kinds import kind_of
-from tinymlaas.frameworks import libraries
+from tinymlaas.prepare.frameworks import libraries
 from tinymlaas.storage import keys
 
 

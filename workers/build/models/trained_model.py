@@ -6,10 +6,10 @@ from importlib.util import find_spec
 
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.training import TrainedModel, TrainingGoal
-from tinymlaas.frameworks import libraries
+from tinymlaas.prepare.frameworks import libraries
+from tinymlaas.prepare.training import sandboxed
 from tinymlaas.storage import keys
 from tinymlaas.system import extras, guardian
-from tinymlaas.training import sandboxed
 from tinymlaas.workers.build.build_tools import BuildTools
 
 

@@ -79,7 +79,7 @@ def plan_ways(task: PlanWaysTask, model: bytes) -> tuple[WayToFit, ...]:
 def _load_form(task: PlanWaysTask, model: bytes, *, int8: bool) -> _Form:
     inspected = inspect(model, "model")
     if int8:
-        from tinymlaas.quantise.sizing_model import quantise_for_sizes
+        from tinymlaas.prepare.quantise.sizing_model import quantise_for_sizes
 
         inspected = inspect(quantise_for_sizes(inspected.model, inspected.format), "model")
     if task.stream is not None:

@@ -17,10 +17,10 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.image import Image
 from tinymlaas.module.updatable import describe_weights, read_constants, require_updatable
+from tinymlaas.module.verify.replay.archive_run import run_archive, verify_golden
+from tinymlaas.module.verify.replay.other_weights import with_constants
+from tinymlaas.module.verify.run import RunResult
 from tinymlaas.module.weights_image import decode_weights
-from tinymlaas.verify.replay.archive_run import run_archive, verify_golden
-from tinymlaas.verify.replay.other_weights import with_constants
-from tinymlaas.verify.run import RunResult
 from tinymlaas.workers.build.delivery.image_self_test import (
     add_test_sequence,
     generate_first_calls,

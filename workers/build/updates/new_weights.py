@@ -24,6 +24,7 @@ from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.module.timing import WORK_PATH
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models import class_names, input_columns
 from tinymlaas.models.column_names import split_name, to_key
 from tinymlaas.models.float_origin import was_quantised_from_float
@@ -34,15 +35,14 @@ from tinymlaas.module.golden_files import PROVEN_FILE
 from tinymlaas.module.golden_vectors import Vectors, encode_golden
 from tinymlaas.module.image import Image
 from tinymlaas.module.record import class_names_of, encode_record, read_record
+from tinymlaas.module.toolchain.footprint import with_stack
 from tinymlaas.module.updatable import read_layout, require_updatable
-from tinymlaas.toolchain.footprint import with_stack
-from tinymlaas.user_files.excerpts import UserFile
-from tinymlaas.verify.harness_streams import Sample
-from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.replay.archive_run import run_archive
-from tinymlaas.verify.replay.other_weights import with_constants
-from tinymlaas.verify.run import RunResult
+from tinymlaas.module.verify.harness_streams import Sample
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.replay.archive_run import run_archive
+from tinymlaas.module.verify.replay.other_weights import with_constants
+from tinymlaas.module.verify.run import RunResult
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.compiling.updatable_code import describe_code
 from tinymlaas.workers.build.evaluation.anomaly_threshold import compute_threshold

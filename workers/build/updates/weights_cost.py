@@ -24,13 +24,13 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
+from tinymlaas.module.verify.cycles.sample_work import choose_traced_samples
+from tinymlaas.module.verify.harness_streams import Sample
+from tinymlaas.module.verify.replay.archive_run import run_archive
+from tinymlaas.module.verify.run import RunResult
 from tinymlaas.targets import catalog
 from tinymlaas.targets.memory_waits import replace_former_timing
 from tinymlaas.targets.speed import cycles_to_milliseconds, estimate_cycles
-from tinymlaas.verify.cycles.sample_work import choose_traced_samples
-from tinymlaas.verify.harness_streams import Sample
-from tinymlaas.verify.replay.archive_run import run_archive
-from tinymlaas.verify.run import RunResult
 
 _REPORTED_SLOWDOWN = 1.1  # the user is told if the time grows by more than this factor
 _EQUALLY_FAST = 1.02  # up to this ratio: any other weights take a few other branches

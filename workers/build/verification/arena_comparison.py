@@ -17,9 +17,9 @@ from tinymlaas.contract.module.compiler import MAX_SHOWN_BYTES, VisibleTensor
 from tinymlaas.contract.module.coverage import VISIBLE_PATH
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.arrays import Array
-from tinymlaas.verify.layer_differences import to_module_layout
-from tinymlaas.verify.reference.inner_tensors import InnerTensors
-from tinymlaas.verify.run import can_show_arena
+from tinymlaas.module.verify.layer_differences import to_module_layout
+from tinymlaas.module.verify.reference.inner_tensors import InnerTensors
+from tinymlaas.module.verify.run import can_show_arena
 
 
 class ArenaView(Model):

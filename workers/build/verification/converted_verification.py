@@ -14,8 +14,8 @@ from tinymlaas.contract.errors import CompilerCrashed, Failure, MachineFault, Re
 from tinymlaas.contract.module.compiler import ArenaTensor, Tap
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module.golden_vectors import Vectors, split_samples
+from tinymlaas.module.verify.reference.front_ends import to_network_inputs
 from tinymlaas.sandbox import WorkKind
-from tinymlaas.verify.reference.front_ends import to_network_inputs
 from tinymlaas.workers.build.verification.layer_batches import (
     ProbeResult,
     join_results,
@@ -101,8 +101,8 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
     import onnx
 
     from tinymlaas.contract.models.model import ModelFormat
-    from tinymlaas.graph.convert import convert_unchecked
-    from tinymlaas.graph.from_onnx.reading import OnnxModel
+    from tinymlaas.models.graph.convert import convert_unchecked
+    from tinymlaas.models.graph.from_onnx.reading import OnnxModel
     from tinymlaas.models.onnx.quantised import STATIC_ROUNDING
     from tinymlaas.models.reference import open_reference
 

@@ -18,16 +18,16 @@ from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.head_description import HeadDescription
 from tinymlaas.contract.module.compiler import ArenaTensor
-from tinymlaas.evaluate.box_decoder import BoxDecoder
-from tinymlaas.evaluate.module_layout import DetectorFacts
-from tinymlaas.graph.detector_facts import read_graph_facts
+from tinymlaas.data.evaluate.box_decoder import BoxDecoder
+from tinymlaas.data.evaluate.module_layout import DetectorFacts
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph.detector_facts import read_graph_facts
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.golden_vectors import Vectors
-from tinymlaas.toolchain.cross_compilers import why_cannot_link
-from tinymlaas.verify.box_check import check_decoder, list_test_cases
-from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.toolchain.cross_compilers import why_cannot_link
+from tinymlaas.module.verify.box_check import check_decoder, list_test_cases
+from tinymlaas.module.verify.machines import CannotSimulate
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.stand_in_build import HOST
 
 

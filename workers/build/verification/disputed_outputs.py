@@ -17,7 +17,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.tolerance import QUANTIZED_TOLERANCE
 from tinymlaas.module.golden_vectors import stack
-from tinymlaas.verify.sample_errors import sample_errors
+from tinymlaas.module.verify.sample_errors import sample_errors
 from tinymlaas.workers.build.verification.layer_probe import Outputs
 from tinymlaas.workers.build.verification.reference_outputs import Reference, run_in_litert
 from tinymlaas.workers.build.verification.verification_results import OutputMismatch

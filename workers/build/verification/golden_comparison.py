@@ -24,10 +24,10 @@ from tinymlaas.models.numerics import (
 )
 from tinymlaas.models.tolerance import widen_tolerances
 from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
-from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.verify.reference.noisy_models import is_flat
-from tinymlaas.verify.sample_errors import max_differences, pick_nearer, sample_errors
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.module.verify.reference.noisy_models import is_flat
+from tinymlaas.module.verify.sample_errors import max_differences, pick_nearer, sample_errors
 from tinymlaas.workers.build.verification.layer_probe import Outputs
 from tinymlaas.workers.build.verification.measured_tolerance import measure_golden_tolerance
 from tinymlaas.workers.build.verification.mismatch_diagnosis import (

@@ -12,8 +12,8 @@ import numpy as np
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.module.manifest import LayerNumerics, Layers, Numerics
 from tinymlaas.models.numerics import tolerance_usage
-from tinymlaas.verify.layer_differences import summarise
-from tinymlaas.verify.reference.stepwise.comparison import StepwiseResult
+from tinymlaas.module.verify.layer_differences import summarise
+from tinymlaas.module.verify.reference.stepwise.tensor_comparison import StepwiseResult
 
 _MAX_BATCH_BYTES = 64 << 20  # half of what a sandbox may answer
 

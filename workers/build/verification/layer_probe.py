@@ -32,24 +32,24 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
-from tinymlaas.sandbox import WorkKind
-from tinymlaas.toolchain.firmware import CannotLink
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.layer_differences import (
+from tinymlaas.module.toolchain.firmware import CannotLink
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.layer_differences import (
     compare_layers,
     describe_layer_errors,
     relative_rounding_error,
     summarise,
     to_module_layout,
 )
-from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.reference.front_ends import to_network_inputs
-from tinymlaas.verify.reference.mixed_models import (
+from tinymlaas.module.verify.machines import CannotSimulate
+from tinymlaas.module.verify.reference.front_ends import to_network_inputs
+from tinymlaas.module.verify.reference.mixed_models import (
     choose_reference_type,
     is_mixed_tflite,
 )
-from tinymlaas.verify.reference.stepwise.comparison import compare_stepwise
-from tinymlaas.verify.run import run_module
+from tinymlaas.module.verify.reference.stepwise.tensor_comparison import compare_stepwise
+from tinymlaas.module.verify.run import run_module
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.workers.build.verification.layer_batches import (
     ProbeResult,
     group_tensors,

@@ -24,9 +24,9 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.manifest import Layers
 from tinymlaas.models.numerics import compare, is_discrete, is_within, tolerances
 from tinymlaas.module.golden_vectors import Vectors, split_samples
-from tinymlaas.toolchain.firmware import CannotLink
-from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.module.toolchain.firmware import CannotLink
+from tinymlaas.module.verify.machines import CannotSimulate
+from tinymlaas.module.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.workers.build.verification.layer_batches import ProbeResult
 from tinymlaas.workers.build.verification.layer_probe import (
     CannotProbe,

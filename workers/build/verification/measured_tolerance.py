@@ -19,13 +19,13 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import FLOAT32_TOLERANCE, is_discrete, value_range
 from tinymlaas.models.tolerance import QUANTIZED_TOLERANCE, float_tolerances, has_only_float32
 from tinymlaas.module.golden_vectors import Vectors, split_samples
+from tinymlaas.module.verify.reference.front_ends import to_network_inputs
+from tinymlaas.module.verify.reference.noisy_models import NOISE_MARGIN
+from tinymlaas.module.verify.reference.rounding_tolerance import has_dynamic_range
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.stepwise.tensor_comparison import measure_output_noise
+from tinymlaas.module.verify.sample_errors import sample_errors
 from tinymlaas.sandbox import WorkKind
-from tinymlaas.verify.reference.front_ends import to_network_inputs
-from tinymlaas.verify.reference.noisy_models import NOISE_MARGIN
-from tinymlaas.verify.reference.rounding_tolerance import has_dynamic_range
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.reference.stepwise.comparison import measure_output_noise
-from tinymlaas.verify.sample_errors import sample_errors
 from tinymlaas.workers.build.verification.reference_outputs import measure_tolerance
 
 MAX_FLOAT_TOLERANCE = 0.01

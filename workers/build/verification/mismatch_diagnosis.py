@@ -5,8 +5,8 @@ from __future__ import annotations
 from tinymlaas.contract.errors import MachineFault, Rejection, TinymlaasError
 from tinymlaas.contract.module.manifest import Layers
 from tinymlaas.module.golden_vectors import Vectors
-from tinymlaas.verify.layer_differences import describe_layers
-from tinymlaas.verify.machines import CannotSimulate
+from tinymlaas.module.verify.layer_differences import describe_layers
+from tinymlaas.module.verify.machines import CannotSimulate
 from tinymlaas.workers.build.verification.layer_probe import (
     CannotProbe,
     LayerProbe,

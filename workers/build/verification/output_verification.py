@@ -22,9 +22,9 @@ from tinymlaas.models import export_mark
 from tinymlaas.models.numerics import FLOAT32_TOLERANCE, compare
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
-from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.verify.reference.runners import FLOAT64
-from tinymlaas.verify.sample_errors import measure_rms_error
+from tinymlaas.module.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.module.verify.reference.runners import FLOAT64
+from tinymlaas.module.verify.sample_errors import measure_rms_error
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.golden_comparison import (
     choose_golden_vectors,

@@ -18,8 +18,8 @@ from tinymlaas.models import export_mark
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import FLOAT32_TOLERANCE, compare, is_discrete, tolerances
 from tinymlaas.module.golden_vectors import split_samples, stack
-from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.layer_probe import Outputs
 from tinymlaas.workers.build.verification.reference_outputs import Reference
 from tinymlaas.workers.build.verification.verification_results import (

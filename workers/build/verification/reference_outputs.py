@@ -21,25 +21,25 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UsageError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.data.user_files.npz import Npz
+from tinymlaas.data.user_files.zip_files import ZipLimits
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.golden_vectors import Vectors, split_samples
 from tinymlaas.module.materials import installed_versions
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.module.verify.reference import budget, inner_tensors, jobs
+from tinymlaas.module.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.module.verify.reference.inner_tensors import InnerTensors
+from tinymlaas.module.verify.reference.jobs import Effort, GoldenVectors
+from tinymlaas.module.verify.reference.rounding_tolerance import measure_summation_error
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.selections import Selection, find_selection
+from tinymlaas.module.verify.reference.singularities import find_singularities
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import discard
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
-from tinymlaas.user_files.npz import Npz
-from tinymlaas.user_files.zip_files import ZipLimits
-from tinymlaas.verify.reference import budget, inner_tensors, jobs
-from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.verify.reference.inner_tensors import InnerTensors
-from tinymlaas.verify.reference.jobs import Effort, GoldenVectors
-from tinymlaas.verify.reference.rounding_tolerance import measure_summation_error
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.reference.selections import Selection, find_selection
-from tinymlaas.verify.reference.singularities import find_singularities
 from tinymlaas.workers.build.size_limits import check_size_limits
 
 _FACTS = "facts"  # the stored array that holds the `ReferenceInfo` as JSON

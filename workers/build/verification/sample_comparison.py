@@ -16,7 +16,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare, tolerance_usage
 from tinymlaas.models.tolerance import widen_tolerances
 from tinymlaas.module.golden_vectors import Vectors, stack
-from tinymlaas.verify.sample_errors import Errors, pick_nearer, sample_errors
+from tinymlaas.module.verify.sample_errors import Errors, pick_nearer, sample_errors
 from tinymlaas.workers.build.verification.layer_probe import Outputs, needs_probe
 from tinymlaas.workers.build.verification.measured_tolerance import measure_golden_tolerance
 from tinymlaas.workers.build.verification.mismatch_diagnosis import (

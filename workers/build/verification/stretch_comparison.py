@@ -31,8 +31,8 @@ from tinymlaas.models.numerics import (
 from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.models.tolerance import has_only_float32
 from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
-from tinymlaas.verify.reference.mixed_models import has_quantised_layers
-from tinymlaas.verify.sample_errors import max_differences, sample_errors
+from tinymlaas.module.verify.reference.mixed_models import has_quantised_layers
+from tinymlaas.module.verify.sample_errors import max_differences, sample_errors
 from tinymlaas.workers.build.verification.converted_verification import (
     ConvertedProbe,
     verify_via_tflite,

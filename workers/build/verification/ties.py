@@ -9,10 +9,10 @@ import numpy as np
 
 from tinymlaas.contract.models.classes import SELECTING_OPERATORS
 from tinymlaas.module.golden_vectors import stack
-from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.verify.sample_errors import sample_errors
-from tinymlaas.verify.tied_boxes import accept_tied_boxes
-from tinymlaas.verify.tied_classes import accept_tied_classes
+from tinymlaas.module.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.module.verify.sample_errors import sample_errors
+from tinymlaas.module.verify.tied_boxes import accept_tied_boxes
+from tinymlaas.module.verify.tied_classes import accept_tied_classes
 from tinymlaas.workers.build.verification.layer_probe import Outputs
 from tinymlaas.workers.build.verification.reference_outputs import Reference, read_selection
 from tinymlaas.workers.build.verification.verification_setup import VerificationSetup

@@ -23,10 +23,10 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_limits import has_singular_operators
 from tinymlaas.models.numerics import float_tolerances
 from tinymlaas.module.golden_vectors import Vectors, stack
-from tinymlaas.verify.reference.noisy_models import is_flat
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.reference.singularities import Singularity
-from tinymlaas.verify.sample_errors import find_lost_numbers, sample_errors
+from tinymlaas.module.verify.reference.noisy_models import is_flat
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.singularities import Singularity
+from tinymlaas.module.verify.sample_errors import find_lost_numbers, sample_errors
 from tinymlaas.workers.build.verification.reference_outputs import (
     Reference,
     rate_singularities,

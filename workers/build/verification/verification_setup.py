@@ -12,9 +12,12 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.numerics import tolerances, value_range
 from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.models.tolerance import quantised_tolerance
-from tinymlaas.verify.reference.mixed_models import find_dequantised_steps, has_quantised_layers
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.reference.singularities import Singularity
+from tinymlaas.module.verify.reference.mixed_models import (
+    find_dequantised_steps,
+    has_quantised_layers,
+)
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.singularities import Singularity
 from tinymlaas.workers.build.verification.layer_probe import Outputs
 from tinymlaas.workers.build.verification.reference_outputs import Reference
 from tinymlaas.workers.compilers.interface import Compiler

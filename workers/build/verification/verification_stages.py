@@ -31,23 +31,23 @@ from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive_layout import header_path, simulator_library
 from tinymlaas.module.golden_vectors import Vectors
 from tinymlaas.module.source_list import SOURCE_LIST_PATH
+from tinymlaas.module.toolchain.board_fit import link, object_footprint
+from tinymlaas.module.toolchain.firmware import CannotLink
+from tinymlaas.module.toolchain.footprint import with_stack
+from tinymlaas.module.toolchain.static_library import Library, build_library
+from tinymlaas.module.verify.chip_run import VendorRunner, run_on_chip
+from tinymlaas.module.verify.cycles.sample_work import measure_sample_work, summarise_costs
+from tinymlaas.module.verify.harness_streams import Sample
+from tinymlaas.module.verify.machines import CannotSimulate
+from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.run import RunResult, run_module
+from tinymlaas.module.verify.simulators import mspdebug
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.targets.xtensa import explain_stand_in
-from tinymlaas.toolchain.board_fit import link, object_footprint
-from tinymlaas.toolchain.firmware import CannotLink
-from tinymlaas.toolchain.footprint import with_stack
-from tinymlaas.toolchain.static_library import Library, build_library
-from tinymlaas.verify.chip_run import VendorRunner, run_on_chip
-from tinymlaas.verify.cycles.sample_work import measure_sample_work, summarise_costs
-from tinymlaas.verify.harness_streams import Sample
-from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.reference import budget
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.run import RunResult, run_module
-from tinymlaas.verify.simulators import mspdebug
 from tinymlaas.workers.build.compiling.job_limits import check_footprint_within
 from tinymlaas.workers.build.compiling.vendor_chip import reported_footprint
 from tinymlaas.workers.build.verification.accelerator_work import add_accelerator_cycles

@@ -15,8 +15,12 @@ from tinymlaas.contract.module.coverage import (
 )
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import QUANTIZED_STEPS, float_tolerances, value_range
-from tinymlaas.verify.reference.decisions import classify, find_decision_output, find_unseen_classes
-from tinymlaas.verify.sample_errors import max_differences
+from tinymlaas.module.verify.reference.decisions import (
+    classify,
+    find_decision_output,
+    find_unseen_classes,
+)
+from tinymlaas.module.verify.sample_errors import max_differences
 
 
 def unfilled_warning(summary: ModelSummary, hops: int) -> str:

@@ -20,12 +20,12 @@ from tinymlaas.contract.module.compiler import (
     Support,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.module.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
-from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.workers.compilers.source_trees import arm_tree
 from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, configured_tree
-from tinymlaas.workers.compilers.source_trees.search import TreeUse
+from tinymlaas.workers.compilers.source_trees.tree_search import TreeUse
 
 NAME = CMSIS_NN
 # There are two kernel libraries. With `ARM`, the module includes Arm's code from a source tree on

@@ -80,7 +80,7 @@ def _rewrite_tree_ensembles(data: bytes, task: CompileTask) -> Any:
     """Parse an ONNX model, rewriting any tree ensembles into standard ONNX operators."""
     if task.summary.trees is None:
         return onnx.load_model_from_string(data)
-    from tinymlaas.graph.from_onnx.decompositions.trees import REWRITES
+    from tinymlaas.models.graph.from_onnx.decompositions.trees import REWRITES
     from tinymlaas.models.onnx.graph_walk import Rewriter
 
     rewriter = Rewriter(data, REWRITES)

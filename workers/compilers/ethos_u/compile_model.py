@@ -28,7 +28,7 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
-from tinymlaas.graph import Graph
+from tinymlaas.models.graph import Graph
 from tinymlaas.workers.compilers.ethos_u import vela
 from tinymlaas.workers.compilers.ethos_u.dependencies import link_npu_operators
 from tinymlaas.workers.compilers.ethos_u.memories import REFERENCE_MEMORIES, Memories

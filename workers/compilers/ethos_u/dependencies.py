@@ -16,7 +16,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from tinymlaas.graph import Graph, Tensor
+from tinymlaas.models.graph import Graph, Tensor
 from tinymlaas.workers.compilers.ethos_u.vela import NPU_OPERATOR, VelaOutput
 
 _DRIVER_INPUTS = 4  # of an NPU operator: payload, weights, arena, fast memory

@@ -11,7 +11,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import ABSENT, Graph, Operator, Tensor, indices
+from tinymlaas.models.graph import ABSENT, Graph, Operator, Tensor, indices
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.workers.compilers.ethos_u.vela import VelaOutput
 

@@ -16,9 +16,9 @@ from tinymlaas.compiler.layers.arithmetic import UnusableScale, quantize_multipl
 from tinymlaas.compiler.layers.scales import ratio
 from tinymlaas.compiler.lower.table import OPERATORS
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import ABSENT, Graph, Operator, Tensor
-from tinymlaas.graph.operators import WEIGHTED
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import ABSENT, Graph, Operator, Tensor
+from tinymlaas.models.graph.operators import WEIGHTED
 
 # The operators that Vela gets to see. One that is new to our compiler stays on the core until it
 # has been tested on the NPU and added here. These were tested, and are left out on purpose:

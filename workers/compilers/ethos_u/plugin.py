@@ -23,7 +23,7 @@ from tinymlaas.contract.module.compiler import (
     Support,
 )
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph.convert import unroll_tflite_loops
+from tinymlaas.models.graph.convert import unroll_tflite_loops
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families
 from tinymlaas.workers.compilers.ethos_u.compile_model import NPU_FILE, NpuModule, build

@@ -13,7 +13,7 @@ from tinymlaas.compiler import placed
 from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph import Graph, Operator
+from tinymlaas.models.graph import Graph, Operator
 from tinymlaas.workers.compilers.ethos_u.masking import mask_operators, unmask_operators
 from tinymlaas.workers.compilers.ethos_u.placement import cpu_operators, may_cost_ram
 from tinymlaas.workers.compilers.ethos_u.rewrites import rewrite_for_npu

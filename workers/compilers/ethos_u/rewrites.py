@@ -14,8 +14,8 @@ import numpy as np
 
 from tinymlaas.compiler.lower.tensor_checks import require_affine
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine, Graph, Operator, Shape, Tensor, constant, indices
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.graph import Affine, Graph, Operator, Shape, Tensor, constant, indices
 from tinymlaas.workers.compilers.ethos_u.placement import (
     computed_from_constants,
     has_narrow_sums,

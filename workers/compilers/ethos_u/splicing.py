@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tinymlaas.graph import Graph, Operator, to_tflite
+from tinymlaas.models.graph import Graph, Operator, to_tflite
 from tinymlaas.models.tflite.editing import pack, unpack
 
 

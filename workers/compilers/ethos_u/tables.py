@@ -25,9 +25,9 @@ from tinymlaas.compiler.lower.tensor_checks import require_affine
 from tinymlaas.compiler.passes.tables_of_chains import Function, find_function
 from tinymlaas.compiler.passes.tables_of_floats import tabulate_floats
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine, Graph, Operator, Tensor, constant, constant_like
-from tinymlaas.graph.operators import FUSED, traits
-from tinymlaas.verify.ethos_u.commands import decode
+from tinymlaas.models.graph import Affine, Graph, Operator, Tensor, constant, constant_like
+from tinymlaas.models.graph.operators import FUSED, traits
+from tinymlaas.module.verify.ethos_u.commands import decode
 from tinymlaas.workers.compilers.ethos_u.placement import computed_from_constants
 from tinymlaas.workers.compilers.ethos_u.vela import VelaOutput
 

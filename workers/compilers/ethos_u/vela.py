@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tinymlaas.compiler.layers.step_check import internal_error
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import Graph, Operator, from_tflite
+from tinymlaas.models.graph import Graph, Operator, from_tflite
 from tinymlaas.models.library_output import suppress_output
 from tinymlaas.models.tflite.model import open_root
 from tinymlaas.workers.compilers.ethos_u.memories import REFERENCE_MEMORIES, Memories

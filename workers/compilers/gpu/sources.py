@@ -16,7 +16,7 @@ import tvm
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from tinymlaas.compiler.kernels.common.code import Constant, define_c_array
-from tinymlaas.verify import gpu_runner
+from tinymlaas.module.verify import gpu_runner
 from tinymlaas.workers.compilers.gpu.kernel import BLOCK, GpuKernel
 from tinymlaas.workers.compilers.gpu.launches import LaunchPlan
 

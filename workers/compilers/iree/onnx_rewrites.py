@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import onnx
 
-from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS
+from tinymlaas.models.graph.from_onnx.decompositions.table import DECOMPOSITIONS
 from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
 
 _REWRITES: dict[str, Rewrite] = {

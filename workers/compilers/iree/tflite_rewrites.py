@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 from ai_edge_litert import schema_py_generated as schema
 
-from tinymlaas.graph import from_tflite
-from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
+from tinymlaas.models.graph import from_tflite
+from tinymlaas.models.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import read_tflite

@@ -48,8 +48,8 @@ from tinymlaas.contract.module.compiler import (
     Support,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.module.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.targets.cores import RECORDS, record_of
-from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.workers.compilers.tvm import estimate_from_summary, release, supported_operators
 
 if TYPE_CHECKING:  # only jobs of the sandbox load the compiler itself

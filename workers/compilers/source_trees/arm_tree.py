@@ -11,7 +11,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError, UsageError
 from tinymlaas.module.source_digest import files_digest
-from tinymlaas.workers.compilers.source_trees import search
+from tinymlaas.workers.compilers.source_trees import tree_search
 
 _COMMENT = re.compile(r"/\*.*?\*/|//[^\n]*", re.DOTALL)
 # These match the definitions of C functions and constant arrays that are not static.
@@ -64,20 +64,20 @@ class CmsisNnTree:
     @cached_property
     def release(self) -> str:
         """The CMSIS-NN release: ``6.0.0``, ``7.0.0+later`` after that tag, or ``unknown``."""
-        if pack_version := search.read_pack_version(self.root, "ARM.CMSIS-NN.pdsc"):
+        if pack_version := tree_search.read_pack_version(self.root, "ARM.CMSIS-NN.pdsc"):
             return pack_version
         reached_releases = [
             name for name, revisions in _RELEASES.items() if self._header_revisions >= revisions
         ]
         if not reached_releases:
-            return search.UNKNOWN
+            return tree_search.UNKNOWN
         newest = reached_releases[-1]
         return newest if self._header_revisions == _RELEASES[newest] else f"{newest}+later"
 
     @property
     def version(self) -> str:
         """The version of these CMSIS-NN sources: their release, and a digest of their files."""
-        return search.version_of(self.release, self.digest)
+        return tree_search.version_of(self.release, self.digest)
 
     @property
     def too_old_message(self) -> str | None:
@@ -173,7 +173,7 @@ class CmsisNnTree:
         All headers and the licence are copied too.
         """
         sources = self.required_sources(functions)
-        headers_and_licences = (*self.root.glob("Include/**/*.h"), *search.licences(self.root))
+        headers_and_licences = (*self.root.glob("Include/**/*.h"), *tree_search.licences(self.root))
         for path in (*(self.root / name for name in sources), *headers_and_licences):
             target = out / FOLDER / path.relative_to(self.root)
             target.parent.mkdir(parents=True, exist_ok=True)
@@ -183,7 +183,7 @@ class CmsisNnTree:
 
 def find_in(folder: Path, subfolders: Iterable[str]) -> CmsisNnTree | None:
     """Find CMSIS-NN's sources in `folder`, or at one of the `subfolders` below it; else None."""
-    root = search.find(
+    root = tree_search.find(
         folder, subfolders, _MAIN_HEADER, lambda candidate: CmsisNnTree(candidate).release
     )
     return CmsisNnTree(root) if root else None
@@ -198,7 +198,7 @@ def configured_tree(environment: Mapping[str, str] = os.environ) -> CmsisNnTree 
     setting = environment.get(ROOT_VARIABLE)
     if not setting:
         return None
-    tree = find_in(search.resolve_folder(setting), (*IN_SDKS, *IN_TFLM, *_ELSEWHERE))
+    tree = find_in(tree_search.resolve_folder(setting), (*IN_SDKS, *IN_TFLM, *_ELSEWHERE))
     if tree is None:
         raise ToolchainError(
             f"{ROOT_VARIABLE}={setting} is not a CMSIS-NN tree ({_MAIN_HEADER} is missing), "
@@ -208,7 +208,7 @@ def configured_tree(environment: Mapping[str, str] = os.environ) -> CmsisNnTree 
     return tree
 
 
-def tree_use(tree: CmsisNnTree | None) -> search.TreeUse:
+def tree_use(tree: CmsisNnTree | None) -> tree_search.TreeUse:
     """Describe the CMSIS-NN sources in use, or how to supply them, for users and the sandbox."""
     root_and_release = (tree.root, tree.release) if tree else (None, "")
-    return search.TreeUse("CMSIS-NN sources", ROOT_VARIABLE, HOW, *root_and_release)
+    return tree_search.TreeUse("CMSIS-NN sources", ROOT_VARIABLE, HOW, *root_and_release)

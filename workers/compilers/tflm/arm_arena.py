@@ -10,7 +10,7 @@ from tinymlaas.compiler.kernels.common.cmsis_call import dims_structs, tile_of
 from tinymlaas.compiler.kernels.common.code import braces
 from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Operator, from_tflite
+from tinymlaas.models.graph import Operator, from_tflite
 from tinymlaas.workers.compilers.source_trees.arm_buffers import (
     ScratchBuffer,
     compute_sizes,

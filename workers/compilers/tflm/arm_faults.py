@@ -10,7 +10,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Operator, from_tflite
+from tinymlaas.models.graph import Operator, from_tflite
 from tinymlaas.workers.compilers.source_trees.arm_tree import MAX_SOFTMAX_S16_SIZE
 
 _INSTEAD = "use --compiler native or tflm/reference"

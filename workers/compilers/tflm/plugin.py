@@ -39,7 +39,7 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families
 from tinymlaas.workers.compilers.source_trees import arm_tree
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
-from tinymlaas.workers.compilers.source_trees.search import TreeUse
+from tinymlaas.workers.compilers.source_trees.tree_search import TreeUse
 from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tflm.cpp_source import TflmModule, generate_cmake, generate_source
 from tinymlaas.workers.compilers.tflm.source_tree import TflmTree

@@ -19,14 +19,14 @@ from tinymlaas.contract.compiler_names import TFLM_ARM, TFLM_REFERENCE
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError, UsageError
 from tinymlaas.models.tflite.tflm_operators import METHODS
+from tinymlaas.module.toolchain import cflags, float_abi, object_cache
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.kernel_objects import Compilation, KernelLibrary
+from tinymlaas.module.toolchain.library_job import compile_source
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families
-from tinymlaas.toolchain import cflags, float_abi, object_cache
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.kernel_objects import Compilation, KernelLibrary
-from tinymlaas.toolchain.library_job import compile_source
 from tinymlaas.workers.compilers.tflm import source_tree
 from tinymlaas.workers.compilers.tflm.plugin import ARM_CFLAGS, CFLAGS, describe
 

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.module.source_digest import files_digest
-from tinymlaas.workers.compilers.source_trees import arm_tree, git_head, search
+from tinymlaas.workers.compilers.source_trees import arm_tree, git_head, tree_search
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 
 VARIABLE = "TINYMLAAS_TFLM_ROOT"
@@ -94,13 +94,15 @@ class TflmTree:
     def release(self) -> str:
         """A pack's version, or the commit of a checkout: TFLM itself makes no releases."""
         commit = git_head.read_head_commit(self.root)
-        version = search.read_pack_version(self.root, _PACK) or (commit and f"git.{commit[:12]}")
-        return version or search.UNKNOWN
+        version = tree_search.read_pack_version(self.root, _PACK) or (
+            commit and f"git.{commit[:12]}"
+        )
+        return version or tree_search.UNKNOWN
 
     @property
     def version(self) -> str:
         """The version of these TFLM sources: their release or commit, and a digest of the files."""
-        return search.version_of(self.release, digest(self))
+        return tree_search.version_of(self.release, digest(self))
 
     @cached_property
     def third_party(self) -> dict[Path, str]:
@@ -156,7 +158,10 @@ class TflmTree:
         files = self._include_closure(starts)
         # A licence is copied only if a file that it covers is.
         licences = [
-            path for top in licence_folders for path in search.licences(top) if _has_any(top, files)
+            path
+            for top in licence_folders
+            for path in tree_search.licences(top)
+            if _has_any(top, files)
         ]
         for path in (*files, *licences):
             if module_path_of_file := self._path_in_module(path):
@@ -246,8 +251,8 @@ def configured_tflm_tree(environment: Mapping[str, str] = os.environ) -> TflmTre
     setting = environment.get(VARIABLE)
     if not setting:
         return None
-    folder = search.resolve_folder(setting)
-    root = search.find(
+    folder = tree_search.resolve_folder(setting)
+    root = tree_search.find(
         folder, _SUBFOLDERS, _MAIN_HEADER, lambda candidate: TflmTree(candidate, folder).release
     )
     if root is None:
@@ -265,14 +270,14 @@ def configured_tflm_tree(environment: Mapping[str, str] = os.environ) -> TflmTre
     return tree
 
 
-def tree_use(tree: TflmTree | None) -> search.TreeUse:
+def tree_use(tree: TflmTree | None) -> tree_search.TreeUse:
     """Describe the TFLM sources in use, or how to supply them, for users and the sandbox."""
     title = "TFLM sources"
     if tree is None:
-        return search.TreeUse(title, VARIABLE, HOW)
+        return tree_search.TreeUse(title, VARIABLE, HOW)
     related_folders = (*tree.third_party, *git_head.git_folders(tree.root))
     outside_folders = tuple(path for path in related_folders if not path.is_relative_to(tree.root))
-    return search.TreeUse(title, VARIABLE, HOW, tree.root, tree.release, outside_folders)
+    return tree_search.TreeUse(title, VARIABLE, HOW, tree.root, tree.release, outside_folders)
 
 
 @cache

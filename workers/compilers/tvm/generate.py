@@ -66,7 +66,7 @@ def generate(
 
 def _convert_to_tflite(data: bytes, summary: ModelSummary) -> bytes:
     """Return a quantised ONNX model as TFLite with the same scales, if TVM has its operators."""
-    from tinymlaas.graph.convert import convert_and_check
+    from tinymlaas.models.graph.convert import convert_and_check
 
     converted, converted_summary = convert_and_check(data, summary.unstreamed())
     for use in converted_summary.operators:

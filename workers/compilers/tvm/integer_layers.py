@@ -16,7 +16,7 @@ import numpy as np
 from tvm import relax, te, tirx
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.layers.evaluation import as_elementwise_layer
+from tinymlaas.compiler.layers.constant_evaluation import as_elementwise_layer
 from tinymlaas.compiler.layers.indexing import MinMaxLayer
 from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.contract.tensors import DType

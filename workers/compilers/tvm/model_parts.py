@@ -18,8 +18,8 @@ from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph import Operator, Tensor, from_tflite
-from tinymlaas.graph.from_onnx.reading import OnnxModel
+from tinymlaas.models.graph import Operator, Tensor, from_tflite
+from tinymlaas.models.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import operator_name
 from tinymlaas.models.tflite.editing import pack, unpack

@@ -10,13 +10,13 @@ import numpy as np
 from numpy.typing import ArrayLike
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph.from_onnx.decompositions import windows
-from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
+from tinymlaas.models.graph.from_onnx.decompositions import windows
+from tinymlaas.models.graph.from_onnx.decompositions.graph_pieces import (
     add_ints,
     reshape,
 )
-from tinymlaas.graph.from_onnx.decompositions.onnx_definitions import expand_by_definition
-from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS, QLINEAR, TREES
+from tinymlaas.models.graph.from_onnx.decompositions.onnx_definitions import expand_by_definition
+from tinymlaas.models.graph.from_onnx.decompositions.table import DECOMPOSITIONS, QLINEAR, TREES
 from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
 from tinymlaas.models.onnx.node_evaluation import RANDOM
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at

@@ -17,8 +17,8 @@ from tinymlaas.contract.module.compiler import (
     Support,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.module.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.targets.cores import non_custom_cores
-from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.workers.compilers.tvm import estimate_from_summary, release
 from tinymlaas.workers.compilers.tvm.supported_operators import list_supported, unsupported_reasons
 

@@ -31,9 +31,9 @@ from tinymlaas.compiler.lower.table import LOWERINGS
 from tinymlaas.compiler.lower.tensor_checks import MALFORMED, CannotLower
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Graph, Operator, Tensor
-from tinymlaas.graph.from_tflite import read
-from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
+from tinymlaas.models.graph import Graph, Operator, Tensor
+from tinymlaas.models.graph.from_tflite import read
+from tinymlaas.models.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteTensor, read_tflite
 from tinymlaas.workers.compilers.tvm.integer_layers import IntegerOperator, convert_layer

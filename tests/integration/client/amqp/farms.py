@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import FAST, Stub, model
 from tinymlaas import Client
-from tinymlaas.client import Job
-from tinymlaas.settings import FarmSettings, farm_from_environment
+from tinymlaas.client.jobs.job_client import Job
+from tinymlaas.system.settings import FarmSettings, farm_from_environment
 
 SECONDS = 90.0
 

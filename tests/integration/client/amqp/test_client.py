@@ -21,22 +21,17 @@ from tests.support.stub_compiler import FAST, model
 from tests.support.waiting import until
 from tinymlaas import Client
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
-from tinymlaas.client import (
-    JobStatus,
-    NoModule,
-    NoScheduler,
-    Refused,
-    UnknownJob,
-)
+from tinymlaas.contract.client_errors import NoModule, NoScheduler, Refused, UnknownJob
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import MAX_INLINE
 from tinymlaas.farm.services.rabbitmq import RabbitMQ
-from tinymlaas.settings import farm_from_environment
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged
+from tinymlaas.system.settings import farm_from_environment
 
 
 def test_resubmitting_a_client_chosen_job_id_gives_the_same_job(
@@ -90,7 +85,7 @@ def test_relative_deadline_ignores_client_clock_skew(
         def now(cls, tz: Any = None) -> datetime:
             return datetime.now(tz) - timedelta(minutes=10)
 
-    monkeypatch.setattr("tinymlaas.client.orders.datetime", Slow)
+    monkeypatch.setattr("tinymlaas.client.orders.compile_order.datetime", Slow)
     job = submit(client, "slow-clock", 100, deadline=timedelta(minutes=8))
     assert job.result(SECONDS).status is JobState.DONE
 

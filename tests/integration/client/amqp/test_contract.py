@@ -14,15 +14,15 @@ from tests.integration.client.amqp.farms import SECONDS, submit
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas import Client
-from tinymlaas.client import NoModule, NotFinished, Refused, UnknownJob
+from tinymlaas.client.inference import modules
+from tinymlaas.contract.client_errors import NoModule, NotFinished, Refused, UnknownJob
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus
-from tinymlaas.running import modules
-from tinymlaas.settings import Settings
-from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.sandbox.configuration import configure_sandbox
 from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE
+from tinymlaas.system.settings import Settings
 
 
 @pytest.fixture(params=["farm", "local"])

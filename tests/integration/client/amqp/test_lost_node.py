@@ -15,7 +15,7 @@ from tests.support.faulty_node import FAULTS, FaultyNode
 from tests.support.stub_compiler import FAST
 from tinymlaas import Client
 from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.settings import farm_from_environment
+from tinymlaas.system.settings import farm_from_environment
 
 
 @pytest.mark.wide("silent-queue")

@@ -31,7 +31,7 @@ from tests.support.stub_compiler import FAST, model
 from tests.support.waiting import until
 from tinymlaas.broker.connection import connect
 from tinymlaas.cli.app import app
-from tinymlaas.signing.keys import load_public_key
+from tinymlaas.module.signing.keys import load_public_key
 
 EXAMPLES = ROOT / "examples" / "publish"
 GO_PACKAGES = ("rabbitmq/amqp091-go", "minio/minio-go")

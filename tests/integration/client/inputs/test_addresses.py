@@ -19,8 +19,8 @@ from tests.integration.client.inputs import files
 from tests.support import running
 from tests.support.certificates import Authority
 from tinymlaas import Options, TinymlaasError
-from tinymlaas.client import model_addresses
-from tinymlaas.client.orders import load_job_model
+from tinymlaas.client.orders import model_addresses
+from tinymlaas.client.orders.compile_order import load_job_model
 
 SECRET = "s3cr3t"
 LOGIN = f"Basic {base64.b64encode(f'me:{SECRET}'.encode()).decode()}"

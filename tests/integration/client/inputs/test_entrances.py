@@ -28,8 +28,8 @@ from tests.support.farm import RunningFarm, farm
 from tests.support.quantise.models import with_tensorflow
 from tests.support.user_files.archives import zip_files
 from tinymlaas.contract.job.training import PACKED_RECORDINGS
-from tinymlaas.frameworks.model_folders import MODEL_KINDS
-from tinymlaas.samples.folders.sample_folders import AnyFolder
+from tinymlaas.data.samples.folders.sample_folders import AnyFolder
+from tinymlaas.prepare.frameworks.model_folders import MODEL_KINDS
 from tinymlaas.storage import keys
 from tinymlaas.system import guardian
 

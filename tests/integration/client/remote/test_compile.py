@@ -25,7 +25,7 @@ from tests.support.farm import RunningFarm
 from tests.support.project.project import DIGITS
 from tests.support.waiting import until
 from tinymlaas import HttpClient
-from tinymlaas.client import NotFinished, Refused, UnknownJob
+from tinymlaas.contract.client_errors import NotFinished, Refused, UnknownJob
 from tinymlaas.storage.erasure import plan_erasure
 
 

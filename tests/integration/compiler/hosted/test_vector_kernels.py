@@ -30,9 +30,9 @@ from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.targets import catalog
 from tinymlaas.targets.cores import record_of
-from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.workers.compilers.native.compile_model import build
 
 CORES = [Core.X86_64, Core.AARCH64, Core.ARMV7, Core.RV64GCV, Core.WASM32]

@@ -9,15 +9,15 @@ from pathlib import Path
 import numpy as np
 
 from tests.integration.workers.compilers.tvm.node_cases import NodeCase
-from tinymlaas.client.compilation import compile_here
+from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.errors import Failure, Rejection
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.reference import open_reference
 from tinymlaas.module.archive import read_archive
-from tinymlaas.settings import Settings
-from tinymlaas.verify.replay.archive_run import run_archive
+from tinymlaas.module.verify.replay.archive_run import run_archive
+from tinymlaas.system.settings import Settings
 
 PASSED, REJECTED, WRONG = "passed", "rejected", "WRONG"
 # The tolerances of ONNX's own backend test runner (onnx.backend.test.runner).

@@ -30,9 +30,9 @@ from tests.support.workers.compilers.cmsis_nn.stand_in_tree import PADDINGS, pad
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import summarise
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.cmsis_nn import plugin
 from tinymlaas.workers.compilers.source_trees.arm_tree import ROOT_VARIABLE, configured_tree
 

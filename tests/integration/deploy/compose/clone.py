@@ -25,9 +25,9 @@ from tests.integration.deploy.compose.engine import EngineHost
 from tests.support.optional import optional
 from tests.support.project.project import ROOT
 from tinymlaas import HttpClient
+from tinymlaas.client.inference import modules
 from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.running import modules
-from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.module.signing.provenance import pool_builder
 
 COMPOSE = {"podman": "podman-compose", "docker": "docker compose"}
 JOB_SECONDS = 900.0

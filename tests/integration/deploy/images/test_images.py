@@ -27,14 +27,14 @@ from tests.support.optional import optional
 from tests.support.project.project import DIGITS, ROOT
 from tests.support.workers.compilers.tflm import fake_tree
 from tinymlaas import Client
+from tinymlaas.client.inference import modules
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.running import modules
+from tinymlaas.module.toolchain import float_abi
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.xtensa import rv32_stand_in_target
-from tinymlaas.toolchain import float_abi
-from tinymlaas.toolchain.cross_compilers import toolchain_for
 
 # Building all eleven images takes too long. The test of Compose builds and runs five of them.
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]

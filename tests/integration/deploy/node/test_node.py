@@ -30,10 +30,10 @@ from tests.support.farms.versions.released import LAST_RELEASE
 from tests.support.optional import optional
 from tests.support.project.project import DIGITS, ROOT
 from tinymlaas import HttpClient
+from tinymlaas.client.inference import modules
 from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.running import modules
-from tinymlaas.signing import key_folder
-from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.module.signing import key_folder
+from tinymlaas.module.signing.provenance import pool_builder
 from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow

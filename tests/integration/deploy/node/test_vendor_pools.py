@@ -17,10 +17,10 @@ from tests.integration.deploy.node.node import SECONDS, opened
 from tests.support.optional import optional
 from tests.support.project.project import ROOT
 from tinymlaas import HttpClient
+from tinymlaas.client.inference import modules
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.running import modules
-from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.module.signing.provenance import pool_builder
 from tinymlaas.system import guardian
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 from tinymlaas.workers.compilers.tflm.source_tree import TflmTree

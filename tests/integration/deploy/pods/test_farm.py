@@ -22,10 +22,10 @@ from tests.support.observability.metrics.shipped import panels, rules
 from tests.support.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.broker.server_version import read_version
-from tinymlaas.client import Job
+from tinymlaas.client.inference import modules
+from tinymlaas.client.inference.modules import SignaturePolicy
+from tinymlaas.client.jobs.job_client import Job
 from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.running import modules
-from tinymlaas.running.modules import SignaturePolicy
 
 SECONDS = 300.0
 DIGITS = ROOT / "examples" / "digits" / "digits.onnx"

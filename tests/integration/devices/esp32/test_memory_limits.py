@@ -23,14 +23,14 @@ from tests.integration.devices.esp32.chip import (
     write_idf_headers,
 )
 from tests.support.cli.runner import Cli, Ran
-from tinymlaas.devices.esp32_component import Hardware, make_component
-from tinymlaas.devices.export import trusted_keys_header
+from tinymlaas.client.fleet.agent_export import trusted_keys_header
+from tinymlaas.client.fleet.esp32_component import Hardware, make_component
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.exports.esp32_memory import ExportTooLarge, check_memory, find_board
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import TFLM, find_build_systems
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.targets import catalog
 
 pytestmark = pytest.mark.slow

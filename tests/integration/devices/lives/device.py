@@ -16,7 +16,7 @@ import numpy as np
 
 from tinymlaas.contract.fleets.device_report import DeviceReport, decode_report
 from tinymlaas.devices.flash_layout import Layout, find_firmware_room, layout_for_board
-from tinymlaas.signing.keys import PublicKey
+from tinymlaas.module.signing.keys import PublicKey
 from tinymlaas.targets import catalog
 
 Action = IntEnum(

@@ -20,7 +20,7 @@ from tests.integration.devices.lives.device import (
     list_chips,
 )
 from tests.integration.devices.lives.product import WINDOW, Keyring, Product
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 
 NONE = 0
 LINKED = 1

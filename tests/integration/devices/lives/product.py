@@ -15,14 +15,14 @@ from tests.integration.devices.lives.device import build_firmware
 from tests.integration.devices.lives.releases import RELEASES, Release
 from tests.support.compiler.onnx_networks import Net
 from tests.support.devices.images import signed
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.fleet.agent_export import export_agent_sources
+from tinymlaas.client.fleet.images import describe_image, link_image
+from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.devices.export import export_agent_sources
-from tinymlaas.devices.images import describe_image, link_image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.image import HEADER_BYTES, Image, encode_selftest_table
-from tinymlaas.signing import key_list
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing import key_list
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.targets import catalog
 
 WINDOW = 12

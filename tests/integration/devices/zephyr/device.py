@@ -19,9 +19,9 @@ from aiocoap import Code, Message
 
 from tests.integration.devices.others import confirmable, reply
 from tests.support.devices.lines import Line, pumping
-from tinymlaas.devices.export import export_agent_sources
+from tinymlaas.client.fleet.agent_export import export_agent_sources
 from tinymlaas.devices.simulation import AGENT
-from tinymlaas.signing.keys import PublicKey
+from tinymlaas.module.signing.keys import PublicKey
 
 HERE = Path(__file__).parent
 MODULE = HERE.parents[3] / "zephyr"

@@ -24,7 +24,7 @@ from tinymlaas.devices import flash_layout
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.image import Image
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.targets import catalog
 
 SIGNER = LocalSigner.generate()

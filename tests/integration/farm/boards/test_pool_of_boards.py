@@ -13,17 +13,17 @@ from tests.integration.farm.boards.lab import BOARD, Bench, chosen, lab, metric,
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import stop
 from tests.support.waiting import until
-from tinymlaas import settings
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.signing import key_folder
-from tinymlaas.signing.own_keyring import add_folder_keys
-from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
+from tinymlaas.module.signing import key_folder
+from tinymlaas.module.signing.own_keyring import add_folder_keys
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import ObjectNotFound
+from tinymlaas.system import settings
 from tinymlaas.workers.boards.images import fetch_signed_image
 
 ONE_VARIANT = {"options": {"objective": "latency"}}

@@ -21,7 +21,7 @@ from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.waiting import until
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
-from tinymlaas.signing.own_keyring import add_folder_keys
+from tinymlaas.module.signing.own_keyring import add_folder_keys
 from tinymlaas.system import guardian
 
 SECONDS = 900

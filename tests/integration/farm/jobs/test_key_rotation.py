@@ -13,8 +13,8 @@ from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tests.support.stub_compiler import install
 from tinymlaas.contract.job.client_messages import JobState
-from tinymlaas.signing.own_keyring import rotate
-from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.module.signing.own_keyring import rotate
+from tinymlaas.module.signing.provenance import pool_builder
 
 
 @pytest.mark.slow

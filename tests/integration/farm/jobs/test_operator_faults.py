@@ -24,7 +24,7 @@ from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas import HttpClient, Job
-from tinymlaas.signing.own_keyring import add_folder_keys
+from tinymlaas.module.signing.own_keyring import add_folder_keys
 from tinymlaas.storage import rights
 
 pytestmark = pytest.mark.slow

@@ -25,9 +25,9 @@ from tests.support.token_service import TokenService, token_service
 from tests.support.waiting import until
 from tinymlaas import BrokerBlocked, Client, FarmBusy, Job, UnknownJob
 from tinymlaas.broker.connection import connect
-from tinymlaas.client.farms.remote import RemoteFarm
+from tinymlaas.client.jobs.farms.remote import RemoteFarm
 from tinymlaas.farm.services import rabbitmq
-from tinymlaas.settings import farm_from_environment
+from tinymlaas.system.settings import farm_from_environment
 
 pytestmark = pytest.mark.slow
 TOKEN = "t" * 20

@@ -35,11 +35,11 @@ from tinymlaas import HttpClient
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
+from tinymlaas.farm.web.api.access_file import SCOPES, with_new_token
+from tinymlaas.farm.web.api.application import OPERATIONS
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import guardian
-from tinymlaas.web.api.access_file import SCOPES, with_new_token
-from tinymlaas.web.api.application import OPERATIONS
 
 pytestmark = pytest.mark.slow
 

@@ -35,10 +35,10 @@ from tests.support.ports import reserve_port
 from tests.support.project.project import ROOT
 from tests.support.stub_compiler import Stub
 from tinymlaas.broker.server_version import is_safe_for_tenants, read_version
-from tinymlaas.observability.metrics.table import METRICS
-from tinymlaas.signing.own_keyring import rotate
-from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.module.signing.own_keyring import rotate
+from tinymlaas.module.signing.provenance import pool_builder
 from tinymlaas.system import guardian
+from tinymlaas.system.observability.metrics.table import METRICS
 
 VARIABLES = ("TINYMLAAS_AMQP_URL", "TINYMLAAS_S3_ENDPOINT", "TINYMLAAS_S3_BUCKET",
              "TINYMLAAS_KEYRING", "TINYMLAAS_TENANT", "TINYMLAAS_QUEUE_PREFIX", "AWS_ACCESS_KEY_ID",

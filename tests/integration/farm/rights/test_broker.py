@@ -29,7 +29,7 @@ from tinymlaas.broker.topology import (
 )
 from tinymlaas.contract.job.delivery import Delivery
 from tinymlaas.farm.services.seaweedfs import SeaweedFS
-from tinymlaas.settings import farm_from_environment
+from tinymlaas.system.settings import farm_from_environment
 
 ROLES = ("tenant-acme", "worker-cc", "worker-prepare")
 SCHEDULER = "scheduler"

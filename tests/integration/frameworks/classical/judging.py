@@ -8,9 +8,9 @@ from typing import Any
 import numpy as np
 import pytest
 
-from tinymlaas.frameworks.classical.convert import convert_model
-from tinymlaas.frameworks.conversion import Conversion, SampleFile, UserSamples
 from tinymlaas.models.reference import OnnxReference
+from tinymlaas.prepare.frameworks.classical.convert import convert_model
+from tinymlaas.prepare.frameworks.conversion import Conversion, SampleFile, UserSamples
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):
     pytest.importorskip(_name, reason=f"{_name} (extra dev) is not installed")

@@ -9,11 +9,11 @@ import numpy as np
 import pytest
 
 from tests.integration.frameworks.classical.judging import draw_readings, run_outputs
+from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.contract.errors import InvalidModel
-from tinymlaas.frameworks.classical.files import convert_file
-from tinymlaas.frameworks.conversion import NO_SAMPLES
-from tinymlaas.inputs.model_files import read_model
 from tinymlaas.models.classical_libraries import library_of_file
+from tinymlaas.prepare.frameworks.classical.files import convert_file
+from tinymlaas.prepare.frameworks.conversion import NO_SAMPLES
 from tinymlaas.system.sandbox_choice import use_sandbox
 
 # isort: split
@@ -107,7 +107,7 @@ def test_a_truncated_file_gets_one_line_without_the_sandbox(saved, suffix, tmp_p
 @pytest.mark.slow
 @pytest.mark.parametrize("has_sandbox", [True, False], ids=["linux", "elsewhere"])
 def test_a_file_that_crashes_its_reader_gets_one_line(saved, has_sandbox, tmp_path, monkeypatch):
-    monkeypatch.setattr("tinymlaas.frameworks.dispatch.is_linux", lambda: has_sandbox)
+    monkeypatch.setattr("tinymlaas.prepare.frameworks.dispatch.is_linux", lambda: has_sandbox)
     damaged = re.sub(rb"left_child=-?\d+", b"left_child=2000000000", saved["txt"][0])
     (path := tmp_path / "m.txt").write_bytes(damaged)
     with pytest.raises(InvalidModel, match=r"^m\.txt: is probably damaged[^\n]*$"):

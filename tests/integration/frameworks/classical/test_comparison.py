@@ -9,9 +9,9 @@ import tinymlaas
 from tests.integration.frameworks.classical.judging import convert_with, draw_readings, run_outputs
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.frameworks.classical import probes
-from tinymlaas.frameworks.classical.convert import convert_model
-from tinymlaas.frameworks.conversion import NO_SAMPLES
+from tinymlaas.prepare.frameworks.classical import probes
+from tinymlaas.prepare.frameworks.classical.convert import convert_model
+from tinymlaas.prepare.frameworks.conversion import NO_SAMPLES
 
 # isort: split
 import catboost

@@ -6,8 +6,8 @@ import numpy as np
 import pytest
 
 import tinymlaas
+from tinymlaas.client.orders.model_files import serialise_model
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.reference import OnnxReference
 
 for _name in ("skl2onnx", "pandas"):

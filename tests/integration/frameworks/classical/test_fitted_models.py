@@ -15,18 +15,18 @@ import pytest
 import tinymlaas
 from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tests.support.samples.loading import load_samples
-from tinymlaas.client.orders import make_http_order
+from tinymlaas.client.orders.compile_order import make_http_order
+from tinymlaas.client.orders.model_files import read_model, serialise_model
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.frameworks.classical.files import convert_file
-from tinymlaas.frameworks.classical.sklearn_export import import_skl2onnx
-from tinymlaas.frameworks.conversion import NO_SAMPLES
-from tinymlaas.inputs.model_files import read_model, serialise_model
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
+from tinymlaas.prepare.frameworks.classical.files import convert_file
+from tinymlaas.prepare.frameworks.classical.sklearn_export import import_skl2onnx
+from tinymlaas.prepare.frameworks.conversion import NO_SAMPLES
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):

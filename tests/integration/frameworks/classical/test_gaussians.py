@@ -7,9 +7,9 @@ import pytest
 
 import tinymlaas
 from tests.integration.frameworks.classical.judging import draw_readings, run_outputs
-from tinymlaas.frameworks.classical.convert import convert_model
-from tinymlaas.frameworks.conversion import NO_SAMPLES
 from tinymlaas.module.archive import read_archive
+from tinymlaas.prepare.frameworks.classical.convert import convert_model
+from tinymlaas.prepare.frameworks.conversion import NO_SAMPLES
 
 # isort: split
 from sklearn import covariance, mixture, pipeline, preprocessing

@@ -13,8 +13,8 @@ from tests.support.compiler.operators.simulate import CORES
 from tests.support.compiler.updatable.running import lowered, updatable
 from tests.support.optional import optional
 from tests.support.updatable import build_updatable, run_with_weights_of
+from tinymlaas.client.orders.model_files import serialise_model
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.targets import xtensa
 
 for _name in ("skl2onnx", "xgboost", "lightgbm"):

@@ -11,10 +11,10 @@ from sklearn.pipeline import make_pipeline
 from sklearn.preprocessing import FunctionTransformer
 from sklearn.tree import DecisionTreeClassifier
 
-from tinymlaas.frameworks import dispatch
-from tinymlaas.frameworks.classical import files
-from tinymlaas.frameworks.conversion import NO_SAMPLES, UserSamples
-from tinymlaas.inputs.stored_conversions import convert_file_once
+from tinymlaas.client.orders.stored_conversions import convert_file_once
+from tinymlaas.prepare.frameworks import dispatch
+from tinymlaas.prepare.frameworks.classical import files
+from tinymlaas.prepare.frameworks.conversion import NO_SAMPLES, UserSamples
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 
@@ -54,6 +54,6 @@ def test_a_stored_conversion_is_reused_unless_it_has_the_users_code(
     assert vars(second) == vars(first) | {"is_reusable": False}
     convert(UserSamples(quantises=True))
     assert calls, "other samples need their own comparison"
-    monkeypatch.setattr("tinymlaas.inputs.stored_conversions._MAX_NOTES", 1)
+    monkeypatch.setattr("tinymlaas.client.orders.stored_conversions._MAX_NOTES", 1)
     convert_file_once(data, "other.pkl", lambda: NO_SAMPLES)
     assert len([*tmp_path.glob("cache/*/conversions/*")]) == int(is_reused)

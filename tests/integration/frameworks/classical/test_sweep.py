@@ -10,9 +10,9 @@ import numpy as np
 import pytest
 
 from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tinymlaas.client.orders.model_files import serialise_model
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.compile_model import build
 

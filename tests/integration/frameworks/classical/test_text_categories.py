@@ -9,10 +9,10 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tinymlaas.client.orders import make_http_order
+from tinymlaas.client.orders.compile_order import make_http_order
+from tinymlaas.client.orders.model_files import serialise_model
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.input_columns import read_embedded
 from tinymlaas.models.reference import OnnxReference
 

@@ -17,16 +17,16 @@ import pytest
 
 import tinymlaas
 from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
-from tinymlaas.client.orders import load_job_model
+from tinymlaas.client.orders.compile_order import load_job_model
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.data.samples import ModelTensors
+from tinymlaas.data.samples.formats.python_objects import pack_samples
+from tinymlaas.data.samples.loading import load_excerpt
 from tinymlaas.models import class_names
 from tinymlaas.models.input_columns import read_embedded
 from tinymlaas.models.missing_values import model_accepts_nan
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples import ModelTensors
-from tinymlaas.samples.formats.python_objects import pack_samples
-from tinymlaas.samples.loading import load_excerpt
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "imblearn", "pandas"):

@@ -11,11 +11,11 @@ import numpy as np
 import pytest
 
 import tinymlaas
+from tinymlaas.client.orders.model_files import serialise_model
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.frameworks.classical.convert import convert_model
-from tinymlaas.frameworks.conversion import NO_SAMPLES
-from tinymlaas.inputs.model_files import serialise_model
 from tinymlaas.models.reference import OnnxReference
+from tinymlaas.prepare.frameworks.classical.convert import convert_model
+from tinymlaas.prepare.frameworks.conversion import NO_SAMPLES
 
 for _name in ("skl2onnx", "imblearn"):
     pytest.importorskip(_name, reason=f"{_name} (extra dev) is not installed")

@@ -11,12 +11,12 @@ from pathlib import Path
 
 from tests.integration.module.exports.builds import STAND_INS, run
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
+from tinymlaas.module.toolchain import linker_scripts
+from tinymlaas.module.toolchain.cflags import machine_flags
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.firmware import FIRMWARE_DIR, startup_sources
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families, record_of
-from tinymlaas.toolchain import linker_scripts
-from tinymlaas.toolchain.cflags import machine_flags
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.firmware import FIRMWARE_DIR, startup_sources
 
 # As the exports' own examples, but it is both C and C++, and prints without a C library.
 _MAIN = """\

@@ -15,11 +15,11 @@ from tests.support.project.project import ROOT
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
+from tinymlaas.module.toolchain import linker_scripts
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.machines import Machine
-from tinymlaas.toolchain import linker_scripts
 
-_HARNESS = ROOT / "tinymlaas/verify/harness"
+_HARNESS = ROOT / "tinymlaas/module/verify/harness"
 _EXAMPLE = """\
 #include "{name}.h"
 void show(const char *text), run_example(void), start_timing(void), stop_timing(void);

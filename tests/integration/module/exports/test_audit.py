@@ -11,17 +11,17 @@ import pytest
 
 from tests.integration.module.exports.conftest import MODELS, Modules
 from tests.support.cli.runner import Cli
-from tinymlaas.checks.audit import affected, evidence
+from tinymlaas.client.audit import affected, evidence
+from tinymlaas.client.audit.rebuild.model_origin import GivenFiles
+from tinymlaas.client.inference import modules as client_modules
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module import stored_zip
-from tinymlaas.rebuild.model_origin import GivenFiles
-from tinymlaas.running import modules as client_modules
-from tinymlaas.signing import dsse
-from tinymlaas.signing.key_folder import signing_key
-from tinymlaas.signing.permission import EVIDENCE_TYPE, SigningPolicy, SigningRefused
-from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
+from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.key_folder import signing_key
+from tinymlaas.module.signing.permission import EVIDENCE_TYPE, SigningPolicy, SigningRefused
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 

@@ -13,11 +13,11 @@ from tests.integration.module.exports.conftest import M4, MODELS, Modules
 from tests.support.cli.runner import Cli
 from tests.support.module.exports.exported_projects import exported
 from tests.support.project.project import ROOT
+from tinymlaas.client.delivery.exporting import export
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
-from tinymlaas.outputs.exporting import export
 
 
 def test_export_uses_the_users_version_and_licence(

@@ -22,21 +22,21 @@ from tests.integration.verify.board.boards import on_tcp
 from tests.support.cli.runner import Cli
 from tests.support.compiler.stream.stateful_models import two_lstms
 from tests.support.project.project import DIGITS, ROOT
+from tinymlaas.client.inference import modules as client
+from tinymlaas.client.inference import profiles
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
-from tinymlaas.running import modules as client
-from tinymlaas.running import profiles
-from tinymlaas.targets import catalog, machines
-from tinymlaas.verify.board.harness_export import Transport, write_harness_export
-from tinymlaas.verify.board.harness_project import find_build_system, project_files
-from tinymlaas.verify.board.platformio_boards import PLATFORMIO_BOARDS
-from tinymlaas.verify.replay.archive_run import (
+from tinymlaas.module.verify.board.harness_export import Transport, write_harness_export
+from tinymlaas.module.verify.board.harness_project import find_build_system, project_files
+from tinymlaas.module.verify.board.platformio_boards import PLATFORMIO_BOARDS
+from tinymlaas.module.verify.replay.archive_run import (
     make_serial_runner,
     replay_on_board,
     run_archive,
     run_with_board,
 )
+from tinymlaas.targets import catalog, machines
 
 OPTIBOOT = Path("/usr/share/arduino/hardware/arduino/avr/bootloaders/optiboot")
 

@@ -14,10 +14,10 @@ from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import M4, MODELS, Modules
 from tests.support.cli.runner import Cli
 from tests.support.module.exports.exported_projects import exported
+from tinymlaas.client.delivery.exporting import export
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
-from tinymlaas.outputs.exporting import export
 from tinymlaas.targets import catalog
 
 (ARDUINO,) = find_build_systems(["arduino"])

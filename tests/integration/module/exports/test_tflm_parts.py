@@ -13,8 +13,8 @@ from tests.integration.module.exports.conftest import Modules
 from tests.integration.module.exports.tflm_applications import export_tflm
 from tests.support import feature_libraries
 from tests.support.cli.runner import Cli
+from tinymlaas.client.delivery.tflm_front_end import generate_front_end_kernel
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.outputs.tflm_front_end import generate_front_end_kernel
 
 pytestmark = pytest.mark.slow
 

@@ -21,11 +21,11 @@ from tests.integration.workers.compilers.plugins.vendor import (
     vendor,
 )
 from tests.support.module.exports.exported_projects import both
+from tinymlaas.client.delivery.exporting import export
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS, find_build_systems
-from tinymlaas.outputs.exporting import export
 
 TERMS = "Terms of the scale kernels"
 RIGHT = "twice: 5 of 5 golden samples are right"

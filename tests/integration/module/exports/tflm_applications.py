@@ -11,11 +11,11 @@ import pytest
 
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import MODELS
+from tinymlaas.client.delivery.exporting import export
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import PackageMetadata
 from tinymlaas.module.exports.systems import TFLM
-from tinymlaas.outputs.exporting import export
 
 DIGITS = MODELS["digits"][0].read_bytes()
 

@@ -22,10 +22,10 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.devices import delta
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.image import scales
-from tinymlaas.signing import image_signature
-from tinymlaas.signing.key_folder import signing_key
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import LOCAL_BUILDER
+from tinymlaas.module.signing import image_signature
+from tinymlaas.module.signing.key_folder import signing_key
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER
 from tinymlaas.storage import keys
 from tinymlaas.workers.build.delivery.device_image import make_image
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler

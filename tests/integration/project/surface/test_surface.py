@@ -119,13 +119,13 @@ def test_api_comparison_finds_breaking_changes_but_ignores_moves(tmp_path: Path)
         for path in found:
             path.write_bytes(path.read_bytes().replace(old.encode(), new.encode()))
 
-    replace("tinymlaas.web.api", "tinymlaas.http_api")
+    replace("tinymlaas.farm.web.api", "tinymlaas.http_api")
     replace('"--as"', '"--for"')
     replace("quantised_only: bool = _option(\n        False", "quantised_only: bool = _option(True")
     replace("TINYMLAAS_DEBUG", "TINYMLAAS_TRACEBACK")
     replace("uint32_t tinymlaas_agent_tick(", "void tinymlaas_agent_tick(")
     replace("_ARENA_ALIGN", "_ARENA_ALIGNMENT")
-    (tmp_path / "tinymlaas/web/api").rename(tmp_path / "tinymlaas/http_api")
+    (tmp_path / "tinymlaas/farm/web/api").rename(tmp_path / "tinymlaas/http_api")
     status, lines = compared(tmp_path)
     assert status == 1
     signs = (

@@ -21,13 +21,13 @@ from tests.support.storage.rollouts import roll_out
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import eventually, until
 from tinymlaas import HttpClient, UsageError
-from tinymlaas.checks.audit.affected import search, write_modules
-from tinymlaas.checks.audit.new_signatures import sign_pinned
+from tinymlaas.client.audit.affected import search, write_modules
+from tinymlaas.client.audit.new_signatures import sign_pinned
 from tinymlaas.client.jobs.module_download import module_digest
 from tinymlaas.contract.digest import sha256
-from tinymlaas.signing import own_keyring
-from tinymlaas.signing.provenance import envelope_name, pool_builder
-from tinymlaas.signing.verify import verify_module
+from tinymlaas.module.signing import own_keyring
+from tinymlaas.module.signing.provenance import envelope_name, pool_builder
+from tinymlaas.module.signing.verify import verify_module
 from tinymlaas.storage import erasure, keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectInfo

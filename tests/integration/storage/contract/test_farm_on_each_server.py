@@ -19,7 +19,7 @@ from tests.support.cli.runner import Cli
 from tests.support.farm import RunningFarm, farm
 from tests.support.stub_compiler import Stub, install
 from tinymlaas.cli.app import app
-from tinymlaas.signing.own_keyring import add_folder_keys
+from tinymlaas.module.signing.own_keyring import add_folder_keys
 from tinymlaas.storage import keys
 from tinymlaas.storage.s3_dialect import S3Dialect
 

@@ -19,7 +19,7 @@ from onnx import TensorProto, helper, numpy_helper
 from tests.integration.storage.healing.damage import FAULTS, Objects, kind_of
 from tests.support.farm import RunningFarm, farm
 from tinymlaas import Client
-from tinymlaas.settings import from_environment
+from tinymlaas.system.settings import from_environment
 
 # A job reads these only if it has to build, so the results of builds are deleted with the damage.
 INPUTS = (

@@ -13,12 +13,12 @@ from pathlib import Path
 from tinymlaas.contract.device import Core
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
+from tinymlaas.module.toolchain import linker_scripts
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.firmware import startup_sources
+from tinymlaas.module.verify.board.harness_export import Transport, write_harness_export
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.machines import Machine
-from tinymlaas.toolchain import linker_scripts
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.firmware import startup_sources
-from tinymlaas.verify.board.harness_export import Transport, write_harness_export
 
 HERE = Path(__file__).parent
 

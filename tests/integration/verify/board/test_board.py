@@ -15,18 +15,18 @@ from tests.support.cli.runner import Cli
 from tests.support.optional import optional
 from tests.support.project.project import DIGITS, ROOT
 from tests.support.workers.build.networks import build_with, five_layers
+from tinymlaas.client.inference import modules, profiles
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
-from tinymlaas.running import modules, profiles
-from tinymlaas.signing.provenance import ExternalParameters
+from tinymlaas.module.signing.provenance import ExternalParameters
+from tinymlaas.module.verify.board.harness_export import Transport, write_harness_export
+from tinymlaas.module.verify.board.protocol import BoardFailed
+from tinymlaas.module.verify.replay import archive_run
+from tinymlaas.module.verify.run_job import RunResult
 from tinymlaas.storage import keys
 from tinymlaas.targets import catalog
-from tinymlaas.verify.board.harness_export import Transport, write_harness_export
-from tinymlaas.verify.board.protocol import BoardFailed
-from tinymlaas.verify.replay import archive_run
-from tinymlaas.verify.run_job import RunResult
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 
 PATIENCE = 60.0

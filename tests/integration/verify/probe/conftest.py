@@ -1,6 +1,6 @@
 import pytest
 
-from tinymlaas.verify.probe import timing
+from tinymlaas.module.verify.probe import timing
 
 
 @pytest.fixture

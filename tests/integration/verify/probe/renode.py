@@ -23,9 +23,9 @@ from tests.support.probe.boards import SimulatedBoard, firmware
 from tests.support.waiting import until
 from tinymlaas.contract.module.measurement import CycleCounter
 from tinymlaas.contract.progress import Silent
+from tinymlaas.module.verify.probe import timing
+from tinymlaas.module.verify.probe.connection import ProbeSetup
 from tinymlaas.targets import catalog
-from tinymlaas.verify.probe import timing
-from tinymlaas.verify.probe.connection import ProbeSetup
 
 _MONITOR, _GDB = 1234, 3333
 # Renode's own platforms download files.

@@ -15,9 +15,9 @@ from tests.integration.verify.probe.images import COUNT, FAIL, FAULT, HANG, SMAS
 from tests.support.probe.boards import SimulatedBoard
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module.image import Image
-from tinymlaas.verify.probe.board import BoardRun, ProbedBoard
-from tinymlaas.verify.probe.connection import ProbeSetup, connect
-from tinymlaas.verify.probe.errors import BoardNeedsReset, ModuleFailed
+from tinymlaas.module.verify.probe.board import BoardRun, ProbedBoard
+from tinymlaas.module.verify.probe.connection import ProbeSetup, connect
+from tinymlaas.module.verify.probe.errors import BoardNeedsReset, ModuleFailed
 
 
 class Later(Silent):

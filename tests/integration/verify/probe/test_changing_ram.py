@@ -8,10 +8,10 @@ import pytest
 
 from tests.support.probe.boards import memory, qemu_board
 from tinymlaas.contract.device import MemoryKind
-from tinymlaas.verify.probe import stub_code
-from tinymlaas.verify.probe.connection import ProbeSetup, connect
-from tinymlaas.verify.probe.errors import BoardNeedsReset
-from tinymlaas.verify.probe.remote import GdbClient
+from tinymlaas.module.verify.probe import stub_code
+from tinymlaas.module.verify.probe.connection import ProbeSetup, connect
+from tinymlaas.module.verify.probe.errors import BoardNeedsReset
+from tinymlaas.module.verify.probe.remote import GdbClient
 
 
 @pytest.mark.usefixtures("quick_clock")

@@ -26,10 +26,10 @@ from tests.support.workers.build.networks import build_with
 from tinymlaas.client.jobs import module_download
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.progress import Silent
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import LOCAL_BUILDER
-from tinymlaas.signing.trust import Trust
-from tinymlaas.signing.verify import TrustedKey
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER
+from tinymlaas.module.signing.trust import Trust
+from tinymlaas.module.signing.verify import TrustedKey
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery.signing import ensure_signed

@@ -10,8 +10,8 @@ from tests.integration.verify.probe.images import known_image
 from tests.integration.verify.probe.scenarios import Bench
 from tests.support.probe.boards import memory, qemu_board
 from tinymlaas.contract.device import MemoryKind
-from tinymlaas.verify.probe.connection import ProbeSetup
-from tinymlaas.verify.probe.remote import GdbClient
+from tinymlaas.module.verify.probe.connection import ProbeSetup
+from tinymlaas.module.verify.probe.remote import GdbClient
 
 CCR, DCCIMVAC, DATA_CACHE_ON, LINE = 0xE000ED14, 0xE000EF70, 1 << 16, 32
 

@@ -13,10 +13,10 @@ from tests.integration.verify.probe.images import COUNT, HANG, known_image, orde
 from tests.integration.verify.probe.scenarios import Bench, Later
 from tests.support.probe.boards import QemuBoard, qemu_board
 from tinymlaas.contract.module.measurement import CodePlace, CycleCounter
+from tinymlaas.module.verify.probe.connection import ProbeSetup, connect
+from tinymlaas.module.verify.probe.errors import BoardNeedsReset, BoardUnavailable, WrongBoard
+from tinymlaas.module.verify.probe.remote import GdbClient
 from tinymlaas.targets import catalog
-from tinymlaas.verify.probe.connection import ProbeSetup, connect
-from tinymlaas.verify.probe.errors import BoardNeedsReset, BoardUnavailable, WrongBoard
-from tinymlaas.verify.probe.remote import GdbClient
 
 pytestmark = pytest.mark.usefixtures("quick_clock")
 

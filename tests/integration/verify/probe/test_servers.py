@@ -17,16 +17,16 @@ from tests.support.probe import servers
 from tests.support.probe.boards import QemuBoard, qemu_board
 from tests.support.probe.chip import AccessPorts
 from tinymlaas.contract.module.measurement import CodePlace
-from tinymlaas.verify.probe.connection import ProbeSetup
-from tinymlaas.verify.probe.errors import (
+from tinymlaas.module.verify.probe.connection import ProbeSetup
+from tinymlaas.module.verify.probe.errors import (
     BoardNeedsReset,
     BoardUnavailable,
     ModuleFailed,
     WrongBoard,
 )
-from tinymlaas.verify.probe.firmware_layout import read_firmware_layout
-from tinymlaas.verify.probe.remote import GdbClient
-from tinymlaas.verify.probe.servers import (
+from tinymlaas.module.verify.probe.firmware_layout import read_firmware_layout
+from tinymlaas.module.verify.probe.remote import GdbClient
+from tinymlaas.module.verify.probe.servers import (
     OPENOCD_SCRIPTS,
     openocd_arguments,
     pyocd_arguments,
@@ -182,7 +182,7 @@ def test_chip_that_pyocd_cannot_use_is_reported(
     state: str, said: str, qemu: QemuBoard, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("PATH", servers.simulated_pyocd(tmp_path, qemu, state))
-    monkeypatch.setattr("tinymlaas.verify.probe.servers.PYOCD_TARGETS", {})
+    monkeypatch.setattr("tinymlaas.module.verify.probe.servers.PYOCD_TARGETS", {})
     connection = ProbeSetup(targets=("nrf52832",) if state == "locked" else (), flash=True)
     bench = Bench(qemu, connection, known_image(tmp_path, qemu.profile))
     with pytest.raises(BoardUnavailable, match=said), bench.connected():

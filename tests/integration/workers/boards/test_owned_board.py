@@ -22,13 +22,13 @@ from tests.support.probe.boards import qemu_board
 from tests.support.project.project import DIGITS
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.module.board_times import PROTOCOL, MeasureTask
+from tinymlaas.module.verify.probe import timing
+from tinymlaas.module.verify.probe.board import ProbedBoard
+from tinymlaas.module.verify.probe.connection import ProbeSetup
+from tinymlaas.module.verify.probe.core import HaltedCore, TimedCall
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.verify.probe import timing
-from tinymlaas.verify.probe.board import ProbedBoard
-from tinymlaas.verify.probe.connection import ProbeSetup
-from tinymlaas.verify.probe.core import HaltedCore, TimedCall
 from tinymlaas.workers.boards.images import Runnable, link_image_locally
 from tinymlaas.workers.boards.owned_board import OwnedBoard, TimingContext
 

@@ -10,10 +10,10 @@ from tests.support.workers.build.networks import build_with
 from tests.support.workers.build.planted import Case
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.progress import Silent
-from tinymlaas.samples import encode_npz
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.data.samples import encode_npz
+from tinymlaas.data.user_files.excerpts import UserFile
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.user_files.excerpts import UserFile
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.evaluation.sample_check import plan_sample_check
 from tinymlaas.workers.build.verification.verification_stages import (

@@ -21,15 +21,15 @@ from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.verify import trusted_key, verify_module
+from tinymlaas.module.verify.reference.runners import FLOAT64
+from tinymlaas.module.verify.replay.archive_run import replay_golden
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.verify.reference.runners import FLOAT64
-from tinymlaas.verify.replay.archive_run import replay_golden
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.delivery.signing import ensure_signed

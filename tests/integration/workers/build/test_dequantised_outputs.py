@@ -9,9 +9,9 @@ from tests.support.workers.build.networks import build_with
 from tests.support.workers.build.planted import Misled
 from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
 from tinymlaas.module.archive import read_archive
+from tinymlaas.module.verify.reference.mixed_models import find_dequantised_steps
+from tinymlaas.module.verify.replay.archive_run import replay_golden
 from tinymlaas.storage import keys
-from tinymlaas.verify.reference.mixed_models import find_dequantised_steps
-from tinymlaas.verify.replay.archive_run import replay_golden
 
 UNITS = 8
 STEP = 1 / 32

@@ -17,12 +17,12 @@ from tinymlaas.contract.progress import Silent
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.observability.metrics.worker import task_outcome_label
-from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import LOCAL_BUILDER
-from tinymlaas.signing.verify import trusted_key, verify_module
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.signing.provenance import LOCAL_BUILDER
+from tinymlaas.module.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotAuthentic
+from tinymlaas.system.observability.metrics.worker import task_outcome_label
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.delivery import device_image
 from tinymlaas.workers.build.finishing import plan_finishing

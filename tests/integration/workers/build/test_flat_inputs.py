@@ -12,19 +12,19 @@ from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import Oracle
 from tests.support.compiler.stream.running import Module
 from tests.support.retrained_models import WIDTH, stretching
-from tinymlaas.client.new_weights import make_weights
+from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.compiler import pipeline
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.graph import from_tflite, to_tflite
-from tinymlaas.graph.from_onnx.reading import translate
-from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
+from tinymlaas.models.graph import from_tflite, to_tflite
+from tinymlaas.models.graph.from_onnx.reading import translate
+from tinymlaas.models.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
-from tinymlaas.verify.reference.singularities import Singularity, find_singularities
+from tinymlaas.module.verify.reference.runners import ModelFiles, RuntimeFactory
+from tinymlaas.module.verify.reference.singularities import Singularity, find_singularities
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.build.verification.output_verification import Verifier
 from tinymlaas.workers.build.verification.reference_outputs import (

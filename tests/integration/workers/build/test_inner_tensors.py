@@ -17,14 +17,14 @@ from tests.support.compiler.operators.options import FullyConnectedOptions
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.workers.build.networks import BOARD, build_with, long_memory
 from tests.support.workers.build.planted import Case, Misled
+from tinymlaas.client.reports.report_text import describe_coverage
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
-from tinymlaas.reports.report_text import describe_coverage
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.storage import keys
-from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.reference_outputs import make_reference
 
 _SHORT = ("digits_int8", "tumour_fp32")

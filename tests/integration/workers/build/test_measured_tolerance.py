@@ -17,9 +17,9 @@ from tinymlaas.models.reference import TfliteReference
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.golden_vectors import decode_golden
+from tinymlaas.module.verify.reference.noisy_models import find_rounding_layers, make_noisy_models
+from tinymlaas.module.verify.replay.archive_run import replay_golden
 from tinymlaas.storage import keys
-from tinymlaas.verify.reference.noisy_models import find_rounding_layers, make_noisy_models
-from tinymlaas.verify.replay.archive_run import replay_golden
 
 ROWS, UNITS = 150, 32
 

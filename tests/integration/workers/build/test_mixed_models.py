@@ -26,10 +26,10 @@ from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
+from tinymlaas.module.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.replay.archive_run import replay_golden, verify_golden
+from tinymlaas.module.verify.run import RunResult
 from tinymlaas.storage import keys
-from tinymlaas.verify.reference.runners import ModelFiles
-from tinymlaas.verify.replay.archive_run import replay_golden, verify_golden
-from tinymlaas.verify.run import RunResult
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.build.verification import layer_batches
 from tinymlaas.workers.build.verification.reference_outputs import make_reference

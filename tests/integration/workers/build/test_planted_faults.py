@@ -18,14 +18,14 @@ from tests.support.cli.runner import Cli
 from tests.support.models.builders import onnx_model
 from tests.support.workers.build import planted
 from tests.support.workers.build.planted import CASES, FLOAT
-from tinymlaas.checks.audit import affected, recheck
+from tinymlaas.client.audit import affected, recheck
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.reference_outputs import make_reference
 
 FOUND = "gives different results from|this is a bug in the compiler"

@@ -5,13 +5,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.support.models.tflite.unusual_files import signed
-from tinymlaas.checks.audit import affected, recheck
+from tinymlaas.client.audit import affected, recheck
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.progress import Silent
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate
-from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog

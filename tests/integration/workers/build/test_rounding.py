@@ -12,7 +12,7 @@ from tests.support.compiler.onnx_networks import Net
 from tests.support.workers.build.networks import build_with
 from tests.support.workers.build.planted import Misled
 from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
-from tinymlaas.checks.audit import affected, recheck
+from tinymlaas.client.audit import affected, recheck
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect

@@ -12,7 +12,7 @@ import onnx
 from scripts import reference_combinations as table
 from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net
-from tinymlaas.graph.convert import convert_and_check
+from tinymlaas.models.graph.convert import convert_and_check
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
 

@@ -16,7 +16,7 @@ from tests.support.models.builders import float_onnx
 from tests.support.workers.build.networks import build_with
 from tinymlaas import Client
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.graph.convert import convert_and_check
+from tinymlaas.models.graph.convert import convert_and_check
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.sbom import SBOM_PATH

@@ -9,7 +9,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompilerDescription, OperatorSupport
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import DType
-from tinymlaas.signing.key_folder import signing_key
+from tinymlaas.module.signing.key_folder import signing_key
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers.registry import CompilerRegistry

@@ -17,12 +17,12 @@ from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.wire import parse
 from tinymlaas.module.archive import read_archive
+from tinymlaas.module.signing.verify import trusted_key, verify_module
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.runtime.in_memory import JoinedSources, MemorySource, SystemClock
 from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
 from tinymlaas.scheduler.runtime.store import FarmStore
-from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
 from tinymlaas.system import tool_versions
 from tinymlaas.targets import catalog

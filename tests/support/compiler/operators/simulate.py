@@ -11,10 +11,10 @@ from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu, Mve
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import summarise
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import RunResult, run_module
 from tinymlaas.sandbox import job_files
-from tinymlaas.settings import from_environment
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import RunResult, run_module
+from tinymlaas.system.settings import from_environment
 from tinymlaas.workers.compilers.native import plugin
 
 NAME = "net"

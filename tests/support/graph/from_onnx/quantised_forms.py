@@ -15,7 +15,7 @@ from tests.support.compiler.operators.running import (
 )
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph.from_onnx.reading import OnnxModel
+from tinymlaas.models.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.workers.compilers.native.compile_model import build
 

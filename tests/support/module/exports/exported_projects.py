@@ -8,11 +8,11 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tinymlaas.client.delivery.exporting import export
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import PackageMetadata
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.module.golden_vectors import decode_golden
-from tinymlaas.outputs.exporting import export
 
 slow = pytest.mark.slow
 each_model = pytest.mark.parametrize(

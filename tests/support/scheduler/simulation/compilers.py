@@ -24,7 +24,7 @@ from tinymlaas.contract.job.pool_messages import (
 )
 from tinymlaas.contract.job.task_kinds import hash_inspection_options
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.module.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.port import ObjectUnusable

@@ -11,9 +11,9 @@ from tests.support.scheduler.simulation.schedule import POOLS
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.manifest import CompilerUsed
-from tinymlaas.signing import dsse, provenance
-from tinymlaas.signing.keyring import KeyEntry, Keyring, sign_keyring
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing import dsse, provenance
+from tinymlaas.module.signing.keyring import KeyEntry, Keyring, sign_keyring
+from tinymlaas.module.signing.keys import LocalSigner
 
 _MADE = datetime(2020, 1, 1, tzinfo=UTC)
 

@@ -11,7 +11,7 @@ from tests.support.scheduler.simulation.keys import make_signer
 from tests.support.scheduler.simulation.schedule import Kind
 from tests.support.scheduler.simulation.threads import current_process
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
-from tinymlaas.signing.keys import LocalSigner, PublicKey, SignerUnavailable
+from tinymlaas.module.signing.keys import LocalSigner, PublicKey, SignerUnavailable
 
 
 def open_compiler(pool: str, _: object) -> SimpleNamespace | None:

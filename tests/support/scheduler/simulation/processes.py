@@ -20,9 +20,9 @@ from tinymlaas.farm.connections import StartupInterrupted
 from tinymlaas.farm.environment import Environment
 from tinymlaas.farm.health import ProcessHealth
 from tinymlaas.farm.scheduler import _Scheduler
+from tinymlaas.farm.web.status.application import Pages
 from tinymlaas.farm.worker import _CompilingWorker
-from tinymlaas.settings import FarmSettings, Settings
-from tinymlaas.web.status.application import Pages
+from tinymlaas.system.settings import FarmSettings, Settings
 
 if TYPE_CHECKING:
     from tests.support.scheduler.simulation.amqp import Session

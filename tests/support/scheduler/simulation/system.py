@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 _REBOUND_MODULES = (
     *(f"tinymlaas.{name}" for name in ("broker", "farm", "scheduler", "storage", "workers.tasks")),
-    "tinymlaas.observability.metrics",
+    "tinymlaas.system.observability.metrics",
     "tinymlaas.system.recent_values",
     "dramatiq.brokers.rabbitmq",
     "dramatiq.common",

@@ -6,9 +6,9 @@ from typing import Any
 from unittest.mock import Mock
 
 from tinymlaas.farm.http_server import serve
-from tinymlaas.web.api import tokens
-from tinymlaas.web.api.application import Api
-from tinymlaas.web.status.application import Health, Pages
+from tinymlaas.farm.web.api import tokens
+from tinymlaas.farm.web.api.application import Api
+from tinymlaas.farm.web.status.application import Health, Pages
 
 ACME, LAB = "acme-0123456789abcdef==", "lab-0123456789abcdef"
 MODEL = {"model": ("m.onnx", b"x")}

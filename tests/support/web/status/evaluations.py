@@ -11,8 +11,8 @@ from tests.support.web.status.facts import report
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
-from tinymlaas.evaluate.evaluation import evaluate
-from tinymlaas.evaluate.meanings import Context
+from tinymlaas.data.evaluate.evaluation import evaluate
+from tinymlaas.data.evaluate.meanings import Context
 
 MARKUP = "<img src=x id=planted>"
 _LABELS = np.repeat([0, 1], 20)

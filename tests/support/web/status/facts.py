@@ -42,13 +42,13 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
 )
 from tinymlaas.contract.wire import loads
+from tinymlaas.farm.web.status.access import AccessSettings, VisitorGuard
+from tinymlaas.farm.web.status.records import Records
+from tinymlaas.farm.web.status.reverse_proxy import remove_prefix
+from tinymlaas.farm.web.status.site import StatusSite
+from tinymlaas.farm.web.status.status_client import StatusClient
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.web.status.access import AccessSettings, VisitorGuard
-from tinymlaas.web.status.records import Records
-from tinymlaas.web.status.reverse_proxy import remove_prefix
-from tinymlaas.web.status.site import StatusSite
-from tinymlaas.web.status.status_client import StatusClient
 
 TOKEN = "correct-horse-battery-staple"
 NOW = datetime(2026, 1, 1, 12, tzinfo=UTC)

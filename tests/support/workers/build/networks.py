@@ -20,9 +20,9 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.progress import Silent
 from tinymlaas.models.summary import inspect
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate
-from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog

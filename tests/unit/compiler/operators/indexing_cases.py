@@ -7,7 +7,7 @@ import numpy as np
 from tests.support.compiler.operators.running import OPTIMISED, Oracle, assert_equal, compiled
 from tinymlaas.compiler.lower.table import FURTHER
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph import Graph, Tensor, to_tflite
+from tinymlaas.models.graph import Graph, Tensor, to_tflite
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import summarise
 

@@ -11,8 +11,8 @@ from tests.support.compiler.operators.running import UNOPTIMISED, Oracle, assert
 from tests.support.compiler.small_graphs import add_int8, one_operator, open_subgraph, tensor
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import Affine, Graph, Operator, constant, indices
-from tinymlaas.graph.to_tflite import write
+from tinymlaas.models.graph import Affine, Graph, Operator, constant, indices
+from tinymlaas.models.graph.to_tflite import write
 from tinymlaas.models.reference import IntegerReference, TfliteReference
 
 VALUES = np.random.default_rng(0).normal(0, 40, (3, 4, 5))

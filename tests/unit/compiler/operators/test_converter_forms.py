@@ -14,9 +14,9 @@ from tinymlaas.compiler.layers.indexing import GatherLayer
 from tinymlaas.compiler.pipeline import to_program
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.graph import Affine, Graph, Tensor, constant, from_tflite, indices, to_tflite
-from tinymlaas.graph.operators import FUSED
-from tinymlaas.graph.spectra import replace_complex_operators
+from tinymlaas.models.graph import Affine, Graph, Tensor, constant, from_tflite, indices, to_tflite
+from tinymlaas.models.graph.operators import FUSED
+from tinymlaas.models.graph.spectra import replace_complex_operators
 from tinymlaas.models.reference import IntegerReference
 from tinymlaas.models.summary import inspect
 

@@ -11,8 +11,8 @@ from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Affine, constant, indices, to_tflite
-from tinymlaas.graph.operators import traits
+from tinymlaas.models.graph import Affine, constant, indices, to_tflite
+from tinymlaas.models.graph.operators import traits
 from tinymlaas.models.reference import open_reference
 
 INT32, INT64 = 2, 4  # in the schema's TensorType

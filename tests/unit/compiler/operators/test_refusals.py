@@ -30,7 +30,7 @@ from tinymlaas.compiler.lower.table import LOWERINGS
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import from_tflite
+from tinymlaas.models.graph import from_tflite
 from tinymlaas.workers.compilers.native.compile_model import build
 
 _WIDE_HALF = ResizeBilinearOptions(False, False)

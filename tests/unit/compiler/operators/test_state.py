@@ -24,7 +24,7 @@ from tinymlaas.compiler.lower.table import OPERATORS
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import from_tflite
+from tinymlaas.models.graph import from_tflite
 from tinymlaas.models.model_limits import ModelLimits
 from tinymlaas.models.summary import summarise
 from tinymlaas.models.tflite.checks import check_tflite

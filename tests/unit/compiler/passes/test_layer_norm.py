@@ -20,9 +20,9 @@ from tinymlaas.compiler.layers.normalisation import (
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph import constant, from_tflite
-from tinymlaas.graph.centring import centre_normalisations
-from tinymlaas.graph.float_run import run_samples
+from tinymlaas.models.graph import constant, from_tflite
+from tinymlaas.models.graph.centring import centre_normalisations
+from tinymlaas.models.graph.float_run import run_samples
 from tinymlaas.models.reference import OnnxReference, open_exact_reference
 from tinymlaas.workers.compilers.native.compile_model import build
 

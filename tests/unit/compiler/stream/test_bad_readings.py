@@ -13,7 +13,7 @@ from tests.support.compiler.operators.options import AddOptions, VarHandleOption
 from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.compiler.stream.running import Module
 from tests.support.compiler.stream.stateful_models import accumulator, model, node
-from tinymlaas.toolchain.c_interface import generate_header
+from tinymlaas.module.toolchain.c_interface import generate_header
 
 NOT_FINITE = -1000
 STATE = {"state": {"h": "H"}}

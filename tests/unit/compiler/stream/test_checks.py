@@ -11,13 +11,13 @@ from tests.support.compiler.onnx_networks import Net
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.data.samples import ModelTensors
+from tinymlaas.data.samples.formats.clips import CutSettings
+from tinymlaas.data.samples.recordings import load_recording_part
+from tinymlaas.data.user_files.excerpts import Excerpt, UserFile
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples import ModelTensors
-from tinymlaas.samples.formats.clips import CutSettings
-from tinymlaas.samples.recordings import load_recording_part
-from tinymlaas.user_files.excerpts import Excerpt, UserFile
-from tinymlaas.verify.reference import budget, jobs
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference import budget, jobs
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.inspection.stream_inspection import add_stream_summary
 from tinymlaas.workers.build.verification.weak_checks import unfilled_warning
 

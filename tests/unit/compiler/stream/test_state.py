@@ -18,7 +18,7 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models import state_pairs
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
+from tinymlaas.module.verify.reference.runners import ModelFiles, RuntimeFactory
 
 
 @pytest.mark.parametrize("wrapped", [False, True])

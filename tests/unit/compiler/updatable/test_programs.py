@@ -24,10 +24,10 @@ from tinymlaas.compiler.layers.steps import Program, Value
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.tensors import Quantization
-from tinymlaas.features.extraction import Extractor
-from tinymlaas.features.image import ImageExtractor
+from tinymlaas.models.features.extraction import Extractor
+from tinymlaas.models.features.image import ImageExtractor
 from tinymlaas.models.summary import inspect
-from tinymlaas.verify.reference.front_ends import make_signals
+from tinymlaas.module.verify.reference.front_ends import make_signals
 
 
 def _seeds(quick: int, every: int) -> list:

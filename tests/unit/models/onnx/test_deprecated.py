@@ -9,7 +9,7 @@ import pytest
 from tests.support.compiler.onnx_networks import Net, samples
 from tests.support.workers.compilers.tvm.onnx_models import build
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.graph.from_onnx.reading import OnnxModel
+from tinymlaas.models.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 

@@ -11,8 +11,8 @@ from tests.support.random_trees import Ensembles
 from tests.unit.models.onnx.ml_models import FEATURES, ml, model, run, value
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, TreeSummary
-from tinymlaas.graph.from_onnx.decompositions.trees import REWRITES
 from tinymlaas.models import missing_values
+from tinymlaas.models.graph.from_onnx.decompositions.trees import REWRITES
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.tree_reading import read_ensemble
 from tinymlaas.models.reference import OnnxReference

@@ -7,7 +7,7 @@ from onnx import TensorProto, helper, numpy_helper
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
+from tinymlaas.module.verify.reference.runners import ModelFiles, RuntimeFactory
 
 
 def make_model(node, opset, shape=(1, 2), **constants) -> bytes:

@@ -5,7 +5,7 @@ import itertools
 import numpy as np
 import pytest
 
-from tinymlaas.graph.resampling import ResizeAxis, SamplingSettings, weight_matrix
+from tinymlaas.models.graph.resampling import ResizeAxis, SamplingSettings, weight_matrix
 from tinymlaas.models.onnx.ort import ort
 
 TRANSFORMATIONS = (

@@ -5,8 +5,8 @@ import pytest
 
 from tests.support.compiler.small_graphs import one_operator, tensor
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import Graph, constant, indices
-from tinymlaas.graph.to_tflite import write
+from tinymlaas.models.graph import Graph, constant, indices
+from tinymlaas.models.graph.to_tflite import write
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack
 

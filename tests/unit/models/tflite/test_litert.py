@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build
-from tinymlaas.graph import float_run, from_tflite
+from tinymlaas.models.graph import float_run, from_tflite
 from tinymlaas.models.reference import TfliteReference
 
 X = np.arange(-8, 8, dtype=np.float32).reshape(1, 16)

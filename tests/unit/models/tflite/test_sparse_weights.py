@@ -5,7 +5,7 @@ import pytest
 from ai_edge_litert import schema_py_generated as schema
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import Graph, Tensor, constant, from_tflite, to_tflite
+from tinymlaas.models.graph import Graph, Tensor, constant, from_tflite, to_tflite
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack

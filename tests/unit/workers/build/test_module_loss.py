@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.compression import judging
 from tinymlaas.contract.models.evaluation import Criteria, MetricName
-from tinymlaas.evaluate.meanings import Context, infer_meanings
+from tinymlaas.data.evaluate.meanings import Context, infer_meanings
+from tinymlaas.prepare.compression import judging
 from tinymlaas.workers.build.evaluation.module_loss import decode_outputs, encode_original_outputs
 
 

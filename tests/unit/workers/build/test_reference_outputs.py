@@ -21,14 +21,14 @@ from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.golden_vectors import Vectors
+from tinymlaas.module.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.module.verify.reference.jobs import GoldenVectors, ReferenceOutputs
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.scheduler.rules.candidate_jobs import make_job
 from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
-from tinymlaas.verify.reference.jobs import GoldenVectors, ReferenceOutputs
-from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.verification.reference_outputs import (
     Reference,
     ReferenceInfo,

@@ -8,7 +8,7 @@ import numpy as np
 
 from tests.support.scheduler.facts import summary
 from tinymlaas.module.golden_vectors import Vectors
-from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.sample_answers import SampleAnswers
 from tinymlaas.workers.build.verification import reference_outputs
 from tinymlaas.workers.build.verification.reference_outputs import Reference, ReferenceInfo

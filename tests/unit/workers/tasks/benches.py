@@ -12,7 +12,7 @@ from types import SimpleNamespace
 from tests.support.scheduler.facts import compiler
 from tinymlaas.contract.errors import RetryableFailure, StoreError, UnsupportedModel
 from tinymlaas.contract.progress import Silent
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.workers.build.build_tools import BuildTools
@@ -54,8 +54,8 @@ class Behaviours:
         raise UnsupportedModel(*(["x" * 2000] * 4600))
 
     def _kernels(self) -> None:
+        from tinymlaas.module.toolchain.kernel_objects import KernelLibrary
         from tinymlaas.targets import catalog
-        from tinymlaas.toolchain.kernel_objects import KernelLibrary
 
         files = {"k/a.c": b"int a;", "k/b.c": b"int b;"}
         target = catalog.get("host").capability_class()

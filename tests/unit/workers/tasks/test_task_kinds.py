@@ -35,12 +35,12 @@ from tinymlaas.contract.module.compression import Goal
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.wire import parse
+from tinymlaas.module.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.module.signing.keys import LocalSigner
 from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.lifecycle import SEQUENCE, Step
 from tinymlaas.scheduler.rules.plan import Phase
 from tinymlaas.scheduler.work_items import WorkItem
-from tinymlaas.signing.authenticated_store import AuthenticatedStore
-from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys, rights
 from tinymlaas.storage.finished_work import read_input_digests
 from tinymlaas.storage.memory import MemoryStore

@@ -28,7 +28,7 @@ from tinymlaas.compiler.kernels.common.templates import from_template, render_ke
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8
 from tinymlaas.compiler.layers import AddLayer, ElementwiseLayer
-from tinymlaas.compiler.layers.evaluation import as_elementwise_layer
+from tinymlaas.compiler.layers.constant_evaluation import as_elementwise_layer
 from tinymlaas.compiler.packers.int8_elements import (
     PRODUCT,
     WEIGHTED_SUM,

@@ -25,9 +25,9 @@ from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.pie.assembly import base_snippets
 from tinymlaas.compiler.packers.pie import VECTOR_BYTES
 from tinymlaas.contract.front_ends.feature_keys import Definition
-from tinymlaas.features.micro import MicroPlan
-from tinymlaas.features.tables import SparseFilterBank
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.features.micro import MicroPlan
+from tinymlaas.models.features.tables import SparseFilterBank
 
 Unit = Literal["mve", "dsp", "pie", ""]
 """Helium, Arm's DSP extension, the ESP32-S3's vector unit, or none: plain C."""

@@ -30,13 +30,13 @@ from tinymlaas.compiler.kernels.features import core_units
 from tinymlaas.compiler.layers.features import FourierLayer, FrontEndLayer
 from tinymlaas.compiler.packers.features import pack_conversion
 from tinymlaas.contract.tensors import DType
-from tinymlaas.features.arithmetic import ARITHMETICS
-from tinymlaas.features.conversion import InputConversion, for_frames
-from tinymlaas.features.extraction import Plan, make_plan
-from tinymlaas.features.fourier import Fourier
-from tinymlaas.features.mel import MelPlan
-from tinymlaas.features.motion import MotionPlan
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.features.arithmetic import ARITHMETICS
+from tinymlaas.models.features.conversion import InputConversion, for_frames
+from tinymlaas.models.features.extraction import Plan, make_plan
+from tinymlaas.models.features.fourier import Fourier
+from tinymlaas.models.features.mel import MelPlan
+from tinymlaas.models.features.motion import MotionPlan
 
 
 @dataclass(frozen=True)

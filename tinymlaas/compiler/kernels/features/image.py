@@ -10,7 +10,7 @@ from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.layers.features import CameraLayer
 from tinymlaas.compiler.packers.features import pack_pixel_tables
-from tinymlaas.features.image import LUMA, WEIGHT_BITS, ImagePlan, YuvFactors
+from tinymlaas.models.features.image import LUMA, WEIGHT_BITS, ImagePlan, YuvFactors
 
 
 def camera_preprocessing_kernel(

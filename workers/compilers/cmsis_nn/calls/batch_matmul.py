@@ -14,7 +14,7 @@ from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.matmul import integer_matmul_layer
 from tinymlaas.compiler.strides import contiguous, merge, permute_axes
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import Tensor
+from tinymlaas.models.graph import Tensor
 from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
     IN_S16,
     OUT_S16,

@@ -13,8 +13,8 @@ from tinymlaas.workers.compilers.tvm.schedule.axes import split_and_merge_axes
 from tinymlaas.workers.compilers.tvm.schedule.inline import inline
 from tinymlaas.workers.compilers.tvm.schedule.machine import CpuModel
 from tinymlaas.workers.compilers.tvm.schedule.nest import can_fuse_epilogue, make_nest
-from tinymlaas.workers.compilers.tvm.schedule.search import best_tiling
 from tinymlaas.workers.compilers.tvm.schedule.stages import LoopStage, read_stages
+from tinymlaas.workers.compilers.tvm.schedule.tile_search import best_tiling
 from tinymlaas.workers.compilers.tvm.schedule.tir_loops import emit
 
 _LOG = logging.getLogger(__name__)

@@ -18,8 +18,8 @@ from tests.integration.compiler.operators.sweep.running import (
     CaseRunner,
     use_toolchain,
 )
-from tinymlaas.settings import from_environment
 from tinymlaas.system import startup, tool_paths
+from tinymlaas.system.settings import from_environment
 
 
 def main() -> int:

@@ -32,12 +32,12 @@ from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu, Mve
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.module.toolchain import c_interface, cflags
+from tinymlaas.module.toolchain.cross_compilers import toolchain_for
+from tinymlaas.module.toolchain.library_job import Recipe, compile_source, make_library
+from tinymlaas.module.verify.run import RunFailed, run_module
 from tinymlaas.system import tool_paths
 from tinymlaas.targets.cores import record_of
-from tinymlaas.toolchain import c_interface, cflags
-from tinymlaas.toolchain.cross_compilers import toolchain_for
-from tinymlaas.toolchain.library_job import Recipe, compile_source, make_library
-from tinymlaas.verify.run import RunFailed, run_module
 
 TARGETS = {
     **CORES,

@@ -35,8 +35,8 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.features.extraction import Extractor
-from tinymlaas.features.image import preprocess
+from tinymlaas.models.features.extraction import Extractor
+from tinymlaas.models.features.image import preprocess
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 

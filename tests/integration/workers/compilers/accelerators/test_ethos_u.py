@@ -16,9 +16,9 @@ from tests.support.workers.compilers.ethos_u.running import dense_network, float
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.verify.replay.archive_run import replay_golden
 from tinymlaas.targets import catalog
 from tinymlaas.targets.published_times import PublishedTime, read_published_times
-from tinymlaas.verify.replay.archive_run import replay_golden
 
 ONE_VARIANT = ("--compiler=ethos-u", "--option=objective=latency")
 needs("ethosu", "ethos-u")

@@ -16,7 +16,7 @@ from tests.integration.workers.compilers.plugins.vendor import vendor
 from tests.support.module.exports.exported_projects import program_for
 from tests.support.project.project import PLUGIN
 from tests.support.workers.build.networks import BOARD, build_with
-from tinymlaas.checks.conformance.models import MODELS
+from tinymlaas.client.diagnostics.conformance.models import MODELS
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder

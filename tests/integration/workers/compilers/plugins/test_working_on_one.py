@@ -18,12 +18,12 @@ from tests.support.models.builders import tiny_tflite
 from tests.support.workers.build.networks import build_with
 from tests.support.workers.compilers.external_plugin import plugin
 from tinymlaas import Client
-from tinymlaas.checks.conformance.models import MODELS
+from tinymlaas.client.diagnostics.conformance.models import MODELS
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
-from tinymlaas.settings import Settings
+from tinymlaas.system.settings import Settings
 from tinymlaas.workers.compilers.external_compiler import load
 from tinymlaas.workers.compilers.folder_digest import folder_digest
 

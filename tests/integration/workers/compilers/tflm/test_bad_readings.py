@@ -17,8 +17,8 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import ArenaTensor, CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.summary import summarise
+from tinymlaas.module.toolchain.c_interface import generate_header
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.c_interface import generate_header
 from tinymlaas.workers.compilers.tflm import plugin, source_tree
 from tinymlaas.workers.compilers.tflm.cpp_source import FiniteChecks, TflmModule, generate_source
 from tinymlaas.workers.compilers.tflm.finite_checks import find_finite_checks

@@ -24,10 +24,10 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import summarise
+from tinymlaas.module.toolchain.static_library import build_library
+from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain.static_library import build_library
-from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.tflm import arm_arena, arm_faults, plugin, source_tree
 
 TREE = os.environ.get("TINYMLAAS_TEST_TFLM")

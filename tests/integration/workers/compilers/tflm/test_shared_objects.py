@@ -13,11 +13,11 @@ from tests.support.workers.compilers.tflm import fake_tree
 from tests.support.workers.compilers.tflm.small_model import model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.progress import Silent
-from tinymlaas.signing.authenticated_store import AuthenticatedStore
-from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.module.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.module.signing.keys import LocalSigner
+from tinymlaas.module.toolchain import kernel_objects
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain import kernel_objects
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.compiling.shared_objects import share_kernel_objects

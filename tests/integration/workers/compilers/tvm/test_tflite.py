@@ -13,7 +13,7 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import from_tflite
+from tinymlaas.models.graph import from_tflite
 from tinymlaas.models.summary import summarise
 from tinymlaas.workers.compilers.native.with_tvm import generate
 from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE, TFLITE_QUANTISED, names_for

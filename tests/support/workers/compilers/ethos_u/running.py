@@ -16,8 +16,8 @@ from tests.support.compiler.operators.random_cases import values
 from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.operators.schema import Model, T
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.verify.ethos_u.commands import decode
-from tinymlaas.verify.ethos_u.interpreter import execute
+from tinymlaas.module.verify.ethos_u.commands import decode
+from tinymlaas.module.verify.ethos_u.interpreter import execute
 from tinymlaas.workers.compilers.ethos_u.compile_model import build
 
 # The declarations are those of ethosu_driver.h in Arm's ethos-u-core-driver. Built with

@@ -13,8 +13,8 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.chips import Ran, RunTask
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import summarise
+from tinymlaas.module.toolchain import c_interface
 from tinymlaas.targets import catalog
-from tinymlaas.toolchain import c_interface
 from tinymlaas.workers.compilers.fpga.compile_model import compile_model
 from tinymlaas.workers.compilers.fpga.simulation import simulate
 from tinymlaas.workers.compilers.fpga.tools import run_tool

@@ -31,9 +31,9 @@ from tinymlaas.contract.device import CapabilityClass, Core, Mve
 from tinymlaas.contract.errors import ToolchainError, UnsupportedModel, UsageError
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.contract.requests.objective import Objective
+from tinymlaas.module.toolchain.static_library import build_library
 from tinymlaas.sandbox import job_files
 from tinymlaas.scheduler.rules.candidates import list_candidates
-from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.workers.compilers.cmsis_nn import plugin
 from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import generate
 from tinymlaas.workers.compilers.cmsis_nn.compile_model import build

@@ -13,11 +13,11 @@ from tests.support.optional import needs
 from tests.support.workers.compilers.ethos_u.running import network
 from tinymlaas.compiler.layers.arithmetic import doubling_high_mul, rounding_shift_right
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.verify.ethos_u.bridge import emulate_npu
-from tinymlaas.verify.ethos_u.commands import BadStream, UnsupportedCommand, decode
-from tinymlaas.verify.ethos_u.interpreter import execute
-from tinymlaas.verify.ethos_u.output import scale_and_shift
-from tinymlaas.verify.run_job import RunFailed
+from tinymlaas.module.verify.ethos_u.bridge import emulate_npu
+from tinymlaas.module.verify.ethos_u.commands import BadStream, UnsupportedCommand, decode
+from tinymlaas.module.verify.ethos_u.interpreter import execute
+from tinymlaas.module.verify.ethos_u.output import scale_and_shift
+from tinymlaas.module.verify.run_job import RunFailed
 from tinymlaas.workers.compilers.ethos_u import vela
 
 needs("ethosu", "ethos-u")

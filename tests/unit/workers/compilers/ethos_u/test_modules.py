@@ -39,7 +39,7 @@ from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.errors import Failure, UnsupportedModel
-from tinymlaas.graph import from_tflite
+from tinymlaas.models.graph import from_tflite
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.ethos_u import vela

@@ -17,7 +17,7 @@ from tests.support.optional import needs
 from tests.support.workers.compilers.ethos_u.graphs import SHAPE, reshape
 from tests.support.workers.compilers.ethos_u.running import Module, equals_tflm, origins
 from tinymlaas.contract.errors import Failure
-from tinymlaas.verify.ethos_u.commands import decode
+from tinymlaas.module.verify.ethos_u.commands import decode
 from tinymlaas.workers.compilers.ethos_u import tables
 
 needs("ethosu", "ethos-u")

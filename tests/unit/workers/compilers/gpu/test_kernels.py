@@ -26,7 +26,7 @@ from tests.support.workers.compilers.ethos_u.graphs import GRAPHS
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import inspect
-from tinymlaas.toolchain import c_interface
+from tinymlaas.module.toolchain import c_interface
 from tinymlaas.workers.compilers.gpu import plugin
 
 needs("wgpu", "gpu")

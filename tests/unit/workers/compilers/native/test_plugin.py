@@ -20,7 +20,7 @@ from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import Compiled, CompileTask, Unsupported
 from tinymlaas.contract.tensors import DType
-from tinymlaas.graph import from_tflite
+from tinymlaas.models.graph import from_tflite
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn

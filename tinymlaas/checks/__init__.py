@@ -1,1 +1,0 @@
-"""Checks of a project in CI, an installation, a plugin, a detector, and stored modules."""

@@ -1,1 +1,0 @@
-"""`tinymlaas detect`: measures a stream's detector on recordings, and chooses its settings."""

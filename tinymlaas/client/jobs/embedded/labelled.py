@@ -1,0 +1,135 @@
+"""Checks `--data` against a model, so that wrong samples are refused before any build."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.progress import Progress
+from tinymlaas.data.samples import ModelTensors, read_samples
+from tinymlaas.data.user_files.excerpts import UserFile
+from tinymlaas.models import class_names, input_columns, missing_values
+from tinymlaas.models.float_origin import was_quantised_from_float
+from tinymlaas.models.state_pairs import may_declare_state
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.prepare.quantise.precheck import ModelInput, inspect_samples
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import CachedWork
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.workers.build.inspection.model_inspection import ModelSource, inspect_cached
+
+
+class _CachedSampleCheck(Model):
+    """The cached result of the slow check that labelled samples match a model."""
+
+    remarks: tuple[str, ...]
+
+
+def check_labelled_samples(
+    order: CompileOrder, model: UserFile, data: UserFile, store: ObjectStore, progress: Progress
+) -> tuple[str, ...]:
+    """Check that labelled samples match the order's model; return notes on how they are read.
+
+    A model that cannot be inspected is not refused here: its job says why.
+
+    Raises:
+        UsageError: they are not samples of that model, or lack labels that a limit needs.
+        Failure: there is no sandbox.
+    """
+    # The check is cached under a digest of everything that it depends on.
+    facts = order.model_dump(
+        mode="json",
+        include={
+            "model",
+            "data",
+            "calibration",
+            "shapes",
+            "signature",
+            "classes",
+            "stream",
+            "state",
+            "features",
+            "columns",
+            "label_column",
+            "group_column",
+            "leave_out_classes",
+            "average_channels",
+        },
+    )
+    key = keys.accuracy(
+        keys.LOCAL_POOL, digest_of([facts, order.needs_labels, data.name, service_digest()])
+    )
+
+    def check() -> _CachedSampleCheck:
+        return _CachedSampleCheck(remarks=_collect_notes(order, model, data, store, progress))
+
+    return CachedWork(key, _CachedSampleCheck, check).load_or_compute(store).remarks
+
+
+def _collect_notes(
+    order: CompileOrder, model: UserFile, data: UserFile, store: ObjectStore, progress: Progress
+) -> tuple[str, ...]:
+    """Do the uncached work of `check_labelled_samples`, and return its notes."""
+    content = model.data or b""
+    if order.streaming is not None or may_declare_state(content):
+        return ()  # a recording is read for the module, once there is one
+    # `float_races` says that the model is also built as it is, and not only after quantising.
+    if order.calibration is not None and order.features is not None and not order.float_races:
+        return ()  # only the quantised form may be inspected
+    # Check the samples as the quantiser will read them.
+    if order.calibration is not None and order.features is None:
+        model_input = ModelInput(
+            content,
+            model.name or order.model.filename,
+            order.shapes,
+            order.signature,
+            None,
+            order.classes or (),
+            sensor=order.sensor,
+        )
+        inspect_samples(
+            model_input, data, Path(os.devnull), is_evaluated=True, need_labels=order.needs_labels
+        )
+        if not order.float_races:
+            return ()
+    # Check them against the model as it is, as its module will read them.
+    source = ModelSource(model.digest, model.name or order.model.filename, lambda: content)
+    service = service_digest()
+    try:
+        inspection = inspect_cached(
+            source,
+            shapes=order.shapes,
+            service=service,
+            store=store,
+            progress=progress,
+            signature=order.signature,
+        )
+        inspection = inspection.with_features(order.features)
+    except Rejection:
+        return ()
+    summary = inspection.summary
+    if summary.streams:
+        return ()
+    static_model = store.get(keys.blob(inspection.static_digest))
+    classes = class_names.UserClassNames.from_names(
+        order.classes or (), class_names.read_embedded(static_model)
+    )
+    tensors = ModelTensors.of(
+        summary.inputs,
+        summary.outputs,
+        classes,
+        beside_float=was_quantised_from_float(static_model),
+        front_end=summary.front_end,
+        gaps=missing_values.model_accepts_nan(summary),
+        columns=input_columns.read_embedded(static_model),
+        sensor=order.sensor,
+        is_test=True,
+    )
+    loaded = read_samples(data, tensors)
+    if order.needs_labels:
+        loaded.require_answers(data.name)
+    return loaded.remarks

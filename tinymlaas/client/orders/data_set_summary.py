@@ -1,0 +1,164 @@
+"""Summarises a data set as every command reads it, for `tinymlaas inspect`."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from os import PathLike
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.python_interface import python_interface
+from tinymlaas.contract.quantities import parse, parse_count
+from tinymlaas.contract.requests.options import Options, flag
+from tinymlaas.contract.results.data_set_summary import DataSetSummary
+from tinymlaas.data.samples import DATA_SUFFIXES
+from tinymlaas.system import files
+
+if TYPE_CHECKING:
+    from tinymlaas.data.samples import IndexFile, ReadOptions
+
+# Modules and PyTorch's files have these, but so have many projects.
+_ARCHIVE_MEMBERS = ("manifest.json", "data.pkl")
+_BOOSTER_TEXT = re.compile(rb"(\xef\xbb\xbf)?\s*(tree\s*\n|booster\[)")  # LightGBM's and XGBoost's
+
+
+def is_data_set(path: Path) -> bool:
+    """Return whether `path` holds samples rather than a model, by the names of its files."""
+    import zipfile
+
+    try:
+        if path.is_dir():
+            return _holds_samples([x.relative_to(path).parts for x in path.rglob("*")])
+        if path.suffix.lower() == ".zip":
+            with zipfile.ZipFile(path) as archive:
+                return _holds_samples([tuple(re.split(r"[/\\]", x)) for x in archive.namelist()])
+        if path.suffix.lower() == ".txt" and path.is_file():
+            with path.open("rb") as file:
+                return not _BOOSTER_TEXT.match(file.read(64))
+    except (zipfile.BadZipFile, OSError, ValueError, NotImplementedError):
+        return False  # reading it as a model says why
+    return path.suffix.lower() in DATA_SUFFIXES
+
+
+def _holds_samples(paths: Sequence[tuple[str, ...]]) -> bool:
+    """Return whether a folder with these `paths`, each in its parts, is not just a model's.
+
+    A project's repository often has both its recordings and the model that was trained on them.
+    """
+    from tinymlaas.prepare.frameworks.model_folders import (
+        MODEL_MEMBERS,
+        find_kind,
+        list_sample_files,
+    )
+
+    sample_count = len(list_sample_files(paths))
+    if any(parts[-1] in (*MODEL_MEMBERS, *_ARCHIVE_MEMBERS) for parts in paths):
+        return sample_count > 1  # a packed model may bring an example of its input
+    return bool(sample_count) or not any(find_kind(parts[-1]) for parts in paths)
+
+
+def to_read_options(options: Options, axes: int | str | None = None) -> ReadOptions:
+    """Return the settings for reading a data set, from a job's `options` and its `axes`.
+
+    Raises:
+        UsageError: one is malformed.
+    """
+    from tinymlaas.data.samples import ReadOptions
+
+    checked = options.checked(flag)
+    count = None if axes is None else parse(lambda x: parse_count(x, 1 << 16), axes, "--axes")
+    return ReadOptions(
+        columns=checked["columns"],
+        label_column=checked["label_column"],
+        group_column=checked["group_column"],
+        file_pattern=checked.file_pattern,
+        rate=checked["rate"],
+        axes=count or None,
+        leaves_out_classes=checked.leave_out_classes,
+        averages_channels=checked.average_channels,
+    )
+
+
+def load_index(path: str | PathLike[str] | None) -> IndexFile | None:
+    """Return the user's index at `path`, if one is named.
+
+    Raises:
+        UsageError: it cannot be read, or is too large.
+    """
+    from tinymlaas.data.samples import IndexFile
+
+    if path is None:
+        return None
+    if not isinstance(path, str | PathLike):
+        raise UsageError("`index` is the path of a CSV file: save your table as one")
+    return IndexFile.read(Path(path))
+
+
+def is_new_index(path: str | PathLike[str]) -> bool:
+    """Return whether `inspect` writes the index at `path`. It reads one that has content."""
+    try:
+        return not Path(path).stat().st_size and Path(path).is_file()
+    except OSError:  # writing it says why
+        return True
+
+
+def _save_index(path: Path, content: bytes) -> None:
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        files.replace(path, content, path.parent, files.ORDINARY_FILE)
+    except OSError as error:
+        raise UsageError(f"cannot write {path}: {error.strerror or error}") from None
+
+
+@python_interface
+def inspect_data(
+    path: str | PathLike[str],
+    *,
+    columns: Sequence[str | int] | str | None = None,
+    label_column: str | int | None = None,
+    group_column: str | int | None = None,
+    file_pattern: str | None = None,
+    rate: float | str | None = None,
+    axes: int | None = None,
+    table: bool = False,
+    regression: str | int | None = None,
+    classes: Sequence[str] | str | Path | None = None,
+    classes_encoding: str | None = None,
+    index: str | PathLike[str] | None = None,
+    average_channels: bool = False,
+) -> DataSetSummary:
+    """Read a folder, ZIP file or single file of samples, and return what was found in it.
+
+    `rate` is the rate in hertz to resample to, and `axes` the number of values in a reading.
+    `index` is a CSV file with a row for each take. It is written if it does not exist; otherwise
+    the data is read as it says, so no correction is lost. Other options are as for `train`.
+
+    Raises:
+        UsageError: it cannot be read, or could be read in several ways.
+    """
+    from tinymlaas.client.orders.class_files import classes_of
+    from tinymlaas.data.samples import summarise_data_set
+
+    job_options = Options(
+        columns=columns,
+        label_column=label_column,
+        group_column=group_column,
+        file_pattern=file_pattern,
+        rate=rate,
+        average_channels=average_channels,
+    )
+    column = None if regression is None else str(regression)
+    options = replace(to_read_options(job_options, axes), table=table, regression=column)
+    if isinstance(index, str | PathLike) and is_new_index(index):
+        new_index = Path(index)
+        options = replace(options, drafts_index=True)
+    else:
+        new_index = None
+        options = replace(options, index=load_index(index))
+    class_names = None if classes is None else classes_of(classes, classes_encoding)
+    save_index = None if new_index is None else partial(_save_index, new_index)
+    return summarise_data_set(Path(path), options, class_names, save_index)

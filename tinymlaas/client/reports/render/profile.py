@@ -1,0 +1,37 @@
+"""Lays out the table of a module's layers with their cycles and memory."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from rich import box
+from rich.console import RenderableType
+from rich.text import Text
+
+from tinymlaas.client.reports.layer_times import describe_scaling, scale_to_stated_time
+from tinymlaas.client.reports.render.table import UncutTable
+from tinymlaas.client.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
+from tinymlaas.contract.module.timing import ModuleProfile
+from tinymlaas.contract.results.report import CandidateReport
+
+
+def layer_profile_table(traced: ModuleProfile, winner: CandidateReport) -> Iterator[RenderableType]:
+    """Yield a table of each layer's cycles, flash and RAM, and a line with the total cycles."""
+    profile = scale_to_stated_time(traced, winner)
+    table = UncutTable(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
+    table.add_column("layer", overflow="fold")
+    for heading in LAYER_PROFILE_COLUMNS:
+        table.add_column(heading, justify="right", no_wrap=True)
+    total_cycles = max(profile.cycles, 1)
+    for layer in profile.layers:
+        label = Text(layer.operator)
+        if layer.why_slow:
+            label.append(f"\n{layer.why_slow}", style="yellow")
+        table.add_row(label, *layer_profile_cells(layer, profile))
+    yield table
+    yield Text(
+        f"{profile.cycles:,} cycles on {profile.board}, {profile.level}; "
+        f"{profile.wait_cycles / total_cycles:.0%} of them wait for memory"
+    )
+    if scaling := describe_scaling(traced, winner):
+        yield Text(scaling)

@@ -1,0 +1,143 @@
+"""Loads samples for a network that takes features, computing them if the file has raw signals.
+
+`load` with `readings` may cut a log into windows itself, and with `spread` it takes its samples
+from all over the file.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.features import GivenFeatures, front_end
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_front_end
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.data.samples.formats.file_formats import open_arrays
+from tinymlaas.data.samples.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, load
+from tinymlaas.data.samples.naming import LOGS, PICTURES
+from tinymlaas.data.samples.recordings import load_windows
+from tinymlaas.data.user_files.excerpts import ExcerptReader
+
+
+def load_as_features(
+    file: ExcerptReader,
+    name: str,
+    tensors: ModelTensors,
+    features: GivenFeatures | None,
+    limit: int | None,
+    stream: StreamRequest | None = None,
+) -> LoadResult:
+    """Load samples from a file, and convert raw sensor data to the network's `features`.
+
+    At most `limit` samples are taken, from all over the file. For a `stream` the file may be a
+    recording, which is cut into windows.
+
+    The file does not say what it holds, so these interpretations are tried in order. If none
+    fits, the error of the first is raised, unless the recording has a more specific one.
+
+    - Without `features`: whole windows of the network's input, then one long recording.
+    - With features of images: pictures or camera frames, then the network's input itself.
+    - With other features: clips of raw signal, then finished features, then one long recording.
+
+    A variable such as `as_signal` holds the error from reading the file in that way.
+
+    Raises:
+        UsageError: see `load`; or the features do not go with the network.
+    """
+    hop, axis = (stream.hop, stream.axis) if stream else (None, None)
+
+    def has_logs() -> bool:
+        """Return whether the file is a packed folder of logs, which can be read in no other way."""
+        file.seek(0)
+        # An .npz file is a ZIP file, which begins with "PK".
+        packed = file.read(2) == b"PK"
+        file.seek(0)
+        return packed and LOGS in open_arrays(file, name).names
+
+    def windows(
+        of: ModelTensors, hop: int | None, axis: int | None, refusal: UsageError
+    ) -> LoadResult:
+        """Read the file as one long recording, and cut it into windows for the tensors `of`.
+
+        `refusal` is the error of the first interpretation. It is raised if this one fails too.
+        """
+        if hop is None or limit is None or has_logs():
+            raise refusal from None
+        if len(of.inputs) != 1:
+            advice = "with several inputs besides its state, calibration needs whole windows"
+            raise UsageError(*refusal.reasons, advice) from None
+        if (loaded_windows := load_windows(file, name, of, hop, axis, limit)) is None:
+            raise refusal from None
+        return loaded_windows
+
+    if features is None or not tensors.inputs:
+        try:
+            # `step` is the number of values in a time step. Setting it tells `load` that the
+            # samples are pieces of a recording. Audio has one value in a step, so the user's
+            # --rate is then the sample rate of a sound file.
+            window_tensors = tensors if hop is None else replace(tensors, step=1)
+            return load(file, name, window_tensors, limit, spread=True, readings=False)
+        except UsageError as as_windows:
+            return windows(tensors, hop, axis, as_windows)
+    if features.kind == "image":
+        return _load_images(
+            file, name, tensors, image_front_end(features, tensors.inputs[0]), limit
+        )
+    from tinymlaas.models.features.extraction import Extractor
+
+    # The flags are only defaults for settings that the user has left open. Each sample is a
+    # separate clip, and no part of a continuous signal.
+    clip_front_end = front_end(features, tensors.inputs[0], continuous=False, fpu=True)
+    # Try the file as raw signals, then as finished features, and then as one long recording.
+    signal_tensors = replace(
+        tensors, inputs=(clip_front_end.input, *tensors.inputs[1:]), front_end=clip_front_end
+    )
+    try:
+        # If `windows` can cut a log below, which needs a hop and a limit, `load` must not do it.
+        loaded = load(
+            file, name, signal_tensors, limit, spread=True, readings=hop is None or limit is None
+        )
+    except UsageError as as_signal:
+        if has_logs():
+            raise
+        file.seek(0)
+        try:
+            return load(file, name, tensors, limit, spread=True, readings=False)
+        except UsageError:
+            # The stream's hop counts frames of features, and the recording's counts samples.
+            # In a raw signal, time is axis 1.
+            loaded = windows(signal_tensors, hop and hop * features.definition.hop, 1, as_signal)
+    extractor = Extractor(clip_front_end)
+    computed = np.stack([extractor([clip])[0] for clip in loaded.inputs[0]])
+    return replace(loaded, inputs=[computed, *loaded.inputs[1:]])
+
+
+def _load_images(
+    file: ExcerptReader, name: str, tensors: ModelTensors, camera: ImageFrontEnd, limit: int | None
+) -> LoadResult:
+    """Read pictures or frames and compute the network's input; or else read that input itself."""
+    from tinymlaas.models.features.image import ImageExtractor
+
+    frame_tensors = replace(tensors, inputs=(camera.input, *tensors.inputs[1:]), camera=camera)
+    # Camera frames may be much larger than the network's input, so their bytes are limited too.
+    # They are only an intermediate form, and may take twice the limit for returned samples.
+    max_frames = 2 * MAX_OUT_BYTES // frame_tensors.sample_bytes
+    try:
+        loaded = load(
+            file, name, frame_tensors, limit and min(limit, max(max_frames, 1)), spread=True
+        )
+    except UsageError as as_frames:
+        file.seek(0)
+        # Picture files cannot be the network's input itself. One row is enough to get the names.
+        if PICTURES in open_arrays(file, name, 1).names:
+            raise
+        file.seek(0)
+        try:
+            return load(file, name, tensors, limit, spread=True, readings=False)
+        except UsageError:
+            raise as_frames from None
+    extractor = ImageExtractor(camera)
+    computed = np.stack([extractor([frame])[0] for frame in loaded.inputs[0]])
+    return replace(loaded, inputs=[computed, *loaded.inputs[1:]])

@@ -1,1 +1,0 @@
-"""Manages the devices of a fleet, their keys, and the images and firmware sent to them."""

@@ -1,0 +1,119 @@
+"""The route that packs a job's module for a build system."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from typing import Annotated
+
+from fastapi import Path, Query, Response
+from pydantic import Field
+
+from tinymlaas.client.delivery.exporting import pack_as_file
+from tinymlaas.client.jobs import module_download
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
+from tinymlaas.farm.web.api.job_routes import ZIP, Id
+from tinymlaas.farm.web.api.routing import Call, make_router, media_type_arguments
+from tinymlaas.farm.web.status.http import Busy
+from tinymlaas.module import image
+from tinymlaas.module.exports import micropython
+from tinymlaas.module.exports.package import PackageMetadata, make_files
+from tinymlaas.module.exports.systems import EXPORT_FORMATS, MICROPYTHON, find_build_systems
+from tinymlaas.module.micropython_glue import Glue
+from tinymlaas.module.signing.trust import default_trust
+from tinymlaas.module.signing.verify import VerifiedModule
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectNotFound
+from tinymlaas.system.settings import KEYRING_VARIABLE, from_environment
+
+MAX_BYTES = 16 << 20  # of a module, which is in the scheduler's memory about three times
+_WAIT_SECONDS = 10.0
+_ON_YOUR_MACHINE = "download the module, and run 'tinymlaas export'"
+# One export is packed at a time, to bound the memory. Others wait for up to `_WAIT_SECONDS`.
+_packing = threading.Lock()
+router = make_router("jobs")
+
+
+class _Release(Model):
+    version: Annotated[str, Field(pattern=r"^v?((0|[1-9][0-9]{0,8})\.){2}(0|[1-9][0-9]{0,8})$")] = (
+        PackageMetadata.version
+    )
+    license: Annotated[str, Field(pattern=r"^([A-Za-z0-9][A-Za-z0-9.+-]{0,79})?$")] = ""
+
+
+@router.get("/v1/jobs/{id}/exports/{system}", **media_type_arguments(ZIP))
+def get_export(
+    call: Call,
+    id: Id,
+    system: Annotated[
+        str,
+        Path(json_schema_extra={"enum": [export_format.name for export_format in EXPORT_FORMATS]}),
+    ],
+    query: Annotated[_Release, Query()],
+) -> Response:
+    """Download a job's module as a library for a build system, as `tinymlaas export` writes it.
+
+    `version` is the library's, `license` the SPDX id of the model's. An export has no signature, so
+    the scheduler verifies the module first.
+    """
+    build_system, *extra_systems = find_build_systems([system])
+    if extra_systems:
+        raise UsageError("ask for one export at a time: name a single build system")
+    release = PackageMetadata(query.version.removeprefix("v"), query.license or None)
+    if not _packing.acquire(timeout=_WAIT_SECONDS):
+        raise Busy
+    try:
+        module = _load_verified_module(call, id)
+        if build_system is MICROPYTHON:
+            files = _make_micropython_files(call, module, release)
+        else:
+            files = make_files(module.archive, build_system, release)
+        name, data = pack_as_file(module.archive, build_system, release, files)
+    except (UsageError, VerificationError) as error:  # of the module, not of the request
+        raise Rejection(*error.reasons) from None
+    finally:
+        _packing.release()
+    headers = {"Content-Disposition": f'attachment; filename="{name}"'}
+    return Response(data, headers=headers, media_type=ZIP)
+
+
+def _make_micropython_files(
+    call: Call, module: VerifiedModule, release: PackageMetadata
+) -> dict[str, bytes]:
+    """Pack the machine code that a worker has linked and signed; a scheduler has no compiler."""
+    micropython.check_exportable(module.archive)
+    digest = module.statement.image_digest
+    # The signed statement has the glue: the function through which MicroPython calls the code.
+    glue = module.statement.micropython_glue
+    data = None
+    if digest and glue:
+        key = keys.tenant_copy(call.grant.tenant, keys.module_image(module.archive.digest, digest))
+        with contextlib.suppress(ObjectNotFound):
+            data = call.records.read(key, MAX_BYTES)
+    if data is None or sha256(data) != digest:
+        raise Rejection(
+            "the farm has no machine code for MicroPython of this module: repeat the job with "
+            f"--compiler native, or {_ON_YOUR_MACHINE}"
+        )
+    return micropython.make_files(module.archive, release, image.decode(data), Glue.decode(glue))
+
+
+def _load_verified_module(call: Call, job_id: str) -> VerifiedModule:
+    """Read a job's module from the store, and verify its signatures against the trusted keys."""
+
+    def read(key: keys.Key) -> bytes:
+        data = call.records.read(key, MAX_BYTES)
+        if data is None:
+            raise Rejection(f"the module has more than {MAX_BYTES >> 20} MiB: {_ON_YOUR_MACHINE}")
+        return data
+
+    job = call.client.status(job_id)
+    try:
+        trust = default_trust(from_environment())
+    except UsageError:
+        raise Rejection(
+            f"the scheduler cannot verify modules without {KEYRING_VARIABLE}: {_ON_YOUR_MACHINE}"
+        ) from None
+    return module_download.load(read, job, trust).verified

@@ -1,1 +1,0 @@
-"""Reads the files that a user gives to a job: models, class names and uploads."""
