@@ -81,7 +81,7 @@ if TYPE_CHECKING:
     )
     from tinymlaas.storage.port import StoreUnavailable
 
-__version__ = "0.8.0"
+__version__ = "0.9.0"
 
 __all__ = [
     "compile", "train", "load", "run_samples", "evaluate_detector", "Client", "HttpClient",
