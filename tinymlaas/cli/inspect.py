@@ -103,19 +103,20 @@ def _inspect_own_file(path: Path, output: Output) -> bool:
     Raises:
         UsageError: it is another file that tinymlaas has written.
     """
-    from tinymlaas.client.own_file_kinds import IMAGE, MODULE, identify_own_file
+    from tinymlaas.client.own_files import OwnKind, identify_own_file
 
     kind = identify_own_file(path)
     if kind is None:
         return False
-    if kind not in (MODULE, IMAGE):
-        raise UsageError(f"{path.name} is {kind}")
+    if kind not in (OwnKind.MODULE, OwnKind.IMAGE):
+        raise UsageError(f"{path.name} is {kind.value}")
     from tinymlaas.client.reports.module_description import (
         describe_image_file,
         describe_module_file,
     )
 
-    summary, facts = describe_module_file(path) if kind == MODULE else describe_image_file(path)
+    describe = describe_module_file if kind is OwnKind.MODULE else describe_image_file
+    summary, facts = describe(path)
     if output.as_json:
         output.json(summary)
     else:

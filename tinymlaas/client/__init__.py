@@ -9,5 +9,6 @@ A function of `workflows`, such as `compile`, passes a model through these parts
 
 With a finished module, `inference` runs it on samples, `fleet` gets it onto devices, and `audit`
 shows where it came from. `ci_gate` guards a user's project, and `diagnostics` an installation.
+`own_files` tells the files that we have written from the user's.
 It may use every package but `cli` and `farm`.
 """

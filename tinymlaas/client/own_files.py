@@ -1,4 +1,4 @@
-"""Tells the files that tinymlaas has written from the user's own, by their content alone.
+"""Recognises the files that tinymlaas has written: which kind a file is, and whether it is intact.
 
 Modules, images, signatures, exports and reports say who made them. A model or a file of arrays
 could be anybody's, so it ends in a seal; once somebody has changed it, it is the user's.
@@ -10,18 +10,82 @@ import contextlib
 import zipfile
 import zlib
 from collections.abc import Callable
+from enum import Enum
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.module import image
-from tinymlaas.module.archive import read_archive
-from tinymlaas.module.signing import bundle, dsse
-from tinymlaas.module.signing.provenance import BUILD_TYPE
+from tinymlaas.module.archive import MANIFEST_PATH, read_archive
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.system.seals import is_sealed
 
+
+class OwnKind(Enum):
+    """A kind of file or folder that we write; the value says what it is and what reads it."""
+
+    MODULE = "a module"
+    IMAGE = "an image for devices"
+    EXPORT = "an export of a module: its README.md says how to use it; inspect the module's own ZIP"
+    AGENT = "the sources of the device agent: build them into your firmware"
+    EVIDENCE = "an evidence file: check it with `tinymlaas evidence FILE --verify`"
+    REPORT = "a report: open it in a browser"
+    PROVENANCE = "a module's signed provenance: `tinymlaas verify MODULE.zip` checks it"
+    BUNDLE = "a module's signature as a Sigstore bundle: check it with cosign"
+    KEYRING = "a keyring: `tinymlaas keys list` shows its keys"
+    PUBLIC_KEY = "a public key: give it to `tinymlaas verify MODULE.zip --key FILE`"
+    PRIVATE_KEY = "a private key: keep it secret; `tinymlaas keys list` shows yours"
+    PROJECT = "a project's list of models: `tinymlaas check` builds them"
+    DEVICE_KEYS = "a list of keys for devices: `tinymlaas devices keys` shows which they trust"
+    DEVICE_REPORT = "a device's report: `tinymlaas devices show NAME` shows the latest"
+
+
+_KINDS_BY_NAME = {
+    "*.intoto.jsonl": OwnKind.PROVENANCE,
+    "*.sigstore.json": OwnKind.BUNDLE,
+    "keyring.json": OwnKind.KEYRING,
+    "tinymlaas.toml": OwnKind.PROJECT,
+    "*.tmk": OwnKind.DEVICE_KEYS,
+    "*.tmr": OwnKind.DEVICE_REPORT,
+}
+_KINDS_BY_START = {
+    b"-----BEGIN PUBLIC KEY": OwnKind.PUBLIC_KEY,
+    b"-----BEGIN PRIVATE KEY": OwnKind.PRIVATE_KEY,
+}
 _MAKER = b"ade by tinymlaas "  # with a capital or a small m
-_README_BYTES = 4096
+_EXCERPT_BYTES = 4096
+# An image's header follows its signature of 64 bytes.
+_IMAGE_MAGIC_AT = slice(64, 68)
+# zipfile raises RuntimeError for a member that is encrypted, or compressed in an unknown way.
+_READ_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, OSError, ValueError, RuntimeError)
+
+
+def identify_own_file(path: Path) -> OwnKind | None:
+    """Return the kind of our file or folder that `path` looks like, even if it is damaged."""
+    # Whoever reads the file as a model or as data reports why that fails.
+    with contextlib.suppress(*_READ_ERRORS):
+        if path.is_dir():
+            return _identify_folder(path)
+        if path.is_file():  # a pipe can be read only once
+            return _identify_file(path)
+    return None
+
+
+def is_own_file(path: Path) -> bool:
+    """Return whether the file at `path` is one of our outputs, and so may be replaced.
+
+    Only its content decides. A file that cannot be read is not ours.
+    """
+    with contextlib.suppress(*_READ_ERRORS):
+        with path.open("rb") as file:
+            if is_sealed(file):
+                return True
+        # No other output is this large.
+        return path.stat().st_size <= MAX_ARCHIVE_BYTES and _is_intact(path)
+    return False
+
+
+def is_own_readme(path: Path) -> bool:
+    """Return whether the file at `path` is the README of one of our exports."""
+    return path.is_file() and _MAKER in _read_start(path)
 
 
 def refuse_foreign_file(path: Path, way_on: str) -> None:
@@ -38,43 +102,69 @@ def refuse_foreign_file(path: Path, way_on: str) -> None:
         )
 
 
-def is_own_file(path: Path) -> bool:
-    """Return whether tinymlaas has written the file at `path`; False if it cannot be read."""
+def _identify_folder(folder: Path) -> OwnKind | None:
+    if (folder / "updater.c").is_file() and (folder / "slots.c").is_file():
+        return OwnKind.AGENT
+    if (folder / "SHA256SUMS").is_file() and b"tinymlaas" in _read_start(folder / "README.md"):
+        return OwnKind.EXPORT
+    return None
+
+
+def _identify_file(path: Path) -> OwnKind | None:
+    start = _read_start(path)
+    if start[_IMAGE_MAGIC_AT] == b"TMLI":
+        return OwnKind.IMAGE
+    if start.startswith(b"PK"):
+        return _identify_archive(path)
+    if start.lower().startswith(b"<!doctype html") and b"tinymlaas" in start:
+        return OwnKind.REPORT
+    kinds = [kind for pattern, kind in _KINDS_BY_NAME.items() if path.match(pattern)]
+    kinds += [kind for prefix, kind in _KINDS_BY_START.items() if start.startswith(prefix)]
+    return next(iter(kinds), None)
+
+
+def _identify_archive(path: Path) -> OwnKind | None:
+    with zipfile.ZipFile(path) as archive:
+        names = archive.namelist()
+    if {"evidence.json", "module.zip"} <= set(names):
+        return OwnKind.EVIDENCE
+    if MANIFEST_PATH in names and any(name.startswith("include/") for name in names):
+        return OwnKind.MODULE
+    has_code = any(name.endswith((".h", ".mpy", "example.py")) for name in names)
+    return OwnKind.EXPORT if has_code and b"tinymlaas" in _read_zipped_readme(path) else None
+
+
+def _is_intact(path: Path) -> bool:
+    """Return whether the file at `path` passes the test of its kind of output."""
+    from tinymlaas.module import image
+
+    match identify_own_file(path):
+        case OwnKind.MODULE:
+            return _can_read(read_archive, path)
+        case OwnKind.IMAGE:
+            return _can_read(image.decode, path)
+        case OwnKind.EXPORT | OwnKind.EVIDENCE:
+            return _MAKER in _read_zipped_readme(path)
+        case OwnKind.REPORT:
+            return b"<footer>M" + _MAKER in path.read_bytes()[-_EXCERPT_BYTES:]
+        case _:  # a signature is ours under any name
+            return _is_signature(path)
+
+
+def _can_read(read: Callable[[bytes], object], path: Path) -> bool:
     try:
-        with path.open("rb") as file:
-            if is_sealed(file):
-                return True
-            if path.stat().st_size > MAX_ARCHIVE_BYTES:  # no other output is this large
-                return False
-            file.seek(0)
-            content = file.read()
-    except OSError:
-        return False
-    return (
-        b"<footer>M" + _MAKER in content[-_README_BYTES:]
-        or _can_read(read_archive, content)
-        or _can_read(image.decode, content)
-        or _is_signature(content)
-        or _has_our_readme(path)
-    )
-
-
-def is_own_readme(path: Path) -> bool:
-    """Return whether the file at `path` is the README of one of our exports."""
-    return path.is_file() and _MAKER in path.read_bytes()[:_README_BYTES]
-
-
-def _can_read(read: Callable[[bytes], object], content: bytes) -> bool:
-    try:
-        read(content)
+        read(path.read_bytes())
     except VerificationError:
         return False
     return True
 
 
-def _is_signature(content: bytes) -> bool:
-    """Return whether `content` is a module's provenance, or a Sigstore bundle of it."""
-    first_line = content.partition(b"\n")[0]
+def _is_signature(path: Path) -> bool:
+    """Return whether the file at `path` is a module's provenance, or a Sigstore bundle of it."""
+    from tinymlaas.module.signing import bundle, dsse
+    from tinymlaas.module.signing.provenance import BUILD_TYPE
+
+    first_line = path.read_bytes().partition(b"\n")[0]
     with contextlib.suppress(VerificationError):
         first_line = bundle.extract_envelope(first_line)
     try:
@@ -83,15 +173,16 @@ def _is_signature(content: bytes) -> bool:
         return False
 
 
-def _has_our_readme(path: Path) -> bool:
-    """Return whether `path` is a zipped export or an evidence file."""
-    # zipfile raises RuntimeError for a member that is encrypted, or compressed in an unknown way.
-    with (
-        contextlib.suppress(OSError, RuntimeError, zipfile.BadZipFile, zlib.error),
-        zipfile.ZipFile(path) as archive,
-    ):
-        readmes = [name for name in archive.namelist() if name.endswith("README.md")]
-        if readmes:
-            with archive.open(min(readmes, key=len)) as readme:
-                return _MAKER in readme.read(_README_BYTES)
-    return False
+def _read_start(path: Path) -> bytes:
+    with path.open("rb") as file:
+        return file.read(_EXCERPT_BYTES)
+
+
+def _read_zipped_readme(path: Path) -> bytes:
+    """Return the start of the topmost README in the ZIP file at `path`; empty if it has none."""
+    with zipfile.ZipFile(path) as archive:
+        names = [name for name in archive.namelist() if name.endswith("README.md")]
+        if not names:
+            return b""
+        with archive.open(min(names, key=len)) as readme:
+            return readme.read(_EXCERPT_BYTES)
