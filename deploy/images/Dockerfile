@@ -86,7 +86,7 @@ RUN pip --python /opt/tinymlaas install --no-cache-dir --no-compile --no-index -
 # The scheduler imports hardly any of the code that reads, builds, verifies and installs.
 ARG IMAGE
 RUN [ "${IMAGE}" != scheduler ] || find /ours -regextype posix-extended \
-    -regex '.*/site-packages/tinymlaas/(compiler|compression|devices|features|frameworks|graph|models|quantise|samples|sandbox|toolchain|user_files|verify|workers)/.*[.]pyc' -delete
+    -regex '.*/site-packages/tinymlaas/(compiler|data/samples|data/user_files|devices|models|module/toolchain|module/verify|prepare|sandbox|workers)/.*[.]pyc' -delete
 
 FROM debian AS cmsis-nn-sources
 COPY prune/sources.sh /tmp/

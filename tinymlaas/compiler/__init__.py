@@ -3,5 +3,5 @@
 `tinymlaas.models.graph` reads the model's file. The graph then passes `lower` (to `layers`) →
 `passes` → `kernels` → `memory` → `emit`.
 `pipeline` is the entry point. It is not imported here, since many modules need only one stage.
-It may use the formats of `module`, and the packages from `data` down.
+It may use the formats of `module`, and the packages from `data` down but `broker`.
 """

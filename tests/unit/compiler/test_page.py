@@ -6,7 +6,8 @@ from tests.support.project.project import ROOT
 
 def test_add_operator_page_excerpts_match_the_sources():
     page = (ROOT / "docs" / "add-an-operator.md").read_text()
-    files = [f for part in ("compiler", "graph") for f in (ROOT / "tinymlaas" / part).rglob("*")]
+    folders = (ROOT / "tinymlaas/compiler", ROOT / "tinymlaas/models/graph")
+    files = [file for folder in folders for file in folder.rglob("*")]
     code = " ".join(" ".join(f.read_text().split()) for f in files if f.suffix in (".py", ".j2"))
     excerpts = [
         " ".join(each.split()) for each in (*blocks(page, "python"), *blocks(page, "jinja"))

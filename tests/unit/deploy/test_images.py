@@ -242,9 +242,14 @@ def test_build_context_contains_only_needed_files():
     ]
 
 
+def test_the_folders_whose_bytecode_the_schedulers_image_drops_exist():
+    (folders,) = re.findall(r"site-packages/tinymlaas/\((\S+)\)/", " ".join(of("ours", "RUN")))
+    assert [name for name in folders.split("|") if not (ROOT / "tinymlaas" / name).is_dir()] == []
+
+
 def test_the_scheduler_imports_nothing_that_its_image_lacks():
     assert image_locks.WITHOUT == {"scheduler": ("numpy", "pyelftools", "soundfile", "soxr")}
-    rooms = ("web/api", "web/status", "scheduler")
+    rooms = ("farm/web/api", "farm/web/status", "scheduler")
     files = [p for room in rooms for p in (ROOT / "tinymlaas" / room).iterdir() if p.is_file()]
     late = [m for p in files for m in re.findall(r"from (tinymlaas\S+) import", p.read_text())]
     names = ", ".join({"tinymlaas.farm.scheduler", "tinymlaas.client.jobs.fleet_images", *late})

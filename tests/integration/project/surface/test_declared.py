@@ -28,7 +28,7 @@ def test_every_declared_public_name_is_importable() -> None:
 
 def test_examples_and_manual_use_the_declared_names_only() -> None:
     wrong = "from tinymlaas.cli import Client\nimport tinymlaas.farm.web\ntinymlaas.client.Job"
-    assert undeclared(wrong) == {".cli", ".web", "client"}
+    assert undeclared(wrong) == {".cli", ".farm.web", "client"}
     programs = {path: path.read_text() for path in ROOT.glob("examples/**/*.py")}
     for page in (ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("examples/*/*.md")):
         if page.name not in _FOR_CONTRIBUTORS:

@@ -50,6 +50,8 @@ _REBOUND_MODULES = (
     "dramatiq.common",
     "dramatiq.worker",
 )
+# No simulated process runs these, and other tests may have left threads in them.
+_UNTOUCHED_MODULES = ("tinymlaas.farm.web", "tinymlaas.farm.webhooks")
 _SMALL_BUFFER_BYTES = 128 << 10
 
 Replacement = tuple[object, str, object]  # an object, one of its attributes, and the new value
@@ -92,7 +94,11 @@ def _list_library_stand_ins(world: FaultyWorld) -> dict[Any, dict[str, Any]]:
 
 @cache
 def _list_modules() -> list[ModuleType]:
-    return [module for name, module in sys.modules.items() if name.startswith(_REBOUND_MODULES)]
+    return [
+        module
+        for name, module in sys.modules.items()
+        if name.startswith(_REBOUND_MODULES) and not name.startswith(_UNTOUCHED_MODULES)
+    ]
 
 
 @cache

@@ -303,7 +303,7 @@ print(sorted({{'structlog', 'opentelemetry', 'rich'}} & sys.modules.keys()))
     [
         "tinymlaas.workers.tasks.task_process, tinymlaas.workers.build.build_stages",
         "tinymlaas.workers.tasks.pool_worker, tinymlaas.scheduler.runtime.service, "
-        "tinymlaas.client",
+        "tinymlaas.client.jobs.client",
         "tinymlaas.farm.workbench, tinymlaas.module.signing.signer, tinymlaas.system.guardian",
         "tinymlaas.sandbox.inside",
     ],

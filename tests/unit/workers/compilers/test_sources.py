@@ -61,9 +61,9 @@ BUILD = (
 )
 # What a build imports, and why it changes neither a module nor its verdict.
 HARMLESS = (
-    "settings",  # where a cache is
+    "system.settings",  # where a cache is
     "storage.",  # keeps and returns bytes
-    "signing.",  # signs what is finished
+    "module.signing.",  # signs what is finished
     "workers.tasks.task_end",  # reports it
     "targets.catalog",  # for warming a cache; a build is given its target
     "targets.esp32_chips",  # for the harness project around a finished module
@@ -90,8 +90,9 @@ def test_source_digest_covers_build_imports_but_not_the_farm() -> None:
         reached |= graph.find_modules_directly_imported_by(name)
     missed = {name.removeprefix("tinymlaas.") for name in reached - counted - {"tinymlaas"}}
     assert {name for name in missed if not name.startswith(HARMLESS)} == set()
-    apart = {"broker", "cli", "client", "devices", "farm", "scheduler", "storage", "web"}
+    apart = {"broker", "cli", "client", "devices", "farm", "scheduler", "storage"}
     assert not apart & {name.split("/")[1] for name in files}
+    assert not any(name.startswith("tinymlaas/module/signing/") for name in files)
 
 
 def test_non_python_files_affect_the_source_digest(
