@@ -16,7 +16,7 @@ import time
 from dataclasses import replace
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.reuse import BOARDS, DIGITS, private_farm, retrain
 from scripts import commits

@@ -19,9 +19,11 @@ import zlib
 from collections.abc import Callable
 from pathlib import Path
 
-import numpy as np
-from tflite_graph import RELU, Graph, Tensor
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+import numpy as np
+
+from tests.support.models.tflite.tflite_graph import RELU, Graph, Tensor
 from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.requests.options import Options
 

@@ -12,11 +12,13 @@ import argparse
 import sys
 import tempfile
 from math import prod
+from pathlib import Path
 from typing import Any
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import tinymlaas
+from tests.support.models import mlperf
 from tinymlaas.contract.results.report import CandidateReport
 
 _FRAME = {"kind": "image", "width": 320, "height": 240, "deviation": 255}

@@ -18,18 +18,21 @@ from __future__ import annotations
 
 import argparse
 import io
+import sys
 import tempfile
 import warnings
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import numpy as np
 from ai_edge_litert.interpreter import Interpreter, OpResolverType
 from onnx import TensorProto, helper, numpy_helper
 from sklearn.neural_network import MLPClassifier
 
+from tests.support.models import mlperf
 from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.data.evaluate.limits import check_default_limits

@@ -15,9 +15,11 @@ import tempfile
 from collections.abc import Mapping
 from pathlib import Path
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 from compilers import best_of, racer
 
+from tests.support.models import mlperf
 from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.compiler_names import ALL
 from tinymlaas.contract.requests.objective import Objective

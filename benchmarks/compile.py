@@ -25,9 +25,12 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import numpy as np
-from tflite_graph import Graph
+
+from tests.support.models import mlperf
+from tests.support.models.tflite.tflite_graph import Graph
 
 ROOT = Path(__file__).parents[1]
 DIGITS = ROOT / "examples" / "digits" / "digits.onnx"

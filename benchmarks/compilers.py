@@ -15,8 +15,9 @@ import tempfile
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from tests.support.models import mlperf
 from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import ALL, NATIVE

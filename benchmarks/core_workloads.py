@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-import features
 import floats
-import networks
 import numpy as np
 from onnx import numpy_helper
 
+from tests.support.features import front_end_costs
+from tests.support.models.tflite import networks
 from tinymlaas.contract.requests.activations import Activations
 
 _CALIBRATION_SAMPLES = 24
@@ -195,6 +195,6 @@ WORKLOADS = {
     "int16x8": Workload(partial(_write_network, _conv1d, "int16x8")),
     "gated-16x8": Workload(partial(_write_seeded_network, "gated_16x8")),
     "forest": Workload(partial(_write_classical, "forest")),
-    "mfcc": Workload(partial(_write_identity, 13), features.FRONT_ENDS["MFCC, 512 points"]),
-    "micro": Workload(partial(_write_identity, 40), features.FRONT_ENDS["micro"]),
+    "mfcc": Workload(partial(_write_identity, 13), front_end_costs.FRONT_ENDS["MFCC, 512 points"]),
+    "micro": Workload(partial(_write_identity, 40), front_end_costs.FRONT_ENDS["micro"]),
 }

@@ -23,6 +23,7 @@ import io
 import json
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -31,6 +32,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import asdict, dataclass, field
 from itertools import groupby, product
 from pathlib import Path
+
+# Last, so that the package of another commit on PYTHONPATH comes first.
+sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import numpy as np
 from core_workloads import WORKLOADS
@@ -274,6 +278,8 @@ def generate_with_commit(commit: str, folder: Path) -> None:
     command = [sys.executable, *sys.argv, "--keep", folder, "--generate-only"]
     try:
         with commits.tree_of(commit) as tree:
+            for folder_name in ("scripts", "tests"):  # both runs use the same builders of models
+                shutil.rmtree(tree / folder_name)
             subprocess.run(command, env=os.environ | {"PYTHONPATH": str(tree)}, check=True)
     except (commits.Failed, subprocess.CalledProcessError) as error:
         raise SystemExit(f"error: {error}") from None

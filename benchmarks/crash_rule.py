@@ -20,9 +20,9 @@ import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import numpy as np
-
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
+import numpy as np
 
 from tests.integration.devices.lives.dependent_firmware import HANG_SHARES, ROUTINES, Player
 from tests.integration.devices.lives.device import Action, Device, list_chips

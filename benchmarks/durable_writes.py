@@ -18,12 +18,13 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1]))  # what tests and benchmarks share
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.farm_figures import cold
-from benchmarks.farm_figures.figure import Figure, table
 from scripts import commits
 from tests.integration.farm.processes.running_up import farm_up
+from tests.support.farms.measuring.figure import Figure, table
+from tests.support.farms.measuring.new_models import BOARD, fresh_model
 from tinymlaas import HttpClient
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.system import guardian
@@ -45,14 +46,14 @@ def _open_private_farm(tree: Path, state: Path) -> Iterator[HttpClient]:
 
 def _time_job(client: HttpClient, model: bytes) -> float:
     start_time = time.perf_counter()
-    job = client.submit(model, cold.BOARD, name="digits", compiler=cold.COMPILER)
+    job = client.submit(model, BOARD, name="digits", compiler=cold.COMPILER)
     if (status := job.result(600)).status is not JobState.DONE:
         raise AssertionError(f"a job ended {status.status}: {status.reasons}")
     return time.perf_counter() - start_time
 
 
 def _time_round(client: HttpClient, number: int) -> dict[str, float]:
-    model = cold.fresh_model(number)
+    model = fresh_model(number)
     return {
         "a cold job of the digits": _time_job(client, model),
         "a stored result": statistics.median(_time_job(client, model) for _ in range(_STORED_JOBS)),

@@ -17,8 +17,9 @@ import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from tests.support.models import mlperf
 from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
 from tinymlaas.contract.module.manifest import Level

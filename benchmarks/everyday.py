@@ -24,10 +24,12 @@ from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import numpy as np
 import psutil
 
-from benchmarks.tflite_graph import RELU, Graph
+from tests.support.models.tflite.tflite_graph import RELU, Graph
 
 ROOT = Path(__file__).parents[1]
 BOARD = "nucleo-h743zi"

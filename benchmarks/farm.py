@@ -18,13 +18,12 @@ import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).parents[1]))  # what tests and benchmarks share
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.farm_figures import (
     capacity,
     cold,
     crowd,
-    endurance,
     history,
     idle,
     memory,
@@ -36,11 +35,12 @@ from benchmarks.farm_figures import (
     stored,
     watchers,
 )
-from benchmarks.farm_figures.figure import Figure, table
 from benchmarks.farm_figures.side_by_side import side_by_side
 from scripts import commits
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import RunningFarm, farm
+from tests.support.farms.measuring import endurance
+from tests.support.farms.measuring.figure import Figure, table
 from tests.support.stub_compiler import Stub, install
 from tinymlaas.system import guardian
 from tinymlaas.workers.compilers import registry

@@ -9,16 +9,19 @@ Models with integer inputs and states have no tests, and are left out.
 from __future__ import annotations
 
 import argparse
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from unittest import mock
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import numpy as np
 
-from benchmarks.module_batch import Batches, Run
-from benchmarks.self_tests import make_alarm, make_slow_alarm
-from benchmarks.small_streams import write_classifier
+from tests.support.compiler.module_batch import Batches, Run
+from tests.support.compiler.stream.small_streams import write_classifier
+from tests.support.faults.self_tests import make_alarm, make_slow_alarm
 from tinymlaas.compiler.emit import source
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.pipeline import assemble, to_graph, to_program

@@ -21,17 +21,16 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT))
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.integration.devices.fleets import Site  # noqa: E402
-from tests.support.devices import images  # noqa: E402
-from tests.support.farm import farm  # noqa: E402
-from tinymlaas.client.fleet.fleet import Fleet  # noqa: E402
-from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus  # noqa: E402
-from tinymlaas.devices.simulation import compile_simulator  # noqa: E402
-from tinymlaas.storage.fleet_store import FleetStore  # noqa: E402
-from tinymlaas.system import guardian  # noqa: E402
+from tests.integration.devices.fleets import Site
+from tests.support.devices import images
+from tests.support.farm import farm
+from tinymlaas.client.fleet.fleet import Fleet
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.devices.simulation import compile_simulator
+from tinymlaas.storage.fleet_store import FleetStore
+from tinymlaas.system import guardian
 
 FLEETS = {"small": 10, "large": 100_000}
 FACTS = {"maker": "Acme", "model": "pump", "firmware": "1.4.2", "board": "nucleo-l4r5zi"}

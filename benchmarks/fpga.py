@@ -9,13 +9,15 @@ from __future__ import annotations
 
 import argparse
 import json
+import sys
 import tempfile
 import zipfile
 from pathlib import Path
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import tinymlaas
+from tests.support.models import mlperf
 
 DIGITS = Path(__file__).parents[1] / "examples" / "digits" / "digits_int8.tflite"
 CASES = {"digits": ("icebreaker", 8), "kws": ("colorlight-i5", 32), "ic": ("ulx3s-85f", 32)}

@@ -20,11 +20,13 @@ import zipfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import numpy as np
 from ai_edge_litert.interpreter import Interpreter
 
 import tinymlaas
+from tests.support.models import mlperf
 from tinymlaas.module.archive import read_archive
 
 MODELS = [f"{name}_{kind}" for kind in ("int8", "fp32") for name in ("kws", "ic", "vww", "ad")]

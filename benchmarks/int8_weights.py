@@ -13,17 +13,20 @@ from __future__ import annotations
 import argparse
 import io
 import subprocess
+import sys
 import tempfile
 import wave
 from collections.abc import Iterator
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import layer_sweep
 import numpy as np
-from layer_cases import Layers, Written
-from module_batch import Batches
 
 import tinymlaas
+from tests.support.compiler.module_batch import Batches
+from tests.support.models.tflite.layer_cases import Layers, Written
 from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.models.model import ModelFormat

@@ -37,13 +37,15 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import beside_arm
 import floats
-import mlperf
-import networks
 import published
 from direct_cmsis import DIRECT, SIZES, SOURCE
 
+from tests.support.models import mlperf
+from tests.support.models.tflite import networks
 from tinymlaas.client.inference.profiles import profile_of
 from tinymlaas.client.reports import report_text
 from tinymlaas.client.workflows.compilation import compile_here

@@ -27,11 +27,13 @@ from itertools import product
 from math import prod
 from pathlib import Path
 
-import cmsis_dsp_layers
-import layer_cases
-import numpy as np
-from module_batch import Batches, Run
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+import cmsis_dsp_layers
+import numpy as np
+
+from tests.support.compiler.module_batch import Batches, Run
+from tests.support.models.tflite import layer_cases
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers.steps import Program

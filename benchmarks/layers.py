@@ -22,12 +22,15 @@ from itertools import product
 from math import prod
 from pathlib import Path
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import beside_arm
 import cores
-import layer_cases
 import numpy as np
 from floats import Network
-from tflite_graph import Graph
+
+from tests.support.models.tflite import layer_cases
+from tests.support.models.tflite.tflite_graph import Graph
 
 _M4 = "nucleo-l4r5zi"
 _M55 = "mps3-an547"

@@ -26,9 +26,11 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import numpy as np
 
+from tests.support.models import mlperf
 from tinymlaas.models.graph import Graph, Tensor, constant, to_tflite
 from tinymlaas.prepare.compression import distillation
 from tinymlaas.prepare.compression.divergence import DivergenceTerm

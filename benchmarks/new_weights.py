@@ -17,8 +17,11 @@ import sys
 import tempfile
 from pathlib import Path
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 from compile import DIGITS, ROOT, can_count, timed
+
+from tests.support.models import mlperf
 
 CASES = ("digits", "digits-calibrated", "kws")
 BOARDS = ("nucleo-l4r5zi", "esp32-s3-devkitc-1")

@@ -13,8 +13,9 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-import mlperf
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from tests.support.models import mlperf
 from tinymlaas.client.workflows.compilation import compile_here
 from tinymlaas.contract.requests.options import Options
 

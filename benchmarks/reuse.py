@@ -25,12 +25,12 @@ from pathlib import Path
 from resource import RUSAGE_CHILDREN, getrusage
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import numpy as np
 
-sys.path.insert(0, str(Path(__file__).parents[1]))
-
-from benchmarks import mlperf
 from scripts import commits
+from tests.support.models import mlperf
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.system import guardian
 from tinymlaas.system.observability.process_tree import processor_seconds

@@ -25,7 +25,7 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
-sys.path.insert(0, str(Path(__file__).parents[1]))  # what tests and benchmarks share
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from scripts import commits
 from tests.support import running

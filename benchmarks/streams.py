@@ -15,12 +15,14 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-import mlperf
-import networks
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 import numpy as np
-from tflite_graph import Graph
 
 import tinymlaas
+from tests.support.models import mlperf
+from tests.support.models.tflite import networks
+from tests.support.models.tflite.tflite_graph import Graph
 from tinymlaas.contract.results.report import CandidateReport
 
 # As `get_lfbe_func` of mlcommons/tiny, benchmark/training/streaming_wakeword, defines them.

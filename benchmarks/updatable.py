@@ -16,12 +16,14 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-import mlperf
-import networks
-import numpy as np
-from kernel_prices import trace_model
-from tflite_graph import RELU, Graph, Tensor
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+import numpy as np
+
+from tests.support.compiler.traced_models import trace_model
+from tests.support.models import mlperf
+from tests.support.models.tflite import networks
+from tests.support.models.tflite.tflite_graph import RELU, Graph, Tensor
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.scheduler.rules.board_options import board_options

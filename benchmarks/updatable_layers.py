@@ -15,10 +15,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-import layer_cases
-from layer_sweep import BOARDS, Case, make_cases
-from module_batch import Batches
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
+from layer_sweep import BOARDS, Case, make_cases
+
+from tests.support.compiler.module_batch import Batches
+from tests.support.models.tflite import layer_cases
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.pipeline import assemble, to_graph, to_program
 from tinymlaas.compiler.switches import Switches

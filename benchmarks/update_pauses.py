@@ -9,13 +9,15 @@ Cycles are modelled as by `compile`.
 from __future__ import annotations
 
 import argparse
+import sys
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
-import wake
-from small_streams import write_classifier
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import tinymlaas
+from tests.support.compiler.stream.small_streams import write_classifier
+from tests.support.devices import wake
 from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.requests.options import Options

@@ -35,7 +35,6 @@ _MIN_TELLING_LENGTH = 24  # characters; shorter pieces of C occur by chance
 
 def write_cases(folder: Path, only: str = "") -> None:
     """Write each case that has `only` in its name."""
-    sys.path.append(str(commits.ROOT / "benchmarks"))  # its modules import each other by name
     from tests.integration.module.exports.generated_c_cases import list_cases
 
     for case in list_cases():

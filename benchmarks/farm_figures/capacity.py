@@ -7,14 +7,14 @@ import time
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, connected, metric_total
-from benchmarks.farm_figures.new_models import (
+from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import Client, connected, metric_total
+from tests.support.farms.measuring.new_models import (
     add_standbys,
     build_new_models,
     watch_schedulers_requests,
 )
-from tests.support.farm import RunningFarm
 
 _JOBS = 8
 _IDLE_SECONDS = 20.0

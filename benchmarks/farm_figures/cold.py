@@ -8,15 +8,14 @@ import tempfile
 import time
 from pathlib import Path
 
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, connected
 from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import Client, connected
+from tests.support.farms.measuring.new_models import BOARD, MODEL, fresh_model
 from tinymlaas.contract.job.order import CompileOrder, Payload
 
 ROOT = Path(__file__).parents[2]
-MODEL = ROOT / "examples" / "digits" / "digits.onnx"
 COMPILER = "native"
-BOARD = "nucleo-l4r5zi"
 _TIMES = 5
 _MAX_OVERHEAD_PERCENT = 10.0
 
@@ -47,15 +46,6 @@ def cold(farm: RunningFarm) -> list[Figure]:
             beside=beside,
         )
     ]
-
-
-def fresh_model(number: int) -> bytes:
-    """Return the same model with another digest."""
-    import onnx
-
-    model = onnx.load(MODEL, load_external_data=False)
-    model.doc_string = f"copy {number}"
-    return bytes(model.SerializeToString())
 
 
 def _job(client: Client, data: bytes) -> float:

@@ -14,8 +14,8 @@ from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 from pathlib import Path
 
-from benchmarks.farm_figures.figure import Figure
 from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.queue_messages import EndLine
 from tinymlaas.storage import job_history

@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from urllib.parse import unquote
 
-from benchmarks.farm_figures.figure import Figure
 from tests.support import running
 from tests.support.farm import farm
+from tests.support.farms.measuring.figure import Figure
 from tests.support.full_store import full_store
 from tinymlaas.farm.up import parse_workers
 from tinymlaas.storage.keys import FLEETS

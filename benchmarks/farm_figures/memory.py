@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import time
 
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, connected, rss_bytes
 from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import Client, connected, rss_bytes
 from tests.support.stub_compiler import Stub, model
 from tinymlaas.broker.connection import connect
 from tinymlaas.contract.digest import sha256

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import time
 
-from benchmarks.farm_figures.figure import Figure
 from tests.integration.farm.chaos import chaos
 from tests.integration.farm.chaos.outcome import told
 from tests.integration.farm.chaos.takeover import TAKEOVER_SECONDS, kill_active_scheduler
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.contract.malformed import kinds
 from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
 from tests.support.stub_compiler import Stub
 from tinymlaas.broker.topology import COMPILE_KEY, sender_routing_key
 from tinymlaas.contract.job.client_messages import JobState

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import time
 
-from benchmarks.farm_figures.cold import BOARD, MODEL, fresh_model
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, connected
-from benchmarks.farm_figures.new_models import build_new_models, check_all_done
 from tests.integration.farm.chaos.cut_links import ROLES, RelayedFarm, relayed_farm
 from tests.support import running
 from tests.support.farm import farm, stop
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import Client, connected
+from tests.support.farms.measuring.new_models import (
+    BOARD,
+    MODEL,
+    build_new_models,
+    check_all_done,
+    fresh_model,
+)
 from tests.support.full_store import FullStore, full_store
 from tests.support.relay import CUTS
 from tests.support.waiting import until

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from http.client import HTTPConnection
 from unittest.mock import patch
 
-from benchmarks.farm_figures.figure import Figure
 from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
 

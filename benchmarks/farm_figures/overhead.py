@@ -7,9 +7,9 @@ import statistics
 import time
 from typing import Any
 
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, Sent, connected, farm_cpu, p50_ms
 from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import Client, Sent, connected, farm_cpu, p50_ms
 from tests.support.stub_compiler import Stub
 from tinymlaas.broker.topology import task_arguments
 from tinymlaas.contract.job.client_messages import CompileRequested

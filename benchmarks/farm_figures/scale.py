@@ -10,17 +10,17 @@ import statistics
 import time
 from dataclasses import dataclass
 
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, connected, cpu_seconds
-from benchmarks.farm_figures.new_models import (
+from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import Client, connected, cpu_seconds
+from tests.support.farms.measuring.new_models import (
     add_standbys,
     await_queued,
     check_all_done,
     replace_workers,
     submit_new_model,
 )
-from benchmarks.farm_figures.stand_ins import StandIns
-from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.stand_ins import StandIns
 
 _CASES = ((2, 100), (20, 100), (200, 100), (200, 10_000))  # workers, waiting jobs
 _JOBS = 200

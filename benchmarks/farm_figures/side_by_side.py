@@ -7,10 +7,10 @@ import time
 from collections.abc import Sequence
 
 from benchmarks.farm_figures import over_http
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import cpu_seconds
 from benchmarks.farm_figures.overhead import hits
 from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import cpu_seconds
 from tests.support.stub_compiler import Stub
 
 _ROUNDS = 10

@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterator
 import dramatiq
 
 from benchmarks.farm_figures.bare_actor import ACTOR
-from benchmarks.farm_figures.cold import BOARD, MODEL, ROOT
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import (
+from benchmarks.farm_figures.cold import ROOT
+from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import (
     Client,
     Sent,
     connected,
@@ -23,7 +24,7 @@ from benchmarks.farm_figures.load import (
     farm_cpu,
     metric_total,
 )
-from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.new_models import BOARD, BUILD_SECONDS, MODEL
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.publisher import OutgoingMessage
 from tinymlaas.contract.job.order import CompileOrder, Payload
@@ -33,7 +34,6 @@ _ROUNDS = 6
 _JOBS = 150
 _OBJECT = b"x" * 2000
 _MAX_RATIO = 3.0
-BUILD_SECONDS = 900.0
 _REQUESTS = "tinymlaas_store_seconds_count"
 
 

@@ -12,9 +12,9 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, Sent, connected, cpu_seconds, farm_cpu
 from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import Client, Sent, connected, cpu_seconds, farm_cpu
 from tests.support.stub_compiler import Stub
 from tinymlaas.contract.job.client_messages import CompileRequested, JobState
 from tinymlaas.contract.job.order import CompileOrder

@@ -11,6 +11,8 @@ from typing import Any
 
 import pytest
 
+from tests.support.models import mlperf
+
 _OPTIONAL = "optional: "
 
 
@@ -76,8 +78,6 @@ pytest_runtest_setup = pytest_runtest_call
 def pytest_runtest_makereport() -> Generator[None, Any, Any]:
     report = yield
     if os.environ.get("CI") == "true" and report.skipped and not hasattr(report, "wasxfail"):
-        from benchmarks import mlperf  # not visible to the tests that run inside a pod
-
         reason = report.longrepr[2].removeprefix("Skipped: ")
         if not reason.startswith((_OPTIONAL, mlperf.MISSING)):
             report.outcome, report.longrepr = "failed", f"CI=true allows no skip: {reason}"

@@ -15,8 +15,6 @@ from unittest import mock
 
 import numpy as np
 
-from benchmarks.faulty_module import FaultyModule
-from benchmarks.planted_faults import Check, make_native_job, without_sandbox
 from tests.fuzz.graphs import (
     converted,
     extreme_sums,
@@ -32,6 +30,8 @@ from tests.support import libraries
 from tests.support.compiler.int8_graphs import P4, S3
 from tests.support.compiler.operators.running import Oracle
 from tests.support.compiler.operators.simulate import CORES
+from tests.support.faults.faulty_module import FaultyModule
+from tests.support.faults.planted_faults import Check, make_native_job, without_sandbox
 from tinymlaas.compiler.update_limits import WAY_ON
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel

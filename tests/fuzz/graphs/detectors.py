@@ -11,9 +11,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from benchmarks.planted_faults import without_sandbox
 from tests.fuzz.graphs.detector_ends import COLOURS, SIDE, Detector, draw_detector
 from tests.fuzz.graphs.raw_detectors import RawDetector, draw_raw_detector
+from tests.support.faults.planted_faults import without_sandbox
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.box_layout import DetectedBox

@@ -8,10 +8,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks.faulty_module import FaultyModule
-from benchmarks.planted_faults import make_native_job, without_sandbox
 from tests.fuzz.graphs import detectors, raw_detectors
 from tests.fuzz.graphs.detector_ends import CYCLE, FAMILIES, draw_detector
+from tests.support.faults.faulty_module import FaultyModule
+from tests.support.faults.planted_faults import make_native_job, without_sandbox
 from tinymlaas.data.evaluate import score_columns
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.verify.reference.runners import ModelFiles

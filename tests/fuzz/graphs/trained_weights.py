@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import numpy as np
 
-from benchmarks.tflite_graph import draw_channel_factors
 from tests.fuzz.graphs import extreme_sums, tflite_moves
 from tests.fuzz.graphs.graph import Graph, Node
 from tests.fuzz.graphs.onnx_graph import OnnxGraph
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.support.compiler.onnx_networks import Net
+from tests.support.models.tflite.tflite_graph import draw_channel_factors
 
 _MAX_BIAS = 1.9 * 2**30  # in steps: beyond what fast kernels can double, and within int32
 

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from benchmarks import mlperf
+from tests.support.models import mlperf
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
 
 MODELS = mlperf.FOLDER

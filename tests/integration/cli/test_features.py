@@ -8,7 +8,6 @@ import numpy as np
 import pytest
 from scipy.io import wavfile
 
-from benchmarks import mlperf
 from tests.support.cli.spoken_words import (
     NATIVE,
     TOML,
@@ -18,6 +17,7 @@ from tests.support.cli.spoken_words import (
 )
 from tests.support.compiler.onnx_networks import quantised
 from tests.support.feature_libraries import KWS, kws, sound
+from tests.support.models import mlperf
 
 __all__ = ["words"]  # pytest finds them by name
 

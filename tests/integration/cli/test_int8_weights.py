@@ -6,11 +6,11 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from benchmarks.faulty_module import FaultyModule
-from benchmarks.planted_faults import Check, make_native_job, without_sandbox
 from tests.support.cli.retraining import compile_module, make_image, predict, run_firmware
 from tests.support.compiler import rounded_networks as networks
 from tests.support.compiler.onnx_networks import Net
+from tests.support.faults.faulty_module import FaultyModule
+from tests.support.faults.planted_faults import Check, make_native_job, without_sandbox
 from tests.support.quantise.uneven_inputs import LOUDNESS, STANDARD, W, make_model
 from tinymlaas.models.int8_weights import change_matrices
 from tinymlaas.models.onnx.ort import ort

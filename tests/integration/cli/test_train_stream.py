@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 from scipy.io import wavfile
 
-from benchmarks.train_stream import Firmware, splice
 from tests.integration.cli.sensor_example import run_sensor_example
 from tests.support.cli.runner import Cli
+from tests.support.module.exports.detector_firmware import Firmware, splice
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record

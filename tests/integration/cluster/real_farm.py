@@ -13,10 +13,10 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
-from benchmarks.farm_figures.load import metric_total
 from tests.integration.cluster.faulty_link import FaultyLink
 from tests.support.cluster import Cluster
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
+from tests.support.farms.measuring.load import metric_total
 from tests.support.scheduler.simulation.schedule import EVERYBODY, NODES, Fault, Kind, role_of
 from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import eventually

@@ -9,9 +9,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.farm_figures.load import metric_total
 from tests.integration.cluster.real_farm import RealFarm, real_farm
 from tests.support.cluster import Cluster
+from tests.support.farms.measuring.load import metric_total
 from tests.support.scheduler.simulation.schedule import EVERYBODY, Fault, Kind
 
 pytestmark = pytest.mark.slow

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from benchmarks import mlperf
 from tests.support.compiler.int8_graphs import S3
 from tests.support.compiler.operators.simulate import CORES
 from tests.support.compiler.xtensa_tools import with_tools
+from tests.support.models import mlperf
 from tests.support.workers.compilers.tvm.tflite_models import FOLDER
 
 M4 = "mps2-an386"

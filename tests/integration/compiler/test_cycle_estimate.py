@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import importlib
-
 import numpy as np
 import pytest
 
 import tinymlaas
-from benchmarks import features
-from tests.support.project.project import ROOT
+from tests.support.compiler.traced_models import trace_model
+from tests.support.features.front_end_costs import FRONT_ENDS, M0, M4, M55, ours
+from tests.support.models.tflite import networks
 from tinymlaas.compiler.cycle_estimate import estimate_cycles, estimate_front_end_cycles
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -24,14 +23,12 @@ from tinymlaas.targets import catalog, speed
 @pytest.mark.parametrize("objective", ["latency", "flash"])
 @pytest.mark.parametrize("family", ["wake_word", "activity"])
 def test_estimated_cycles_are_within_a_quarter_of_the_traced(
-    family, objective, board, tmp_path, cache, monkeypatch
+    family, objective, board, tmp_path, cache
 ):
     """The prices were fitted on other networks. If this fails, see benchmarks/kernel_prices.py."""
-    monkeypatch.syspath_prepend(ROOT / "benchmarks")
-    prices = importlib.import_module("kernel_prices")
-    model, profile = prices.networks.write(family, 2, tmp_path).read_bytes(), catalog.get(board)
+    model, profile = networks.write(family, 2, tmp_path).read_bytes(), catalog.get(board)
     target = profile.capability_class()
-    built, work = prices.trace_model(model, target, {"objective": objective}, cache)
+    built, work = trace_model(model, target, {"objective": objective}, cache)
     traced = speed.estimate_cycles(work.total, profile)
     assert estimate_cycles(built, target, profile.timing) == pytest.approx(traced, rel=0.25)
 
@@ -39,13 +36,13 @@ def test_estimated_cycles_are_within_a_quarter_of_the_traced(
 @pytest.mark.parametrize(("window", "fft", "axes"), [(50, 16, 6), (300, 128, 2)])
 def test_estimated_cycles_of_motion_features_are_near_the_traced(window, fft, axes):
     """The prices were fitted on other shapes."""
-    keys = features.FRONT_ENDS["motion, 3 axes"] | {"window": window, "fft": fft, "axes": axes}
-    traced = features.ours(keys, features.M4).cycles
-    assert estimate_front_end(keys, features.M4) == pytest.approx(traced, rel=0.15)
+    keys = FRONT_ENDS["motion, 3 axes"] | {"window": window, "fft": fft, "axes": axes}
+    traced = ours(keys, M4).cycles
+    assert estimate_front_end(keys, M4) == pytest.approx(traced, rel=0.15)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("board", [features.M4, features.M0, "esp32-c3"])
+@pytest.mark.parametrize("board", [M4, M0, "esp32-c3"])
 @pytest.mark.parametrize(
     ("name", "changes"),
     [
@@ -56,36 +53,35 @@ def test_estimated_cycles_of_motion_features_are_near_the_traced(window, fft, ax
 )
 def test_estimated_cycles_of_front_ends_are_within_a_third_on_each_core(name, changes, board):
     """The prices were fitted on other sizes, except the one factor for fixed point on RV32."""
-    keys = features.FRONT_ENDS[name] | changes
-    traced = features.ours(keys, board).cycles
+    keys = FRONT_ENDS[name] | changes
+    traced = ours(keys, board).cycles
     assert estimate_front_end(keys, board) == pytest.approx(traced, rel=0.33)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "board"),
-    [("micro", features.M4), ("micro", features.M55), ("MFCC, 512 points", features.M55)],
+    [("micro", M4), ("micro", M55), ("MFCC, 512 points", M55)],
 )
 def test_estimated_cycles_of_front_ends_follow_the_cores_unit(name, board):
     """The factors were measured on other sizes."""
-    keys = features.FRONT_ENDS[name] | {"window": 250, "bands": 24}
-    traced = features.ours(keys, board).cycles
+    keys = FRONT_ENDS[name] | {"window": 250, "bands": 24}
+    traced = ours(keys, board).cycles
     assert estimate_front_end(keys, board) == pytest.approx(traced, rel=0.33)
 
 
 @pytest.mark.slow
 def test_estimated_cycles_of_motion_features_are_within_a_third_on_an_avr():
     """The factor was measured on other sizes."""
-    keys = features.FRONT_ENDS["motion, 3 axes"] | {"window": 48, "fft": 16}
-    traced = features.ours(keys, "arduino-mega2560").cycles
+    keys = FRONT_ENDS["motion, 3 axes"] | {"window": 48, "fft": 16}
+    traced = ours(keys, "arduino-mega2560").cycles
     assert estimate_front_end(keys, "arduino-mega2560") == pytest.approx(traced, rel=0.33)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("family", ["plain", "separable"])
-def test_estimated_cycles_of_int8_networks_are_within_a_third_on_an_avr(family, cache, monkeypatch):
+def test_estimated_cycles_of_int8_networks_are_within_a_third_on_an_avr(family, cache):
     """The factor was measured on other sizes."""
-    monkeypatch.syspath_prepend(ROOT / "benchmarks")
     rows = np.arange(8)
     pool = WindowPool(
         np.random.default_rng(0).normal(size=(8, 48, 6)).astype("f4"), rows % 4, rows, 0
@@ -93,12 +89,12 @@ def test_estimated_cycles_of_int8_networks_are_within_a_third_on_an_avr(family, 
     design = Design(window=48, axes=6, outputs=4, family=family, size=8, int8=True)
     model = fit_network(design, pool, rows, 0.01).write().data
     target = catalog.get("arduino-mega2560").capability_class()
-    built, work = importlib.import_module("kernel_prices").trace_model(model, target, {}, cache)
+    built, work = trace_model(model, target, {}, cache)
     assert estimate_cycles(built, target, None) == pytest.approx(work.total.cycles, rel=0.33)
 
 
 def estimate_front_end(keys, board):
     wanted = tinymlaas.read_features(keys)
     fed = TensorSpec(name="x", shape=(1, wanted.definition.width), dtype=DType.FLOAT32)
-    made = front_end(wanted, fed, continuous=False, fpu=board in (features.M4, features.M55))
+    made = front_end(wanted, fed, continuous=False, fpu=board in (M4, M55))
     return estimate_front_end_cycles(made, catalog.get(board).capability_class())

@@ -6,9 +6,9 @@ import numpy as np
 import pytest
 
 from tests.support.compiler import rounded_networks as networks
+from tests.support.compiler.module_batch import Batches
 from tests.support.compiler.operators.simulate import simulate
 from tests.support.optional import optional
-from tests.support.project.project import ROOT
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
@@ -20,10 +20,8 @@ _BOARDS = ("nucleo-l4r5zi", "nucleo-h743zi", "mps3-an547", "rpi-pico", _S3)
 
 
 @pytest.fixture
-def run(tmp_path, monkeypatch):
+def run(tmp_path):
     """Yields the module's and the reference's output for each model and function that fills it."""
-    monkeypatch.syspath_prepend(ROOT / "benchmarks")
-    from module_batch import Batches
 
     def run_cases(board, cases, objective="latency"):
         if board == _S3:

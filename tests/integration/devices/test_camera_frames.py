@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from benchmarks import mlperf
 from tests.support.compiler.onnx_networks import Net
 from tests.support.devices.bench import SIGNER
 from tests.support.devices.images import signed
+from tests.support.models import mlperf
 from tinymlaas.client.fleet.agent_export import export_agent_sources
 from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.contract.requests.options import Options

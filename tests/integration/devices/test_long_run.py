@@ -11,7 +11,6 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from benchmarks.small_streams import write_classifier
 from tests.integration.devices.lives.device import (
     HANG,
     NO_MODULE,
@@ -30,6 +29,7 @@ from tests.integration.devices.lives.life import (
 )
 from tests.integration.devices.lives.product import Keyring, Product, with_wrong_last_answer
 from tests.integration.devices.lives.story import find_broken_properties, live
+from tests.support.compiler.stream.small_streams import write_classifier
 from tests.support.devices.bench import SIGNER
 from tests.support.devices.images import signed
 from tinymlaas.client.fleet.agent_export import export_agent_sources

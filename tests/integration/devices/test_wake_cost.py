@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.wake import DIGITS, count_instructions
+from tests.support.devices.wake import DIGITS, count_instructions
 
 
 @pytest.mark.slow

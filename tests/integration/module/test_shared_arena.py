@@ -7,11 +7,11 @@ import subprocess
 
 import pytest
 
-from benchmarks import mlperf
 from tests.integration.module.exports.builds import QEMU
 from tests.support.cli.runner import Cli
 from tests.support.compiler.stream.networks import keywords
 from tests.support.docs.pages import blocks, read_page
+from tests.support.models import mlperf
 from tests.support.project.project import DIGITS
 
 GCC = (

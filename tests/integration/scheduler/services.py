@@ -6,7 +6,7 @@ from pathlib import Path
 import numpy as np
 from onnx import helper
 
-from benchmarks import mlperf
+from tests.support.models import mlperf
 from tests.support.models.builders import float_onnx
 from tests.support.project.project import PLUGIN
 from tinymlaas.client.workflows.compilation import CompileOutcome, compile_here

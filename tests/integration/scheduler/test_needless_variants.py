@@ -6,9 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.variants import ROOT, RaceComparison, build_and_compare, random_graphs
 from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.support.compiler.chain_graphs import Chain
+from tests.support.project.project import ROOT
+from tests.support.scheduler.variant_races import (
+    RaceComparison,
+    build_and_compare,
+    random_graphs,
+)
 from tests.support.workers.build.networks import five_layers
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, name_of

@@ -11,12 +11,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks import mlperf, toolchains
 from tests.fuzz.graphs import cases, routes
 from tests.support.cli import spoken_words, streamed_signal
 from tests.support.cli.runner import Cli
+from tests.support.models import mlperf
 from tests.support.optional import needs
 from tests.support.project.project import DIGITS
+from tests.support.toolchain import gcc_beside_zig
 from tests.support.toolchain.handmade import DENSE, INTEGER, M4F, NAME, TARGETS, body, unpacked
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import ToolNotInstalled
@@ -181,9 +182,9 @@ def test_random_graphs_get_the_same_verdict_on_both_routes(first: int) -> None:
 @pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.skipif(not mlperf.FOLDER.is_dir(), reason=mlperf.MISSING)
-@pytest.mark.parametrize("board", toolchains.BOARDS)
-@pytest.mark.parametrize("model", toolchains.MODELS)
+@pytest.mark.parametrize("board", gcc_beside_zig.BOARDS)
+@pytest.mark.parametrize("model", gcc_beside_zig.MODELS)
 def test_zigs_cycles_for_mlperf_are_within_a_tenth_of_gccs(model, board, cache) -> None:
-    gcc, zig = toolchains.compare(mlperf.FOLDER / f"{model}_int8.tflite", board, cache)
+    gcc, zig = gcc_beside_zig.compare(mlperf.FOLDER / f"{model}_int8.tflite", board, cache)
     assert zig.output == gcc.output
     assert zig.cycles == pytest.approx(gcc.cycles, rel=0.1)

@@ -14,7 +14,7 @@ from types import SimpleNamespace
 import numpy as np
 import pytest
 
-from benchmarks import mlperf
+from tests.support.models import mlperf
 from tests.support.module.exports.kernel_models import RECIPES
 from tests.support.optional import needs
 from tests.support.project.project import ROOT

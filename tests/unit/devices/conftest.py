@@ -23,7 +23,9 @@ def updater(tmp_path_factory: pytest.TempPathFactory) -> ctypes.CDLL:
 
 @pytest.fixture(scope="session")
 def compare_rows(tmp_path_factory: pytest.TempPathFactory) -> Callable[..., None]:
-    from benchmarks.default_rollouts import build_comparer  # it loads scikit-learn
+    from tests.support.devices.rollouts.default_rollouts import (
+        build_comparer,  # it loads scikit-learn
+    )
 
     return build_comparer(tmp_path_factory.mktemp("comparer"))
 

@@ -11,9 +11,9 @@ import numpy as np
 import pytest
 from aiocoap import Code
 
-from benchmarks.default_rollouts import GAPS, CompareRows
 from tests.support.devices import images
 from tests.support.devices.bench import SIGNER, Device
+from tests.support.devices.rollouts.default_rollouts import GAPS, CompareRows
 from tests.support.devices.updater_device import FLASH, UpdaterDevice
 from tests.unit.devices.trial_modules import with_tensor
 from tinymlaas.contract.fleets.device_report import decode_state

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import re
+import subprocess
+import sys
 from collections.abc import Callable
 
 import numpy as np
 import pytest
 
-from benchmarks import default_rollouts, trained_world
-from benchmarks.default_rollouts import CompareRows
 from tests.support.devices.counting_fleet import Counting
 from tests.support.devices.rollout_world import World, held
+from tests.support.devices.rollouts import default_rollouts, trained_world
+from tests.support.devices.rollouts.default_rollouts import CompareRows
+from tests.support.project.project import ROOT
 from tests.unit.devices.compared_answers import CLASSIFIER, DAY, of_values
 from tinymlaas.cli.rollout_view import explain_unsuccessful_rollout
 from tinymlaas.contract.fleets.device_report import decode_state
@@ -514,4 +517,7 @@ def test_simulated_devices_at_rest_hold_only_a_model_that_changes_their_answer(
 
 @pytest.mark.slow
 def test_default_rollouts_meet_their_targets_in_the_simulation() -> None:
-    assert default_rollouts.main([]) == 0
+    benchmark = subprocess.run(
+        [sys.executable, ROOT / "benchmarks/default_rollouts.py"], check=False
+    )
+    assert benchmark.returncode == 0

@@ -7,10 +7,10 @@ import json
 import pytest
 from prometheus_client import generate_latest
 
-from benchmarks import rollouts
-from benchmarks.field_world import BAD
 from tests.support.devices.counting_fleet import Counting, evidence
 from tests.support.devices.rollout_world import World, groups, held
+from tests.support.devices.rollouts import rollouts
+from tests.support.devices.rollouts.field_world import BAD
 from tinymlaas.cli.rollout_view import state_lines
 from tinymlaas.contract.fleets.rollout_status import Command, RolloutStatus
 from tinymlaas.contract.models.evaluation import Meaning

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import struct
+import subprocess
+import sys
 
 import numpy as np
 import pytest
 from scipy import stats
 
-from benchmarks import labelled_rollouts
-from benchmarks.labelled_world import BETTER
 from tests.support.devices.counting_fleet import Counting, evidence
 from tests.support.devices.rollout_world import World, held
+from tests.support.devices.rollouts import labelled_rollouts
+from tests.support.devices.rollouts.labelled_world import BETTER
+from tests.support.project.project import ROOT
 from tests.unit.devices.compared_answers import CLASSIFIER, DAY, of_values
 from tinymlaas.contract.fleets.devices import DeviceFacts, Registration
 from tinymlaas.contract.fleets.field import Counters, FieldReport, Signal
@@ -229,4 +232,7 @@ def test_real_agents_keep_a_better_model_and_return_from_a_worse_one(seed: int) 
 
 @pytest.mark.slow
 def test_rollouts_with_labelled_samples_meet_their_targets_in_the_simulation() -> None:
-    assert labelled_rollouts.main([]) == 0
+    benchmark = subprocess.run(
+        [sys.executable, ROOT / "benchmarks/labelled_rollouts.py"], check=False
+    )
+    assert benchmark.returncode == 0

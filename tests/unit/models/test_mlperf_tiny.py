@@ -2,7 +2,7 @@
 
 import pytest
 
-from benchmarks import mlperf
+from tests.support.models import mlperf
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.reference import open_reference

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper
 
-from benchmarks import mlperf
+from tests.support.models import mlperf
 from tests.support.models.builders import onnx_model, tflite_builder, tiny_onnx, tiny_tflite
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat

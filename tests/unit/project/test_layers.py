@@ -140,6 +140,7 @@ def test_every_module_of_tinymlaas_has_a_layer(project: Path) -> None:
         ("tests.unit.test_planted", "tests.unit.test_other"),
         ("tests.integration.test_planted", "tests.unit.builders"),
         ("tests.support.planted", "tests.integration.builders"),
+        ("tests.unit.test_planted", "benchmarks"),
     ],
 )
 def test_planted_import_between_tests_is_detected(

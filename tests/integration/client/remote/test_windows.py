@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import mlperf
 from tests.integration.client.remote.conftest import FLAGS, INT8, TOKEN
 from tests.integration.project.install.installed import build
 from tests.portable import wine
 from tests.portable.tour import BOARD, MODULE, digests
 from tests.support.cli.runner import Cli
 from tests.support.farm import RunningFarm
+from tests.support.models import mlperf
 from tests.support.project.project import DIGITS, ROOT
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import guardian

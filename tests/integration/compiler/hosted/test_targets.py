@@ -13,10 +13,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks import mlperf
 from tests.integration.scheduler.services import MLPERF
 from tests.support.cli.runner import Cli
 from tests.support.compiler.operators.running import Oracle
+from tests.support.models import mlperf
 from tests.support.optional import optional
 from tests.support.project.project import DIGITS
 from tests.support.sshd import sshd

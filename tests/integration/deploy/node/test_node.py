@@ -22,10 +22,10 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.lanes import is_training, queue_trainings, time_new_model
 from tests.integration.deploy.node import registry, tenants
 from tests.integration.deploy.node.farm import Farm, Version, get, installed
 from tests.integration.deploy.node.node import SECONDS, Node, opened
+from tests.support.farms.lanes import is_training, queue_trainings, time_new_model
 from tests.support.farms.versions.released import LAST_RELEASE
 from tests.support.optional import optional
 from tests.support.project.project import DIGITS, ROOT

@@ -11,7 +11,7 @@ from tests.integration.deploy.pods import seccomp
 from tests.integration.deploy.pods.container import Container, Mount, run
 from tests.support.project.project import DIGITS, ROOT
 
-_COPIED = ("tests", "examples", "pyproject.toml", "scripts", "benchmarks")
+_COPIED = ("tests", "examples", "pyproject.toml", "scripts")
 CHECK = "from tinymlaas import sandbox; sandbox.check()"
 
 

@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
 
-from benchmarks.farm_figures.load import metric_total
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import FarmProcess, farm, stop
+from tests.support.farms.measuring.load import metric_total
 from tests.support.relay import Relay
 from tests.support.stub_compiler import Stub, install
 from tinymlaas.broker.topology import topology

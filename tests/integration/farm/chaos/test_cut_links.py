@@ -9,7 +9,6 @@ from collections.abc import Iterator
 import pytest
 import requests
 
-from benchmarks.farm_figures.load import metric_total
 from tests.integration.farm.chaos.cut_links import (
     ROLES,
     SERVICES,
@@ -18,6 +17,7 @@ from tests.integration.farm.chaos.cut_links import (
     relayed_farm,
 )
 from tests.support.farm import FarmProcess
+from tests.support.farms.measuring.load import metric_total
 from tests.support.relay import CUTS
 
 pytestmark = pytest.mark.slow

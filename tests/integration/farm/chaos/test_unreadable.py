@@ -12,10 +12,10 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.farm_figures.load import metric_total
 from tests.integration.cluster.real_farm import DurableClient
 from tests.support import running as servers
 from tests.support.farm import FarmProcess, farm
+from tests.support.farms.measuring.load import metric_total
 from tests.support.relay import Relay
 from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import eventually, until

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.farm_figures.load import connected, metric_total
-from benchmarks.farm_figures.new_models import add_standbys, watch_schedulers_requests
 from tests.support.farm import farm
+from tests.support.farms.measuring.load import connected, metric_total
+from tests.support.farms.measuring.new_models import add_standbys, watch_schedulers_requests
 from tests.support.full_store import full_store
 from tests.support.stub_compiler import install
 from tests.support.waiting import until

@@ -11,12 +11,12 @@ from urllib.parse import unquote
 
 import pytest
 
-from benchmarks.farm_figures import endurance
-from benchmarks.farm_figures.figure import table
-from benchmarks.farm_figures.load import Client, connected
-from benchmarks.farm_figures.new_models import build_new_models, watch_schedulers_requests
-from benchmarks.farm_figures.stand_ins import listen, record, stand_ins
 from tests.support.farm import RunningFarm, farm, stop
+from tests.support.farms.measuring import endurance
+from tests.support.farms.measuring.figure import table
+from tests.support.farms.measuring.load import Client, connected
+from tests.support.farms.measuring.new_models import build_new_models, watch_schedulers_requests
+from tests.support.farms.measuring.stand_ins import listen, record, stand_ins
 from tests.support.waiting import until
 from tinymlaas.contract.job.pool_messages import TaskEnded, TaskProgressed
 from tinymlaas.storage.ledger import read_ledger

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.lanes import is_training, queue_trainings, time_new_model
 from tests.integration.farm.processes.running_up import farm_up, page, values
 from tests.support.farm import farm
+from tests.support.farms.lanes import is_training, queue_trainings, time_new_model
 from tests.support.farms.versions.released import released
 from tests.support.waiting import eventually
 from tinymlaas import HttpClient

@@ -18,11 +18,11 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.farm_figures.load import metric_total
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.cli.runner import Cli
 from tests.support.cli.tones import BOARD, QUICK, write_tones
 from tests.support.farm import RunningFarm, farm, stop
+from tests.support.farms.measuring.load import metric_total
 from tests.support.farms.versions.released import released
 from tests.support.project.project import ROOT
 from tests.support.relay import Relay

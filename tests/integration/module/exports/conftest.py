@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import mlperf
 from tests.integration.module.exports.cross import Cross
 from tests.support.cli.runner import Cli
+from tests.support.models import mlperf
 from tests.support.module.exports.kernel_models import RECIPES
 from tests.support.project.project import ROOT
 from tinymlaas.module.archive import Archive, read_archive

@@ -35,6 +35,7 @@ from tests.support.compiler.operators.options import (
 )
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.compiler.stream import networks as stream_networks
+from tests.support.models.tflite import layer_cases
 from tests.support.module.exports.kernel_models import FAMILIES, RECIPES
 from tests.support.random_trees import Ensembles
 from tinymlaas.contract.front_ends.stream import StreamRequest
@@ -105,8 +106,6 @@ def _whole_networks() -> Iterator[Case]:
 
 def _single_layers() -> Iterator[Case]:
     """Layers of int8 are built for each kind of core; for other types, the cores take turns."""
-    import layer_cases  # `write_cases` has put benchmarks/ on the path
-
     pairs_of_boards = cycle([(M4, S3), (M55, M0), (RV32, X86), (M55, ESP32), (M7, RVV)])
     for name in layer_cases.WRITERS:
         for dtype in layer_cases.dtypes_of(name):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import self_tests
+from tests.support.faults import self_tests
 from tests.support.module.image.compiled_digits import module
 from tests.support.workers.build.networks import long_memory
 from tinymlaas.module.exports.example import build_example

@@ -8,13 +8,13 @@ import numpy as np
 import pytest
 import tflite
 
-from benchmarks import mlperf
 from tests.integration.scheduler.services import MLPERF
 from tests.support.cli.runner import Cli
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.devices.images import signed
 from tests.support.devices.onnx_scale_models import QDQ
 from tests.support.devices.onnx_scale_models import model as onnx_model
+from tests.support.models import mlperf
 from tests.support.module.image.compiled_digits import module
 from tests.support.project.project import DIGITS
 from tests.support.workers.build.networks import build_with

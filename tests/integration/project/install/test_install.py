@@ -11,7 +11,6 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks import mlperf
 from tests.integration.project.install.installed import (
     Installed,
     build,
@@ -20,6 +19,7 @@ from tests.integration.project.install.installed import (
     repository_url,
 )
 from tests.integration.project.install.pythons import NEWEST, OLDEST, python
+from tests.support.models import mlperf
 from tests.support.optional import optional
 from tests.support.project.project import DIGITS, ROOT
 from tinymlaas.sandbox.namespace_rights import CONTAINER_PROFILE

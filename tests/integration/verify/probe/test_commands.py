@@ -15,9 +15,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks import mlperf
 from tests.integration.scheduler.services import MLPERF
 from tests.support.cli.runner import Cli
+from tests.support.models import mlperf
 from tests.support.models.builders import tiny_onnx
 from tests.support.probe import servers
 from tests.support.probe.boards import QemuBoard, qemu_board

@@ -6,11 +6,11 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from benchmarks.planted_faults import make_native_job, without_sandbox
 from tests.fuzz.graphs.single_graphs import tflite
 from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import Oracle
 from tests.support.compiler.stream.running import Module
+from tests.support.faults.planted_faults import make_native_job, without_sandbox
 from tests.support.retrained_models import WIDTH, stretching
 from tinymlaas.client.fleet.weights.new_weights import make_weights
 from tinymlaas.compiler import pipeline

@@ -7,14 +7,14 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks import planted_faults
-from benchmarks.fault_models import BUILT_IN
-from benchmarks.faulty_module import FaultyModule
 from tests.integration.workers.build.planted_builds import check_on_user_samples, unverified
 from tests.support.compiler.operators import random_cases, random_state
 from tests.support.compiler.operators.networks import KIND, filter_of, weights_of
 from tests.support.compiler.operators.options import FullyConnectedOptions
 from tests.support.compiler.operators.schema import Model, T
+from tests.support.faults import planted_faults
+from tests.support.faults.fault_models import BUILT_IN
+from tests.support.faults.faulty_module import FaultyModule
 from tests.support.workers.build.networks import BOARD, build_with, long_memory
 from tests.support.workers.build.planted import Case, Misled
 from tinymlaas.client.reports.report_text import describe_coverage

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks import mlperf
 from tests.support.cli.runner import Cli
+from tests.support.models import mlperf
 from tests.support.workers.build.in_process import InThisProcess
 from tests.support.workers.build.networks import BOARD, build_with, five_layers
 from tinymlaas.compiler import pipeline

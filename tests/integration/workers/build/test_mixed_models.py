@@ -12,9 +12,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from benchmarks.faulty_module import FaultyModule
-from benchmarks.planted_faults import Check, make_native_job, without_sandbox
 from tests.support.compiler.onnx_networks import Net
+from tests.support.faults.faulty_module import FaultyModule
+from tests.support.faults.planted_faults import Check, make_native_job, without_sandbox
 from tests.support.workers.build.networks import build_with
 from tests.support.workers.build.planted import Misled
 from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build

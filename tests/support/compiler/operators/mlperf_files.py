@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from benchmarks import mlperf
+from tests.support.models import mlperf
 
 FOLDER = mlperf.FOLDER
 MODELS = ("ad", "kws", "ic", "vww")

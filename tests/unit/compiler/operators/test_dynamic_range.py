@@ -10,10 +10,10 @@ from typing import Any
 import numpy as np
 import pytest
 
-from benchmarks import mlperf
 from tests.support.compiler.operators.hybrid_cases import _RNG, CASES, _bias, _int8
 from tests.support.compiler.operators.running import HOST, Module
 from tests.support.compiler.tflite_files import HybridFile
+from tests.support.models import mlperf
 from tests.support.optional import needs
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat

@@ -1,6 +1,6 @@
 """Pins the packers that are new.
 
-    PYTHONPATH=benchmarks python -m tests.unit.compiler.updatable.pin_packers
+    python -m tests.unit.compiler.updatable.pin_packers
 
 It compiles small models for each kind of core. If a layout has a packer that no stored one has, the
 model, the layout and the digest of its constants are added to the archive that the tests check.
@@ -18,7 +18,6 @@ from dataclasses import replace
 from hashlib import sha256
 from itertools import product
 
-import layer_cases
 import numpy as np
 
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
@@ -27,6 +26,7 @@ from tests.support.compiler.float_builds import ALL
 from tests.support.compiler.kernels.forests import fit_forest
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.compiler.stream.networks import keywords
+from tests.support.models.tflite import layer_cases
 from tests.support.module.exports import kernel_models
 from tests.support.random_trees import Ensembles
 from tests.unit.compiler.updatable.ensembles import draw_regressor

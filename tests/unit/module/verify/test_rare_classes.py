@@ -9,7 +9,7 @@ import pytest
 from onnx import TensorProto
 from onnx.helper import make_node as node
 
-from benchmarks.planted_faults import without_sandbox
+from tests.support.faults.planted_faults import without_sandbox
 from tests.support.models.builders import onnx_model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.module.coverage import Coverage, SampleCheck, UnseenClass

@@ -9,7 +9,7 @@ import pytest
 from onnx import TensorProto
 from onnx.helper import make_node
 
-from benchmarks import tree_faults
+from tests.support.faults import tree_faults
 from tests.support.models.builders import onnx_model
 from tinymlaas.client.orders.compile_order import load_job_model
 from tinymlaas.contract.requests.options import Options

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property, partial
 from typing import NamedTuple
-from unittest import mock
 
 import numpy as np
 from onnx import TensorProto, helper
@@ -23,7 +21,7 @@ from tests.support.compiler.operators.networks import KIND
 from tests.support.compiler.operators.options import FullyConnectedOptions, SoftmaxOptions
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.compiler.signal_front_ends import end_of
-from tests.support.project.project import ROOT
+from tests.support.models.tflite.layer_cases import OF_POSITIVES, WRITERS, Layers
 from tests.support.random_trees import Ensembles
 from tinymlaas.compiler.kernels.elementwise.chains.worth import MIN_SIZE as MIN_CHAIN_SIZE
 from tinymlaas.compiler.layers import ExternalCallLayer
@@ -39,10 +37,6 @@ from tinymlaas.models.features.extraction import Extractor
 from tinymlaas.models.features.image import preprocess
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
-
-# The benchmarks are scripts, which import each other by their bare names.
-with mock.patch.object(sys, "path", [*sys.path, str(ROOT / "benchmarks")]):
-    from layer_cases import OF_POSITIVES, WRITERS, Layers
 
 Tensors = Sequence[np.ndarray]
 INFERENCES = 2
@@ -255,12 +249,12 @@ def _softmax(graph: Layers, sides: Sides):
 
 
 def _flat(name: str, graph: Layers, sides: Sides):
-    """Write a layer of the benchmarks with just `depth` elements."""
+    """Write a layer of `layer_cases` with just `depth` elements."""
     return WRITERS[name](graph, 1, 1, sides.depth).result
 
 
 def _of_image(name: str, graph: Layers, sides: Sides):
-    """Write a layer of the benchmarks."""
+    """Write a layer of `layer_cases`."""
     return WRITERS[name](graph, sides.height, sides.width, sides.depth).result
 
 
@@ -344,7 +338,7 @@ def _weighted_layers() -> Iterator[Series]:
     yield from _tflite("SVDF", _svdf, ["int8"], all_sides)
 
 
-# Layers of the benchmarks, by their names there.
+# Layers of `layer_cases`, by their names there.
 _FLAT_LAYERS = {
     "ADD": _USUAL_TYPES,
     "MUL": _USUAL_TYPES,

@@ -19,9 +19,9 @@ import numpy as np
 import pytest
 from onnx.helper import make_node
 
-from benchmarks import mlperf
 from tests.integration.farm.processes.running_up import farm_up
 from tests.support.cli.runner import Cli
+from tests.support.models import mlperf
 from tests.support.models.builders import float_onnx
 from tests.support.optional import optional
 from tests.support.project.project import ROOT

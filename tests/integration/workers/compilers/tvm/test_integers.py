@@ -7,9 +7,9 @@ from functools import partial
 import numpy as np
 import pytest
 
-from benchmarks import mlperf
 from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import Oracle
+from tests.support.models import mlperf
 from tests.support.workers.build.networks import build_with, five_layers
 from tests.support.workers.compilers.tvm import harness, tflite_cases
 from tests.support.workers.compilers.tvm.tflite_models import Op, Tensor, build

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from benchmarks import mlperf
+from tests.support.models import mlperf
 from tests.support.workers.compilers.tvm import harness
 from tests.support.workers.compilers.tvm.tflite_models import FOLDER
 from tinymlaas.contract.device import CapabilityClass, Core

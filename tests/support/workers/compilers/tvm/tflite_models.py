@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 import numpy as np
 import numpy.typing as npt
 
-from benchmarks import mlperf
+from tests.support.models import mlperf
 
 Array = npt.NDArray[np.generic]
 

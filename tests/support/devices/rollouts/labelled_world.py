@@ -10,7 +10,14 @@ from statistics import NormalDist
 
 import numpy as np
 
-from benchmarks.trained_world import BAD, CLASSIFIERS, Model, World, drift, train
+from tests.support.devices.rollouts.trained_world import (
+    BAD,
+    CLASSIFIERS,
+    Model,
+    World,
+    drift,
+    train,
+)
 
 CASES = ("drift", "added class", "rare events", "state", "sleep")
 BETTER = "better"

@@ -1,14 +1,7 @@
-"""Counts the faults in one branch of a tree ensemble that verification's own inputs reveal.
-
-    python -m benchmarks.tree_faults [--seed N] [--faults N] [--board NAME] [MODEL ...]
-
-A fault is planted in the ONNX model, which onnxruntime then runs in place of a wrong module. It
-counts only if it changes a prediction for a row that the model was not trained on.
-"""
+"""Plants faults in single branches of tree ensembles, and counts those that are revealed."""
 
 from __future__ import annotations
 
-import argparse
 from collections import Counter
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -155,21 +148,3 @@ def measure(name: str, seed: int, faults: int, board: str) -> tuple[int, Counter
         planted[fault] += harmful
         caught[fault] += harmful and seen
     return len(inputs), planted, caught
-
-
-def main() -> None:
-    """Print, for each model, how many faults were caught."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("models", nargs="*", default=list(MODELS))
-    parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--faults", type=int, default=100, help="for each model")
-    parser.add_argument("--board", default="nucleo-f446re")
-    given = parser.parse_args()
-    for name in given.models:
-        inputs, planted, caught = measure(name, given.seed, given.faults, given.board)
-        missed = "".join(f"; missed {n} '{kind}'" for kind, n in (planted - caught).items())
-        print(f"{name}: {caught.total()} of {planted.total()}, {inputs} inputs{missed}", flush=True)
-
-
-if __name__ == "__main__":
-    main()

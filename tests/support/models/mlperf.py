@@ -6,7 +6,7 @@ import argparse
 import os
 from pathlib import Path
 
-FOLDER = Path(os.environ.get("MLPERF_TINY") or Path(__file__).parents[1] / "out" / "mlperf-tiny")
+FOLDER = Path(os.environ.get("MLPERF_TINY") or Path(__file__).parents[3] / "out" / "mlperf-tiny")
 MISSING = "MLPerf Tiny's models are not there: see docs/figures.md#get-the-models"
 
 

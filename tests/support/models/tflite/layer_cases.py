@@ -12,7 +12,16 @@ from typing import Any, Literal, NamedTuple
 
 import numpy as np
 from ai_edge_litert import schema_py_generated as schema
-from tflite_graph import RELU, Array, Graph, Steps, Tensor, _table, _windows
+
+from tests.support.models.tflite.tflite_graph import (
+    RELU,
+    Array,
+    Graph,
+    Steps,
+    Tensor,
+    _table,
+    _windows,
+)
 
 SHAPES = {"small": (4, 4, 8), "odd": (7, 9, 13), "large": (16, 16, 32)}
 DTYPES = ("int8", "int16", "uint8", "float32")
@@ -34,7 +43,7 @@ class Written(NamedTuple):
 
 
 class Layers(Graph):
-    """Adds the operators that no network of the benchmarks has."""
+    """Adds the operators that no network of `networks.py` has."""
 
     unusual: Unusual | None = None
 

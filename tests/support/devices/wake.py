@@ -1,19 +1,11 @@
-"""Counts the instructions that the agent takes on a Cortex-M4 when a device wakes from deep sleep.
-
-    python benchmarks/wake.py [--model FILE]
-
-QEMU gives each instruction 128 ns, and the board's timer ticks each 40 ns, so the counts are exact.
-It fails if an image that was changed still runs after power-on.
-"""
+"""Runs the agent on a Cortex-M4 in QEMU, and counts the instructions of a wake from deep sleep."""
 
 from __future__ import annotations
 
-import argparse
 import subprocess
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
 
 import tinymlaas
 from tinymlaas.client.fleet import images
@@ -29,7 +21,7 @@ from tinymlaas.module.toolchain.firmware import startup_sources
 from tinymlaas.targets import catalog
 from tinymlaas.targets.cores import record_of
 
-DIGITS = Path(__file__).resolve().parents[1] / "examples/digits/digits_int8.tflite"
+DIGITS = Path(__file__).resolve().parents[3] / "examples/digits/digits_int8.tflite"
 BOARD = "nucleo-l4r5zi"
 MACHINE = "mps2-an386"
 FILE_ADDRESSES = {n: 0x21A0_0000 + (n << 20) for n in range(1, 5)}  # FILE_OF in mps2.h
@@ -49,6 +41,7 @@ def link_firmware(folder: Path, main_file: Path, board: str, flags: Sequence[str
     command = [toolchain.path("gcc"), *toolchain.cflags(catalog.get(board).capability_class())]
     command += ["-Os", "-DTINYMLAAS_WITHOUT_LWM2M", f"-I{agent}", "-nostartfiles", "-T", script]
     command += [*flags, f"-I{agent}/updatable", "-Wl,--no-warn-rwx-segments"]
+    command.append(f"-I{Path(__file__).parent}")  # for mps2.h
     subprocess.run([*command, *sources, "-lm", "-o", firmware], check=True)
     return firmware
 
@@ -93,17 +86,3 @@ def count_instructions(model: Path, folder: Path) -> dict[str, int]:
     counts = {name: round(ticks / TICKS_AN_INSTRUCTION) for name, ticks in numbers.items()}
     overhead = counts.pop("nothing")
     return {name: count - overhead for name, count in counts.items()}
-
-
-def main() -> None:
-    """Measure and print."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--model", type=Path, default=DIGITS)
-    with TemporaryDirectory() as folder:
-        for name, count in count_instructions(parser.parse_args().model, Path(folder)).items():
-            print(f"{name:<42}{count:>12,}")
-    print("after power-on a changed image is refused, and the former module runs")
-
-
-if __name__ == "__main__":
-    main()

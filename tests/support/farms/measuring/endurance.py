@@ -6,16 +6,16 @@ import json
 import time
 from collections import Counter, defaultdict
 
-from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, connected, rss_bytes
-from benchmarks.farm_figures.new_models import (
+from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.figure import Figure
+from tests.support.farms.measuring.load import Client, connected, rss_bytes
+from tests.support.farms.measuring.new_models import (
     add_standbys,
     await_queued,
     replace_workers,
     submit_new_model,
 )
-from benchmarks.farm_figures.stand_ins import Heard, listen
-from tests.support.farm import RunningFarm
+from tests.support.farms.measuring.stand_ins import Heard, listen
 from tests.support.waiting import eventually
 from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.storage import job_history, keys

@@ -1,27 +1,12 @@
-"""How often a rollout with labelled samples keeps better models and removes worse ones.
-
-    python benchmarks/labelled_rollouts.py              # 120 rollouts
-    python benchmarks/labelled_rollouts.py --new-tasks  # tasks that were not used in development
-
-The start judges the owner's samples (`labelled_world.py`). Then each device runs the real agent
-(`replaying_device.py`) for a simulated day, under the device server's own gates and judgement.
-It fails unless 95% of better models stay, 95% of worse ones are refused or on no device after that
-day, and none of those is called no worse. The judgement was developed on seeds below 400,000.
-"""
+"""Plays a rollout with labelled samples, on the updates of `labelled_world.py`."""
 
 from __future__ import annotations
 
-import argparse
-import sys
-from collections import Counter
-from pathlib import Path
 from typing import NamedTuple
 
 import numpy as np
 
-sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
-
-from benchmarks.labelled_world import (
+from tests.support.devices.rollouts.labelled_world import (
     BETTER,
     CASES,
     HIDDEN,
@@ -30,8 +15,8 @@ from benchmarks.labelled_world import (
     LabelledWorld,
     smooth,
 )
-from benchmarks.replaying_device import EPOCH, ReplayingDevice, make_image
-from benchmarks.trained_world import DAY, NEW_TASKS
+from tests.support.devices.rollouts.replaying_device import EPOCH, ReplayingDevice, make_image
+from tests.support.devices.rollouts.trained_world import DAY
 from tinymlaas.client.inference.former_module import MAX_LABELLED_SAMPLES, choose_rows
 from tinymlaas.contract.fleets.field import ExpectedChange
 from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
@@ -42,7 +27,6 @@ from tinymlaas.data.evaluate.sample_verdict import judge_samples
 from tinymlaas.data.evaluate.truth import Truth, TruthKind
 from tinymlaas.devices.rollout import Rollout
 
-FIRST_SEED = 900_000
 SIZES = (1, 5, 20)
 KINDS = (BETTER, WORSE, BETTER, HIDDEN)
 TASKS = ("digits", "friedman")
@@ -157,39 +141,3 @@ def _run_day(
             if name in updating and has_new == (rollout.progress[name].step is Step.UPDATING):
                 rollout.on_update_ended(name, EPOCH + now)
     return rollout.status(())
-
-
-def main(arguments: list[str] | None = None) -> int:
-    """Print the outcomes by case and size; return 1 if a target is missed."""
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("--rollouts", type=int, default=120)
-    parser.add_argument("--first-seed", type=int, default=FIRST_SEED)
-    parser.add_argument("--new-tasks", action="store_true")
-    given = parser.parse_args(arguments)
-    counts = Counter[tuple[object, str, bool]]()
-    cleared = 0
-    for seed in range(given.first_seed, given.first_seed + given.rollouts):
-        world, kind = make_world(seed, NEW_TASKS if given.new_tasks else TASKS)
-        end = simulate(world)
-        is_right = end.stays if kind == BETTER else end.is_gone
-        counts.update((row, kind, is_right) for row in (world.case, world.size, "all"))
-        cleared += kind != BETTER and not end.is_gone and end.words.startswith("no worse")
-        if not is_right:
-            what = f"{world.case}, {kind} {world.damage} {world.task}"
-            print(f"{seed}: {what}, {world.size} devices, {world.period:g} s: {end.words}")
-
-    def count(row: object, *kinds: str) -> tuple[int, int]:
-        right, wrong = (sum(counts[row, kind, ok] for kind in kinds) for ok in (True, False))
-        return right, right + wrong
-
-    print(f"{'':<12}{'better: stays':>18}{'worse: gone':>18}{'hidden: gone':>18}")
-    for row in (*CASES, *SIZES, "all"):
-        cells = ("{} of {}".format(*count(row, kind)) for kind in (BETTER, WORSE, HIDDEN))
-        print(f"{row!s:<12}" + "".join(f"{cell:>18}" for cell in cells))
-    print(f"worse models that were called no worse: {cleared}")
-    shares = (count("all", BETTER), count("all", WORSE, HIDDEN))
-    return int(cleared > 0 or any(right < 0.95 * total for right, total in shares))
-
-
-if __name__ == "__main__":
-    sys.exit(main())

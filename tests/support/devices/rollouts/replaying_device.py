@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 
 import numpy as np
 
-from benchmarks.labelled_world import SMOOTHING
+from tests.support.devices.rollouts.labelled_world import SMOOTHING
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.fleets.device_report import ON_TRIAL, decode_report
 from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceStatus, Fault, Registration

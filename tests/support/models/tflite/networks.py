@@ -1,18 +1,15 @@
-"""Writes integer networks of thirteen families, whose sizes and weights are drawn from a seed.
-
-python benchmarks/networks.py FOLDER [--seed 1] [--trained] [FAMILY ...]
-"""
+"""Writes integer networks of thirteen families, whose sizes and weights are drawn from a seed."""
 
 from __future__ import annotations
 
-import argparse
 import zlib
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
 import numpy as np
-from tflite_graph import LINEAR, RELU, RELU6, Graph, Tensor
+
+from tests.support.models.tflite.tflite_graph import LINEAR, RELU, RELU6, Graph, Tensor
 
 Pick = Callable[..., int]
 """Draws one of its arguments."""
@@ -221,16 +218,3 @@ def write(family: str, seed: int, folder: Path, *, trained: bool = False) -> Pat
     folder.mkdir(parents=True, exist_ok=True)
     (folder / f"{family}.tflite").write_bytes(graph.file(output))
     return folder / f"{family}.tflite"
-
-
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("folder", type=Path)
-    parser.add_argument("families", nargs="*", metavar="FAMILY", help=", ".join(FAMILIES))
-    parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--trained", action="store_true", help="weights as training leaves them")
-    asked = parser.parse_intermixed_args()
-    if unknown := set(asked.families) - set(FAMILIES):
-        parser.error(f"there is no family {min(unknown)}: choose from {', '.join(FAMILIES)}")
-    for each in asked.families or FAMILIES:
-        print(write(each, asked.seed, asked.folder, trained=asked.trained))

@@ -25,7 +25,7 @@ from tinymlaas.prepare.quantise.integer_model import simplify
 from tinymlaas.prepare.training.model_files import Scaler, complete_graph
 
 Array = np.ndarray[Any, Any]
-DIGITS = Path(__file__).parents[1] / "examples" / "digits"
+DIGITS = Path(__file__).parents[3] / "examples" / "digits"
 
 
 @dataclass(frozen=True)

@@ -8,20 +8,30 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from benchmarks.farm_figures.cold import BOARD, MODEL, fresh_model
-from benchmarks.farm_figures.load import Client, Sent, metric_total
-from benchmarks.farm_figures.stand_ins import StandIns, record, stand_ins
-from benchmarks.farm_figures.stored import BUILD_SECONDS
 from tests.support.farm import FarmProcess, RunningFarm, stop
+from tests.support.farms.measuring.load import Client, Sent, metric_total
+from tests.support.farms.measuring.stand_ins import StandIns, record, stand_ins
 from tests.support.full_store import full_store
 from tests.support.waiting import eventually
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.module.signing.own_keyring import add_folder_keys
 from tinymlaas.system.settings import KEYRING_VARIABLE, KEYS_VARIABLE
 
+MODEL = Path(__file__).parents[4] / "examples" / "digits" / "digits.onnx"
+BOARD = "nucleo-l4r5zi"
+BUILD_SECONDS = 900.0
 _UNCONFIRMED = 500  # requests at a time
 _START_SECONDS = 120.0
 _numbers = itertools.count()
+
+
+def fresh_model(number: int) -> bytes:
+    """Return the same model with another digest."""
+    import onnx
+
+    model = onnx.load(MODEL, load_external_data=False)
+    model.doc_string = f"copy {number}"
+    return bytes(model.SerializeToString())
 
 
 def submit_new_model(client: Client, tenant: str = "a") -> Sent:

@@ -1,11 +1,7 @@
-"""Compares the two toolchains on MLPerf Tiny's int8 models: ``python -m benchmarks.toolchains``.
-
-The same C is built by gcc and by zig, and traced in the simulator that this machine would use.
-"""
+"""Builds and runs MLPerf Tiny's int8 models with both toolchains."""
 
 from __future__ import annotations
 
-import argparse
 import os
 import tempfile
 from collections.abc import Iterator
@@ -15,7 +11,6 @@ from unittest import mock
 
 import numpy as np
 
-from benchmarks import mlperf
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.toolchain import board_fit
@@ -23,7 +18,6 @@ from tinymlaas.module.toolchain.static_library import build_library
 from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.system import tool_paths
-from tinymlaas.system.settings import from_environment
 from tinymlaas.targets import catalog, speed
 from tinymlaas.workers.compilers.native import plugin as native
 
@@ -73,30 +67,3 @@ def _build_and_run(model: Path, board: str, cache: Path) -> Iterator[Result]:
             raise RuntimeError("this machine cannot trace a run")
         cycles = speed.estimate_cycles(ran.work.total, device)
         yield Result(cycles, flash, ran.stack_bytes or 0, ran.outputs[0][0].tobytes())
-
-
-def main() -> None:
-    """Print a row for each board and model."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    mlperf.add_option(parser)
-    parser.add_argument("--boards", nargs="+", default=BOARDS)
-    parser.add_argument("--models", nargs="+", default=MODELS, choices=MODELS)
-    options = parser.parse_args()
-    if not options.mlperf.is_dir():
-        parser.error(mlperf.MISSING)
-    print("| board | model | gcc's cycles | zig's | flash | stack | outputs |\n" + "|---" * 7 + "|")
-    for board in options.boards:
-        for name in options.models:
-            model = options.mlperf / f"{name}_int8.tflite"
-            gcc, zig = compare(model, board, from_environment().toolchain_cache)
-            print(
-                f"| {board} | {name} | {gcc.cycles:,} | {zig.cycles / gcc.cycles - 1:+.1%} "
-                f"| {zig.flash_bytes - gcc.flash_bytes:+,} B "
-                f"| {zig.stack_bytes - gcc.stack_bytes:+,} B "
-                f"| {'the same' if gcc.output == zig.output else 'differ'} |",
-                flush=True,
-            )
-
-
-if __name__ == "__main__":
-    main()

@@ -9,7 +9,7 @@ import numpy as np
 import onnx
 from onnx import helper, numpy_helper
 
-_FEATURES = Path(__file__).resolve().parents[1] / "examples/words/features.toml"
+_FEATURES = Path(__file__).resolve().parents[4] / "examples/words/features.toml"
 node = helper.make_node
 
 

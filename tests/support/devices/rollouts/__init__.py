@@ -1,0 +1,1 @@
+"""Simulated fleets and their worlds, in which whole rollouts are played."""
