@@ -8,6 +8,7 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
+# `__getattr__` runs each of these imports when its name is first used.
 if TYPE_CHECKING:
     from tinymlaas.broker.errors import BrokerBlocked, BrokerError, BrokerUnavailable
     from tinymlaas.client.compiled_model import CompiledModel, load
@@ -104,50 +105,6 @@ __all__ = [
     "NoScheduler", "NotFinished", "FarmUnavailable", "FarmBusy", "BrokerBlocked",
 ]  # fmt: skip
 
-# Searched in this order, so that a name loads little more than it needs.
-_MODULES = (
-    "tinymlaas.contract.errors",
-    "tinymlaas.contract.codes",
-    "tinymlaas.contract.levels",
-    "tinymlaas.contract.requests.options",
-    "tinymlaas.contract.progress",
-    "tinymlaas.contract.results.report",
-    "tinymlaas.contract.requests.race",
-    "tinymlaas.contract.device",
-    "tinymlaas.contract.job.client_messages",
-    "tinymlaas.contract.job.job_status",
-    "tinymlaas.contract.fleets.rollout_order",
-    "tinymlaas.contract.fleets.rollout_status",
-    "tinymlaas.contract.results.detection",
-    "tinymlaas.storage.port",
-    "tinymlaas.broker.errors",
-    "tinymlaas.contract.client_errors",
-    "tinymlaas.client.jobs.client",
-    "tinymlaas.client.compiled_model",
-    "tinymlaas.client.workflows.compilation",
-    "tinymlaas.client.workflows.training",
-    "tinymlaas.client.jobs.http.client",
-    "tinymlaas.client.fleet.fleet",
-    "tinymlaas.client.inference.modules",
-    "tinymlaas.client.workflows.detector_evaluation",
-    "tinymlaas.client.delivery.exporting",
-    "tinymlaas.contract.results.fit",
-    "tinymlaas.client.workflows.fit.interface",
-    "tinymlaas.client.workflows.quantisation",
-)
-# These public names are looked up in `_FEATURE_MODULES`, and all others in `_MODULES`.
-_FEATURE_NAMES = (
-    *("Features", "ImageFeatures", "read_features", "compute_features", "read_wav"),
-    *("check_features", "FeatureCheck", "write_features", "WrittenFeatures"),
-    *("inspect_data", "DataSetSummary"),
-)
-_FEATURE_MODULES = (
-    "tinymlaas.client.orders.feature_files",
-    "tinymlaas.client.inference.features.feature_check",
-    "tinymlaas.client.inference.features.training_files",
-    "tinymlaas.client.orders.data_set_summary",
-)
-
 # In a clone these are links to folders beside this one.
 _LINKED_PACKAGES = tuple(
     f"tinymlaas.{name}" for name in ("broker", "scheduler", "storage", "workers")
@@ -156,13 +113,11 @@ _LINKED_PACKAGES = tuple(
 
 def __getattr__(name: str) -> object:
     """Import a public name on first use, so that ``import tinymlaas`` itself stays fast."""
-    from importlib import import_module
+    if name not in __all__:  # Python asks here before it imports a subpackage
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from tinymlaas.system.lazy_imports import import_lazy_name
 
-    modules = _FEATURE_MODULES if name in _FEATURE_NAMES else _MODULES
-    for module in modules if name in __all__ else ():
-        if name in (names := vars(import_module(module))):
-            return names[name]
-    raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    return import_lazy_name(__name__, name)
 
 
 def __dir__() -> list[str]:

@@ -27,8 +27,9 @@ is an ``.npz`` file that holds a folder's files and their labels. A stream is a 
 recording piece by piece; if it slides a window, each call brings a hop of new time steps.
 """
 
-from importlib import import_module
 from typing import TYPE_CHECKING
+
+from tinymlaas.system.lazy_imports import import_lazy_name
 
 if TYPE_CHECKING:
     from tinymlaas.data.samples.events.playback import Player
@@ -90,45 +91,8 @@ if TYPE_CHECKING:
         Windows,
     )
 
-_NAMES_BY_MODULE = {
-    "events.playback": ("Player",),
-    "events.sources": ("find_recordings",),
-    "feature_samples": ("load_as_features",),
-    "file_types": ("DATA_SUFFIXES", "SAMPLE_SUFFIXES"),
-    "folder_batches": ("Batch", "FolderBatches", "open_batches"),
-    "folder_samples": ("CALIBRATION_SAMPLES", "open_job_path", "open_samples"),
-    "folders.data_sets": ("list_test_paths",),
-    "folders.index_files": ("IndexFile",),
-    "formats.file_formats": ("MAX_OUT_BYTES",),
-    "formats.iterables": ("collect_samples",),
-    "formats.python_objects": (
-        "attach_groups",
-        "encode_npz",
-        "list_lost_headings",
-        "pack_samples",
-        "take_first_sample",
-    ),
-    "loading": ("LoadResult", "Samples", "check_file", "load", "prefetch_sampled_rows"),
-    "model_tensors": ("ModelTensors",),
-    "module_objects": ("pack_for_module", "to_recording_arrays"),
-    "module_samples": ("has_state_arrays", "load_module_samples", "read_calls"),
-    "sample_headings": ("find_headings", "read_headings_in_sandbox"),
-    "sandboxed": ("read_samples",),
-    "single_files": ("read_camera_frame", "read_feature_array", "read_signal", "read_sound_file"),
-    "training_sets.copies": ("MIN_DISTINCT_SHARE", "list_copied_test_rows"),
-    "training_sets.given_recordings": ("read_for_training",),
-    "training_sets.inspection": ("summarise_data_set",),
-    "training_sets.recording_reader": ("ReadOptions", "Recording"),
-    "training_sets.summary": ("summarise_recordings",),
-    "training_sets.training_split": ("open_training_split",),
-    "training_sets.whole_data_set": ("DataSet", "MIN_READINGS", "UNLABELLED", "Windows"),
-}
-_MODULE_BY_NAME = {name: module for module, names in _NAMES_BY_MODULE.items() for name in names}
-
 if not TYPE_CHECKING:  # or a type checker would accept any name
 
     def __getattr__(name: str) -> object:
         """Import a name on first use, so that a command loads only the readers that it needs."""
-        if name not in _MODULE_BY_NAME:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-        return getattr(import_module(f"{__name__}.{_MODULE_BY_NAME[name]}"), name)
+        return import_lazy_name(__name__, name)

@@ -76,6 +76,7 @@ HARMLESS = (
     "system.sandbox_choice",  # a module is the same without the sandbox
     *("system.extras", "system.files", "system.recent_values", "system.startup"),
     *("system.fork_server", "system.guardian"),  # start and end processes
+    "system.lazy_imports",  # imports what a package's own file names
     "system.socket_address",  # reaches them
 )
 
