@@ -18,7 +18,7 @@ import numpy as np
 
 import tinymlaas
 from tests.support import retrained_models as models
-from tinymlaas.client.orders.compile_order import load_job_model
+from tinymlaas.client.orders.model_files import load_job_model
 from tinymlaas.models.tflite.schema import IDENTIFIER
 
 FOLDER = Path(__file__).parents[1] / "tests" / "integration" / "stored_modules"

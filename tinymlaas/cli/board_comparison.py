@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from tinymlaas.cli.errors import explain
 from tinymlaas.cli.output import Output
+from tinymlaas.client.orders.model_files import UserModel
 from tinymlaas.client.reports.hints import next_steps
 from tinymlaas.client.reports.summary import notes_to_show
 from tinymlaas.client.workflows.compilation import compile_anywhere
@@ -71,6 +72,7 @@ def compile_for_boards(
         board = catalog.get(board_argument, Overrides.of(options))
         if boards_by_name.setdefault(board.name, (board_argument, board))[1] != board:
             raise UsageError(f"--board: two profiles have the name {board.name}; rename one")
+    user_model = UserModel(model, options)
     rows = []
     remarks = list[str]()
     errors = []
@@ -79,7 +81,7 @@ def compile_for_boards(
             try:
                 done = compile_anywhere(
                     farm,
-                    model,
+                    user_model,
                     board_argument,
                     directory,
                     options,

@@ -55,7 +55,8 @@ def inspect(
     as_json: JsonOption = False,
 ) -> None:
     """Show a model's operators and size, or what a data set holds."""
-    from tinymlaas.client.orders.data_set_summary import inspect_data, is_data_set, is_new_index
+    from tinymlaas.client.orders.data_set_summary import inspect_data, is_new_index
+    from tinymlaas.client.orders.model_files import is_data_set
     from tinymlaas.contract.python_interface import with_cli_flags
     from tinymlaas.prepare.frameworks.model_folders import find_kind
 

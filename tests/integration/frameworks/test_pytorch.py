@@ -11,8 +11,7 @@ import pytest
 
 import tinymlaas
 from tests.support.cli.runner import Cli
-from tinymlaas.client.orders.compile_order import load_job_model
-from tinymlaas.client.orders.model_files import read_model, serialise_model
+from tinymlaas.client.orders.model_files import load_job_model, read_model, serialise_model
 from tinymlaas.contract.codes import fields_of
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.requests.options import Options

@@ -4,8 +4,7 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tinymlaas.client.orders.compile_order import collect_samples_for, load_job_model
-from tinymlaas.client.orders.model_files import serialise_model
+from tinymlaas.client.orders.model_files import collect_samples_for, load_job_model, serialise_model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.requests.options import Options

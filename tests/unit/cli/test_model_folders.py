@@ -7,8 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.user_files.archives import zip_files
-from tinymlaas.client.orders.data_set_summary import is_data_set
-from tinymlaas.client.orders.model_files import read_model
+from tinymlaas.client.orders.model_files import is_data_set, read_model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.prepare.frameworks import dispatch
 from tinymlaas.prepare.frameworks.model_folders import find_model

@@ -30,6 +30,7 @@ VIOLATIONS = [
     ("folders", "tinymlaas/prepare/quantise", "import tinymlaas.compiler"),
     ("folders", "tinymlaas/client/orders", "import tinymlaas.client.jobs"),
     ("folders", "tinymlaas/farm/webhooks", "import tinymlaas.farm.web"),
+    ("frameworks", "tinymlaas/client/workflows", "import tinymlaas.prepare.frameworks.dispatch"),
     ("core", "workers/build", "import tinymlaas.workers.compilers.ethos_u"),
     ("core", "tinymlaas/module/verify", "import tinymlaas.storage.fleet_store"),
     ("core", "workers/tasks", "import tinymlaas.storage.s3"),

@@ -14,12 +14,12 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import InvalidVersion, Version
 
 from tinymlaas.client.delivery.module_files import check_directory, write_file, write_module
-from tinymlaas.client.orders.data_set_summary import is_data_set, load_index
+from tinymlaas.client.orders.data_set_summary import load_index
+from tinymlaas.client.orders.model_files import is_data_set, read_unconverted_model
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
-from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.prepared import SampleRole
 from tinymlaas.data.user_files.excerpts import UserFile
@@ -214,14 +214,11 @@ def _list_digests_of(
     """
     from tinymlaas.client.orders.sample_files import read_samples_each_way
     from tinymlaas.data.user_files.zipped_folders import is_folder_or_zipped
-    from tinymlaas.prepare.frameworks.model_folders import find_model
-    from tinymlaas.prepare.frameworks.plain_models import read_plain_model
 
     digests = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
     if path.is_dir():
         with contextlib.suppress(Rejection):  # it holds no model
-            model = find_model(path, str(path), MAX_FILE_BYTES)
-            digests.add(sha256(read_plain_model(model, MAX_FILE_BYTES)))
+            digests.add(sha256(read_unconverted_model(path)))
     for is_data in (False, True) if index or is_folder_or_zipped(path) else ():
         with contextlib.suppress(UsageError):  # it holds no samples
             packings = read_samples_each_way(

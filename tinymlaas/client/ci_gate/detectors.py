@@ -55,7 +55,7 @@ class DetectorEvaluator:
         """
         if (detect_settings := self._asked.get(key)) is None:
             return None
-        from tinymlaas.client.inference.detect.measurement import DetectorRequest, measure_detector
+        from tinymlaas.client.inference.detectors import DetectorRequest, measure_detector
 
         with guardian.scratch_folder("check") as scratch:
             archive = read_archive(Path(job.fetch(scratch).module).read_bytes())

@@ -1,1 +1,1 @@
-"""Writes compiled modules and exported packages into a user's folders."""
+"""Writes compiled modules, their exports and trained models into a user's folders."""

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.client.inference.detect.measurement import DetectorRequest, measure_events
+from tinymlaas.client.inference.detectors import DetectorRequest, measure_events
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import scores_index

@@ -26,7 +26,7 @@ from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
 from tinymlaas.client.delivery.written_modules import OutputGuard
 from tinymlaas.client.jobs.events import EventKey, Inbox, ReceivedEvent, is_refusal, refusal_error
 from tinymlaas.client.jobs.timeouts import run_within
-from tinymlaas.client.orders.compile_order import Source
+from tinymlaas.client.orders.model_files import Source
 from tinymlaas.contract.client_errors import FarmBusy, JobLost, NoScheduler, Refused, UnknownJob
 from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import StoreError, UsageError

@@ -17,8 +17,9 @@ from tinymlaas.client.jobs.events import EventKey, is_refusal
 from tinymlaas.client.jobs.job_client import PATIENCE_SECONDS, Job, JobClient
 from tinymlaas.client.jobs.job_watch import JobWatcher
 from tinymlaas.client.jobs.trace_context import current_traceparent, is_valid_traceparent
-from tinymlaas.client.orders.compile_order import Source, deadline_seconds, takes_options
+from tinymlaas.client.orders.compile_order import deadline_seconds, takes_options
 from tinymlaas.client.orders.keywords import Keywords
+from tinymlaas.client.orders.model_files import Source
 from tinymlaas.contract.client_errors import NoScheduler, NotFinished, Refused
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError

@@ -19,7 +19,7 @@ from tinymlaas.client.fleet import images
 from tinymlaas.client.fleet.fleet import with_class_names
 from tinymlaas.client.fleet.rollout_images import Modules
 from tinymlaas.client.jobs import module_download
-from tinymlaas.client.orders.compile_order import Source
+from tinymlaas.client.orders.model_files import Source
 from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import Failure, Rejection, ToolchainError, UsageError
 from tinymlaas.contract.fleets.device_keys import FleetKeys

@@ -7,8 +7,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol, Self, Unpack, runtime_checkable
 
-from tinymlaas.client.orders.compile_order import Source
 from tinymlaas.client.orders.keywords import Keywords
+from tinymlaas.client.orders.model_files import Source
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.job.job_filter import When
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus

@@ -1,4 +1,4 @@
-"""Builds a compile order from a job's options, and reads its model and sample files.
+"""Builds a compile order from a job's model, samples and options.
 
 An order says what to build: model, board, options and limits. Each of its files is a `Payload`,
 either inline or a reference to an upload. Its `race` has the weights and limits by which the best
@@ -15,18 +15,24 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, TypeVar
 
 from pydantic import ValidationError
 
 from tinymlaas.client.orders.class_files import classes_of
-from tinymlaas.client.orders.model_files import UserModelFile, load_model
-from tinymlaas.client.orders.sample_files import DATA, collect_job_samples, open_job_samples
-from tinymlaas.client.orders.uploads import Upload
+from tinymlaas.client.orders.model_files import (
+    FILE_TYPES,
+    Source,
+    UserModelFile,
+    collect_samples_for,
+    is_keras_model,
+    load_job_model,
+)
+from tinymlaas.client.orders.sample_files import DATA, open_job_samples
+from tinymlaas.client.orders.uploads import Upload, check_job_file_size
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
-from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.order import (
     MAX_FILE_BYTES,
     Calibration,
@@ -43,10 +49,6 @@ from tinymlaas.contract.requests.options import OPTIONS, Options, Samples, list_
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.wire import format_error
 from tinymlaas.data.user_files.excerpts import UserFile
-from tinymlaas.prepare.frameworks.conversion import UserSamples
-from tinymlaas.prepare.frameworks.dispatch import find_object_converter
-from tinymlaas.prepare.frameworks.saved_models import is_keras_or_saved_model
-from tinymlaas.system.addresses import is_address
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
@@ -54,45 +56,11 @@ from tinymlaas.targets.plausibility import fill_defaults
 from tinymlaas.targets.profile_files import file_of
 
 _MAX_FILE_NAME_CHARS = 80
-_MODEL = "model"
-_FILES = (str, Path, bytes, bytearray, memoryview, UserFile)
 _ANY_TENANT = "default"  # a placeholder: over HTTP, the token selects the tenant
 # Class names of more bytes than this leave no room for files in the same message.
 _MAX_NAMES_BYTES_BESIDE_FILES = 60_000
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-
-class ModelProto(Protocol):
-    """An ONNX model in memory, as `onnx.load` gives one."""
-
-    def SerializeToString(self) -> bytes:
-        """Return the ONNX model as the bytes of its file."""
-
-
-class TorchModule(Protocol):
-    """A PyTorch `nn.Module` or exported program."""
-
-    def named_buffers(self) -> Any:
-        """Return the PyTorch model's buffers. The method identifies one without importing torch."""
-
-
-class KerasModel(Protocol):
-    """A model of Keras 2 or 3."""
-
-    def get_weights(self) -> Any:
-        """Return the Keras model's weights. The method identifies one without importing Keras."""
-
-
-class FittedModel(Protocol):
-    """An estimator, pipeline or booster of scikit-learn, XGBoost, LightGBM or CatBoost."""
-
-    @property
-    def predict(self) -> Any:
-        """The method with whose results the converted model is compared."""
-
-
-Source = bytes | str | Path | ModelProto | TorchModule | KerasModel | FittedModel | UserFile
 
 
 def takes_options(function: F) -> F:
@@ -161,74 +129,11 @@ def make_order(tenant: str, model: Source, options: Options) -> tuple[CompileOrd
     return _build_order(tenant, options, files, functools.partial(_by_reference, tenant)), files
 
 
-def collect_samples_for(
-    model: Source, options: Options, example: object = None
-) -> tuple[Options, tuple[str, ...]]:
-    """Return `options` with arrays in place of the generators and data sets for `model`, and notes.
-
-    Raises:
-        UsageError: one yields no samples, or something else.
-    """
-    converter = None if isinstance(model, _FILES) else find_object_converter(model)
-    has_known_inputs = converter is not None and options.features is None and options.stream is None
-    return collect_job_samples(
-        options, converter.inputs(model, example) if converter and has_known_inputs else ()
-    )
-
-
 def _check_and_collect(model: Source, options: Options) -> Options:
     options, notes = collect_samples_for(model, options.checked())
     for note in notes:
         warnings.warn(note, stacklevel=2)
     return options
-
-
-def load_job_model(model: Source, options: Options, example: object = None) -> UserFile:
-    """Read a job's model; a framework's is converted, and compared with it on the job's samples.
-
-    Raises:
-        Rejection: see `load_model`.
-    """
-    # The recordings of a training take the model's place. They have a size limit only on a farm.
-    if isinstance(model, UserFile) and model.training:
-        return model
-    if is_address(model):
-        from tinymlaas.client.orders.model_addresses import download_model
-
-        with download_model(str(model)) as path:
-            loaded = load_job_model(path, options, example)
-        return replace(loaded, origin=None) if isinstance(loaded, UserModelFile) else loaded
-    if not isinstance(model, UserFile):
-        samples = functools.partial(_samples_for_conversion, options)
-        model = load_model(model, MAX_FILE_BYTES, example, samples)
-    return _load_input_file(model, _MODEL)
-
-
-def _samples_for_conversion(options: Options) -> UserSamples:
-    """Return the samples to compare a converted model on, without large files and pipes.
-
-    A pipe can be read only once, and the job itself needs it.
-    """
-    from tinymlaas.data.samples import take_first_sample
-
-    options = options.checked()
-    files = []
-    first: dict[str, Any] = {}
-    for source, file_role in ((options.calibration, "calibration file"), (options.data, DATA)):
-        if source is None or (isinstance(source, str | Path) and Path(source).is_fifo()):
-            continue
-        files.append(open_job_samples(source, file_role, False, options))
-        if not first and options.features is None and options.stream is None:
-            first = take_first_sample(source)
-    features = None
-    if options.features is not None:
-        from tinymlaas.client.orders.feature_files import read_features
-
-        features = read_features(options.features)
-    stream = StreamRequest.of(options["stream"], options["time_axis"], None, features)
-    shapes = options["shapes"] or {}
-    samples = UserSamples.from_files(files, Sensor.of(options), shapes, features, stream)
-    return replace(samples, first=first, quantises=options.calibration is not None)
 
 
 def _by_reference(tenant: str, file: UserFile, name: str) -> Payload:
@@ -318,7 +223,7 @@ def _build_order(
                 {
                     "samples": payload(samples[0], _safe_name(samples[0].name, "calibration.npz")),
                     "activations": options.activations,
-                    "only": options.quantised_only or _is_keras_model(model),
+                    "only": options.quantised_only or is_keras_model(model),
                 }
             )
         return CompileOrder.model_validate(fields | _race_order_fields(options))
@@ -329,7 +234,7 @@ def _build_order(
 def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
     """Return what converting and packing have removed from the user's files, such as headings."""
     first = options.data if options.calibration is None else options.calibration
-    if first is None or isinstance(first, _FILES) or options.columns:
+    if first is None or isinstance(first, FILE_TYPES) or options.columns:
         return model.prepared
     from tinymlaas.data.samples import list_lost_headings
 
@@ -417,14 +322,6 @@ def _race_order_fields(options: Options) -> dict[str, Any]:
     return {"objective": objective, "race": {"weights": weights, "limits": limits_of(options)}}
 
 
-def _is_keras_model(model: UserFile) -> bool:
-    if isinstance(model, UserModelFile) and model.is_keras:
-        return True
-    beginning = model.beginning if isinstance(model, Upload) else model.data or b""
-    is_unpacked = isinstance(model, UserModelFile) and model.name.lower().endswith(".zip")
-    return is_keras_or_saved_model(beginning, "" if is_unpacked else model.name)
-
-
 def _pack_samples_for_farm(
     source: Samples, file_role: str, takes_all: bool, options: Options, *, model: UserFile
 ) -> UserFile:
@@ -478,8 +375,7 @@ def _load_input_file(source: UserFile | bytes | str | Path, file_role: str) -> U
         path = Path(source)
         return UserFile.of(read_input(path, file_role, MAX_FILE_BYTES), path.name)
     file = source if isinstance(source, UserFile) else UserFile.of(source, "")
-    if file.size > MAX_FILE_BYTES:
-        raise UsageError(f"the {file_role} is larger than {MAX_FILE_BYTES:,} bytes")
+    check_job_file_size(file, file_role)
     return file
 
 

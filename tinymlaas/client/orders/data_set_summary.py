@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import partial
@@ -15,50 +14,10 @@ from tinymlaas.contract.python_interface import python_interface
 from tinymlaas.contract.quantities import parse, parse_count
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
-from tinymlaas.data.samples import DATA_SUFFIXES
 from tinymlaas.system import files
 
 if TYPE_CHECKING:
     from tinymlaas.data.samples import IndexFile, ReadOptions
-
-# Modules and PyTorch's files have these, but so have many projects.
-_ARCHIVE_MEMBERS = ("manifest.json", "data.pkl")
-_BOOSTER_TEXT = re.compile(rb"(\xef\xbb\xbf)?\s*(tree\s*\n|booster\[)")  # LightGBM's and XGBoost's
-
-
-def is_data_set(path: Path) -> bool:
-    """Return whether `path` holds samples rather than a model, by the names of its files."""
-    import zipfile
-
-    try:
-        if path.is_dir():
-            return _holds_samples([x.relative_to(path).parts for x in path.rglob("*")])
-        if path.suffix.lower() == ".zip":
-            with zipfile.ZipFile(path) as archive:
-                return _holds_samples([tuple(re.split(r"[/\\]", x)) for x in archive.namelist()])
-        if path.suffix.lower() == ".txt" and path.is_file():
-            with path.open("rb") as file:
-                return not _BOOSTER_TEXT.match(file.read(64))
-    except (zipfile.BadZipFile, OSError, ValueError, NotImplementedError):
-        return False  # reading it as a model says why
-    return path.suffix.lower() in DATA_SUFFIXES
-
-
-def _holds_samples(paths: Sequence[tuple[str, ...]]) -> bool:
-    """Return whether a folder with these `paths`, each in its parts, is not just a model's.
-
-    A project's repository often has both its recordings and the model that was trained on them.
-    """
-    from tinymlaas.prepare.frameworks.model_folders import (
-        MODEL_MEMBERS,
-        find_kind,
-        list_sample_files,
-    )
-
-    sample_count = len(list_sample_files(paths))
-    if any(parts[-1] in (*MODEL_MEMBERS, *_ARCHIVE_MEMBERS) for parts in paths):
-        return sample_count > 1  # a packed model may bring an example of its input
-    return bool(sample_count) or not any(find_kind(parts[-1]) for parts in paths)
 
 
 def to_read_options(options: Options, axes: int | str | None = None) -> ReadOptions:

@@ -20,7 +20,6 @@ from tinymlaas.contract.digest import Sha256, digest_of, sha256
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.models import classical_libraries
 from tinymlaas.module.source_digest import service_sources_digest
-from tinymlaas.prepare.frameworks import dispatch
 from tinymlaas.prepare.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
@@ -41,17 +40,20 @@ class _ConversionNote(CodedModel):
 
 
 def convert_file_once(
-    data: bytes, name: str, read_samples: Callable[[], UserSamples], *, named_by_user: bool = True
+    data: bytes,
+    name: str,
+    read_samples: Callable[[], UserSamples],
+    convert: Callable[[bytes, str, Callable[[], UserSamples]], Conversion | None],
 ) -> Conversion | None:
-    """Return what `dispatch.convert_file` does, from the store if a job has put it there."""
+    """Return what `convert` makes of a file, from the store if a job has put it there."""
     folder = cache_folder(os.environ)
     if folder is None or not classical_libraries.is_model_file(data):
-        return dispatch.convert_file(data, name, read_samples, named_by_user=named_by_user)
+        return convert(data, name, read_samples)
     samples = read_samples()
     path = folder / "conversions" / _digest_inputs(data, name, samples)
     if (conversion := _read_conversion(path)) is not None:
         return conversion
-    conversion = dispatch.convert_file(data, name, lambda: samples, named_by_user=named_by_user)
+    conversion = convert(data, name, lambda: samples)
     if conversion is not None and conversion.is_reusable:
         _write_note(path, conversion)
     return conversion

@@ -1,4 +1,4 @@
-"""A file that is passed on to a farm's store without being read into memory."""
+"""Files for a farm's store: their limit, and one that is passed on without being read whole."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import hashlib
 from dataclasses import dataclass
 from typing import BinaryIO
 
-from tinymlaas.contract.job.order import MAX_INLINE
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.order import MAX_FILE_BYTES, MAX_INLINE
 from tinymlaas.data.user_files.excerpts import UserFile
 
 _PIECE = 256 << 10
@@ -29,3 +30,9 @@ def wrap_upload(stream: BinaryIO, name: str) -> UserFile:
     while piece := stream.read(_PIECE):
         digest.update(piece)
     return Upload(name, stream.tell(), digest.hexdigest(), stream=stream, beginning=beginning)
+
+
+def check_job_file_size(file: UserFile, file_role: str) -> None:
+    """Raise UsageError if `file` is too large for a job; `file_role` names it in the message."""
+    if file.size > MAX_FILE_BYTES:
+        raise UsageError(f"the {file_role} is larger than {MAX_FILE_BYTES:,} bytes")

@@ -20,14 +20,14 @@ from tinymlaas.client.delivery.module_files import check_directory, check_module
 from tinymlaas.client.delivery.written_modules import OutputGuard
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.jobs.client import Client
-from tinymlaas.client.orders.compile_order import (
-    Source,
-    collect_samples_for,
-    load_job_model,
-    takes_options,
-)
+from tinymlaas.client.orders.compile_order import takes_options
 from tinymlaas.client.orders.keywords import Keywords
-from tinymlaas.client.orders.model_files import UserModelFile
+from tinymlaas.client.orders.model_files import (
+    Source,
+    UserModel,
+    UserModelFile,
+    collect_samples_for,
+)
 from tinymlaas.client.reports.progress.automatic import open_progress
 from tinymlaas.client.reports.reproduction import find_typed_values
 from tinymlaas.contract.client_errors import FarmUnavailable
@@ -54,7 +54,7 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.sandbox.configuration import has_job_runner, require_job_runner
 from tinymlaas.system import extras, sandbox_choice
-from tinymlaas.system.addresses import find_address, is_address
+from tinymlaas.system.addresses import find_address
 from tinymlaas.system.sandbox_choice import is_disabled
 from tinymlaas.system.settings import Settings, api_url, from_environment
 from tinymlaas.targets import catalog, external_memory
@@ -93,6 +93,17 @@ class CompileOutcome:
     def layer_names(self) -> dict[str, str]:
         """The user's names for the layers of a model that was converted; see `Conversion`."""
         return dict(self.model.layer_names) if isinstance(self.model, UserModelFile) else {}
+
+
+@dataclass(frozen=True, kw_only=True)
+class _Compilation:
+    """What stays the same when a model is compiled again; see `compile_anywhere`."""
+
+    farm: HttpClient | None
+    model: UserModel
+    directory: Path
+    progress: Progress | None
+    attached: ProbeSetup | None
 
 
 @python_interface
@@ -143,9 +154,7 @@ def compile(
         warn(farm_only_option_warnings(vars(options)), stacklevel=4)
     with open_progress(progress) as display:
         options, sample_notes = collect_samples_for(model, options, example)
-        # Only an example to trace with, or an address, makes it necessary to load the model here.
-        is_read_later = example is None and not is_address(model)
-        source = model if is_read_later else load_job_model(model, options, example)
+        source = UserModel(model, options, example)
         outcome = compile_anywhere(client, source, str(board), Path(directory), options, display)
         if outcome.result.module is None or outcome.order is None or outcome.board is None:
             raise _make_error(outcome, options, str(board))
@@ -209,7 +218,7 @@ def open_farm_client(
 
 def compile_anywhere(
     farm: HttpClient | None,
-    model: Source,
+    model: Source | UserModel,
     board: str,
     directory: Path,
     options: Options,
@@ -227,7 +236,12 @@ def compile_anywhere(
     Raises:
         TinymlaasError: see `compile_here`; or the farm cannot be used, or its module not trusted.
     """
-    outcome = _compile_for_chip(farm, model, board, directory, options, progress, attached)
+    if not isinstance(model, UserModel):
+        model = UserModel(model, options)
+    compilation = _Compilation(
+        farm=farm, model=model, directory=directory, progress=progress, attached=attached
+    )
+    outcome = _compile_for_chip(compilation, board, options)
     if outcome.result.module is None or not (system := _find_scalar_system(outcome.board, systems)):
         return outcome
     # If the module has vector kernels that the user has not asked for, compile it again without.
@@ -238,7 +252,7 @@ def compile_anywhere(
         return outcome
     module.unlink()
     options = replace(options, options={**compiler_options, VECTOR_UNIT: "off"})
-    outcome = _compile_for_chip(farm, model, board, directory, options, progress, attached)
+    outcome = _compile_for_chip(compilation, board, options)
     return replace(outcome, remarks=(Code.SCALAR_KERNELS(system=system), *outcome.remarks))
 
 
@@ -258,17 +272,9 @@ def _find_scalar_system(board: DeviceProfile | None, systems: Sequence[BuildSyst
     return next(iter([*rtoses, *(s.name for s in systems if not s.uses_esp_idf)]), None)
 
 
-def _compile_for_chip(
-    farm: HttpClient | None,
-    model: Source,
-    board: str,
-    directory: Path,
-    options: Options,
-    progress: Progress | None,
-    attached: ProbeSetup | None,
-) -> CompileOutcome:
+def _compile_for_chip(compilation: _Compilation, board: str, options: Options) -> CompileOutcome:
     """Compile for `board`; if the model lacks RAM and the part has PSRAM, try again with that."""
-    outcome = _compile_for_board(farm, model, board, directory, options, progress, attached)
+    outcome = _compile_for_board(compilation, board, options)
     if outcome.result.status is not ResultStatus.REJECTED or not external_memory.psram_bytes(board):
         return outcome
     device = catalog.get(board, Overrides.of(options))
@@ -276,35 +282,30 @@ def _compile_for_chip(
     if not (lacks_ram and external_memory.list_additions(device, MemoryKind.RAM)):
         return outcome
     board += "+psram"
-    outcome = _compile_for_board(farm, model, board, directory, options, progress, attached)
+    outcome = _compile_for_board(compilation, board, options)
     return replace(outcome, remarks=(Code.USES_PSRAM(board=board), *outcome.remarks))
 
 
-def _compile_for_board(
-    farm: HttpClient | None,
-    model: Source,
-    board: str,
-    directory: Path,
-    options: Options,
-    progress: Progress | None,
-    attached: ProbeSetup | None,
-) -> CompileOutcome:
-    """Run one job, here or on `farm`, and write its module into `directory`."""
+def _compile_for_board(compilation: _Compilation, board: str, options: Options) -> CompileOutcome:
+    """Run one job, here or on the farm, and write its module."""
+    farm = compilation.farm
     if farm is None:
-        return compile_here(model, board, directory, options, progress, attached=attached)
-    plan = _CompileSteps(model, board, directory, options, from_environment())
+        return _compile_locally(compilation, board, options, None)
+    plan = _CompileSteps(compilation, board, options, from_environment())
     try:
         farm.trust()  # before the work, and before a stranger gets the model
     except FarmUnavailable as error:
         hint = (f"--farm {HERE} compiles on this machine",) if has_job_runner() else ()
         raise FarmUnavailable(*error.reasons, *hint) from None
     job, order = farm.send(plan.model, plan.options)
-    status = _with_file_names(_follow_farm_job(farm, job.id, progress or Silent()), model, options)
+    status = _follow_farm_job(farm, job.id, compilation.progress or Silent())
+    status = _with_file_names(status, compilation.model.path, options)
     path = None
     remarks = tuple[str, ...]()
     if status.status is JobState.DONE:
         module = farm.module(status, farm.trust(), order)
-        written = module_download.write(module, status, directory / module.filename, plan.output)
+        target = compilation.directory / module.filename
+        written = module_download.write(module, status, target, plan.output)
         path = written[0].module
         remarks = written[1]
     if status.log is not None:
@@ -327,24 +328,38 @@ def compile_here(
     Raises:
         TinymlaasError: nothing was tried: an argument is malformed, or the store cannot be used.
     """
+    compilation = _Compilation(
+        farm=None,
+        model=UserModel(model, wish),
+        directory=directory,
+        progress=progress,
+        attached=attached,
+    )
+    return _compile_locally(compilation, board, wish, settings)
+
+
+def _compile_locally(
+    compilation: _Compilation, board: str, options: Options, settings: Settings | None
+) -> CompileOutcome:
+    """Run one job in this process; without `settings`, with those of the environment."""
     require_job_runner()
     from tinymlaas.module.toolchain.cross_compilers import check_installed
 
     settings = settings or from_environment()
-    device = catalog.get(board, Overrides.of(wish))
+    device = catalog.get(board, Overrides.of(options))
     check_installed(device.core)
-    if attached is not None:
-        wish = replace(wish, measure=True)
-    elif wish.checked().measure:
+    if compilation.attached is not None:
+        options = replace(options, measure=True)
+    elif options.checked().measure:
         raise UsageError(
             "--measure uses a farm's boards; for a board at this machine give --probe or --gdb"
         )
-    plan = _CompileSteps(model, board, directory, wish, settings)
-    with _local_client(settings, progress, device, attached) as client:
+    plan = _CompileSteps(compilation, board, options, settings)
+    with _local_client(settings, compilation.progress, device, compilation.attached) as client:
         job = with_cli_flags(client.submit)(plan.model, **plan.options)
         status = job.result()
         order = client.order(job.id)
-        path = job.fetch(directory).module if status.status is JobState.DONE else None
+        path = job.fetch(compilation.directory).module if status.status is JobState.DONE else None
     return plan.make_outcome(status, path, client.remarks, order)
 
 
@@ -374,12 +389,12 @@ class _CompileSteps:
     """The steps that local and remote compilation share: argument checks, and the result."""
 
     def __init__(
-        self, model: Source, board: str, directory: Path, options: Options, settings: Settings
+        self, compilation: _Compilation, board: str, options: Options, settings: Settings
     ) -> None:
         board_match = catalog.find(board, Overrides.of(options))
         device = board_match.profile
-        check_directory(directory)
-        self._file = file = Path(model) if isinstance(model, str | Path) else None
+        check_directory(compilation.directory)
+        self._file = file = compilation.model.path
         self._name = (
             to_identifier(options.name) if options.name else module_name(file.stem if file else "")
         )
@@ -387,7 +402,7 @@ class _CompileSteps:
         self._remarks = board_match.remarks
         self.output: OutputGuard | None = None
         # Refuse to overwrite the user's file, or another model's module, before any work is done.
-        module = directory / f"{self._name}-{device.name}.zip"
+        module = compilation.directory / f"{self._name}-{device.name}.zip"
         if file is not None:
             check_module_path(module)
             self.output = OutputGuard(
@@ -399,7 +414,7 @@ class _CompileSteps:
         self.options = (
             replace(options, board=device.name) if shipped else replace(options, device=device)
         )
-        self.model = load_job_model(model, options)
+        self.model = compilation.model.file
         # A quantised model keeps its scales, so calibration samples are dropped unless they have
         # another use.
         is_quantised = isinstance(self.model, UserModelFile) and self.model.is_quantised
@@ -488,7 +503,7 @@ def _describe_stage(status: JobStatus, url: str) -> tuple[str, str]:
     return _FARM, f"{status.status} at {url}"
 
 
-def _with_file_names(status: JobStatus, model: Source, options: Options) -> JobStatus:
+def _with_file_names(status: JobStatus, model: Path | None, options: Options) -> JobStatus:
     """Put the user's file names into a job's error messages; a farm's shared workers lack them."""
     files = {
         "model": model,

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tinymlaas.client.delivery.module_files import check_file, write_module
 from tinymlaas.client.inference import modules
-from tinymlaas.client.inference.detect.measurement import DetectorRequest, measure_detector
+from tinymlaas.client.inference.detectors import DetectorRequest, measure_detector
 from tinymlaas.client.orders.data_set_summary import load_index
 from tinymlaas.contract.front_ends.stream import (
     Detector,

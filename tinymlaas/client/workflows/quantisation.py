@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.client.delivery.module_files import choose_output
-from tinymlaas.client.orders.compile_order import Source, collect_samples_for, load_job_model
+from tinymlaas.client.orders.model_files import Source, collect_samples_for, load_job_model
 from tinymlaas.client.reports.progress.automatic import open_progress
 from tinymlaas.client.workflows.local import quantisation
 from tinymlaas.contract.errors import Rejection, UsageError

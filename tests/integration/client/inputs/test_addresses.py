@@ -20,7 +20,7 @@ from tests.support import running
 from tests.support.certificates import Authority
 from tinymlaas import Options, TinymlaasError
 from tinymlaas.client.orders import model_addresses
-from tinymlaas.client.orders.compile_order import load_job_model
+from tinymlaas.client.orders.model_files import load_job_model
 
 SECRET = "s3cr3t"
 LOGIN = f"Basic {base64.b64encode(f'me:{SECRET}'.encode()).decode()}"

@@ -43,7 +43,7 @@ def test_a_stored_conversion_is_reused_unless_it_has_the_users_code(
 
     def convert(samples: UserSamples = NO_SAMPLES):
         calls.clear()
-        return convert_file_once(data, "tree.pkl", lambda: samples)
+        return convert_file_once(data, "tree.pkl", lambda: samples, dispatch.convert_file)
 
     first = convert()
     convert()
@@ -55,5 +55,5 @@ def test_a_stored_conversion_is_reused_unless_it_has_the_users_code(
     convert(UserSamples(quantises=True))
     assert calls, "other samples need their own comparison"
     monkeypatch.setattr("tinymlaas.client.orders.stored_conversions._MAX_NOTES", 1)
-    convert_file_once(data, "other.pkl", lambda: NO_SAMPLES)
+    convert_file_once(data, "other.pkl", lambda: NO_SAMPLES, dispatch.convert_file)
     assert len([*tmp_path.glob("cache/*/conversions/*")]) == int(is_reused)

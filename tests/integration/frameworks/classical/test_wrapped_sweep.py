@@ -17,7 +17,7 @@ import pytest
 
 import tinymlaas
 from tests.support.compiler.operators.running import HOST, UNOPTIMISED, Module
-from tinymlaas.client.orders.compile_order import load_job_model
+from tinymlaas.client.orders.model_files import load_job_model
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.data.samples import ModelTensors

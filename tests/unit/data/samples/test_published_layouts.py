@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from tests.support.samples.logs import noise, read, to_lines, write
-from tinymlaas.client.orders.data_set_summary import is_data_set
+from tinymlaas.client.orders.model_files import is_data_set
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.data.samples.folders.index_files import IndexFile
 from tinymlaas.data.samples.training_sets.summary import summarise_recordings

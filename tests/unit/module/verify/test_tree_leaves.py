@@ -11,7 +11,7 @@ from onnx.helper import make_node
 
 from tests.support.faults import tree_faults
 from tests.support.models.builders import onnx_model
-from tinymlaas.client.orders.compile_order import load_job_model
+from tinymlaas.client.orders.model_files import load_job_model
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.verify.reference import jobs

@@ -3,7 +3,7 @@
 import numpy as np
 import pytest
 
-from tinymlaas.client.orders.compile_order import load_job_model
+from tinymlaas.client.orders.model_files import load_job_model
 from tinymlaas.contract.requests.options import Options
 
 MOTION = {"kind": "motion", "sample_rate": 50, "axes": 1, "resolution": 0.01, "window": 32}

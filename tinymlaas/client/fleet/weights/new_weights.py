@@ -30,13 +30,13 @@ from tinymlaas.client.inference.former_module import (
     match_outputs,
 )
 from tinymlaas.client.inference.modules import CheckedModule, list_training_shortfalls
-from tinymlaas.client.orders.compile_order import (
+from tinymlaas.client.orders.compile_order import make_order
+from tinymlaas.client.orders.model_files import (
     Source,
+    UserModelFile,
     collect_samples_for,
     load_job_model,
-    make_order,
 )
-from tinymlaas.client.orders.model_files import UserModelFile
 from tinymlaas.client.orders.sample_files import DATA, open_job_samples
 from tinymlaas.compiler.updatable.encoder import OtherArchitecture
 from tinymlaas.contract.codes import Code

@@ -10,8 +10,8 @@ from typing import TYPE_CHECKING
 from tinymlaas.client.delivery.written_modules import OutputGuard
 from tinymlaas.client.jobs.embedded.engine import REPLY, InProcessFarm
 from tinymlaas.client.jobs.events import EventDispatcher, EventKey, Inbox
-from tinymlaas.client.orders.compile_order import Source, make_order
-from tinymlaas.client.orders.model_files import UserModelFile
+from tinymlaas.client.orders.compile_order import make_order
+from tinymlaas.client.orders.model_files import Source, UserModelFile
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.envelope import Event

@@ -10,7 +10,8 @@ from typing import TYPE_CHECKING
 
 from tinymlaas.client.delivery.written_modules import OutputGuard, farm_overwrite_guard
 from tinymlaas.client.jobs.farms.connection import BrokerConnection
-from tinymlaas.client.orders.compile_order import Source, make_farm_order
+from tinymlaas.client.orders.compile_order import make_farm_order
+from tinymlaas.client.orders.model_files import Source
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.requests.options import Options

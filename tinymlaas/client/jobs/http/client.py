@@ -23,13 +23,9 @@ from tinymlaas.client.jobs.http.events import WatchTarget, follow
 from tinymlaas.client.jobs.http.requests import Errors, RequestBody, Requests, multipart
 from tinymlaas.client.jobs.job_client import PATIENCE_SECONDS, Job, JobClient
 from tinymlaas.client.jobs.trace_context import current_traceparent, is_valid_traceparent
-from tinymlaas.client.orders.compile_order import (
-    Source,
-    deadline_seconds,
-    make_http_order,
-    takes_options,
-)
+from tinymlaas.client.orders.compile_order import deadline_seconds, make_http_order, takes_options
 from tinymlaas.client.orders.keywords import Keywords
+from tinymlaas.client.orders.model_files import Source
 from tinymlaas.contract.client_errors import NoModule, Refused, UnknownJob
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError, VerificationError

@@ -46,7 +46,7 @@ from tinymlaas.module import image
 
 if TYPE_CHECKING:
     from tinymlaas.client.jobs.fleet_images import ImageMaker
-    from tinymlaas.client.orders.compile_order import Source
+    from tinymlaas.client.orders.model_files import Source
 from tinymlaas.contract.requests.options import Samples
 
 _DEVICE_ERRORS: Errors = {HTTPStatus.NOT_FOUND: UnknownDevice}

@@ -1,4 +1,4 @@
-"""Shows the result of `tinymlaas compress`.
+"""Shows the result of `tinymlaas compress`, and what a compression did to each layer.
 
 A `Form` is one compressed variant of the model. The report's `written` form is the one that was
 saved, and its `plain` form has all channels and 8 bits.
@@ -7,7 +7,7 @@ saved, and its `plain` form has all channels and 8 bits.
 from __future__ import annotations
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from rich import box
@@ -15,13 +15,18 @@ from rich.console import RenderableType
 from rich.text import Text
 
 from tinymlaas.client.reports.quantisation import lead_with_error, worst_class_rows
-from tinymlaas.client.reports.render.compressed import layer_changes_table
 from tinymlaas.client.reports.render.evaluation_table import evaluation_table
 from tinymlaas.client.reports.render.table import UncutTable
-from tinymlaas.client.reports.report_text import format_in_millions
+from tinymlaas.client.reports.report_text import (
+    LAYER_COLUMNS,
+    best_candidate,
+    format_in_millions,
+    layer_cells,
+)
 from tinymlaas.contract.compiler_names import NATIVE, PACKED
 from tinymlaas.contract.module.compressed_modules import loss_text
-from tinymlaas.contract.module.compression import CompressionReport, Form, Goal
+from tinymlaas.contract.module.compression import CompressionReport, Form, Goal, LayerChange
+from tinymlaas.contract.results.report import CompileResult, name_of
 from tinymlaas.data.evaluate.text import describe_assumed_meanings
 
 
@@ -87,3 +92,22 @@ def describe_saved(form: Form, path: Path) -> str:
     loss = f"; loss: {loss_text(form.loss)}" if form.loss else ""
     fits = "" if form.fits else ", which does not fit"
     return f"the best so far is in {path}: about {form.flash_bytes:,} B of flash{fits}{loss}"
+
+
+def best_variant_layer_table(result: CompileResult) -> Iterator[RenderableType]:
+    """Yield the layer table of the compressed model that won or came closest, if there is one."""
+    report = best_candidate(result)
+    if report is not None and report.compression is not None:
+        yield layer_changes_table(name_of(report), report.compression.layers)
+
+
+def layer_changes_table(name: str, layers: Iterable[LayerChange]) -> RenderableType:
+    """Return a table of how compression changed each layer of the model variant `name`."""
+    title = Text(f"Layers of the compressed model '{name}'")
+    table = UncutTable(title=title, title_justify="left", box=box.SIMPLE_HEAD, pad_edge=False)
+    # Columns 1 to 3 hold numbers: channels, weights and bits.
+    for number, heading in enumerate(LAYER_COLUMNS):
+        table.add_column(heading, justify="right" if 0 < number < 4 else "left", overflow="fold")
+    for layer in layers:
+        table.add_row(*map(Text, layer_cells(layer)))
+    return table

@@ -24,7 +24,7 @@ from tinymlaas.client.reports.quantisation import (
     mixed_rows,
 )
 from tinymlaas.client.reports.render import measurement
-from tinymlaas.client.reports.render.compressed import best_variant_layer_table
+from tinymlaas.client.reports.render.compression import best_variant_layer_table
 from tinymlaas.client.reports.render.evaluation_table import evaluation_table
 from tinymlaas.client.reports.render.table import UncutTable, label_value_table
 from tinymlaas.client.reports.report_text import format_in_millions, number

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Unpack
 
-from tinymlaas.client.orders.compile_order import Source, load_job_model
 from tinymlaas.client.orders.keywords import Keywords
+from tinymlaas.client.orders.model_files import Source, load_job_model
 from tinymlaas.client.reports.progress.automatic import open_progress
 from tinymlaas.client.workflows.fit.estimates import find_board_fits, to_int8
 from tinymlaas.client.workflows.local.this_machine import LocalMachine
