@@ -5,7 +5,8 @@ After a change run `make docs`: see "Add a core" in docs/boards.md.
 Plain C kernels run on any core; faster ones in `compiler/kernels/` are optional. A new QEMU machine
 goes into `machines.py`, a new model of cycles into `pipelines.py`. Another gcc also needs its
 packages in `scripts/system-packages.txt` and its name in `system/tool_paths.py`. A core outside the
-families of `CoreFamily` needs start-up code in `toolchain/` and a simulator in `verify/` as well.
+families of `CoreFamily` needs start-up code in `module/toolchain/` and a simulator in
+`module/verify/` as well.
 """
 
 from __future__ import annotations
@@ -171,7 +172,7 @@ XTENSA_LIBC = "/usr/lib/xtensa-lx106-elf"
 # The options that the ESP32 and S3 share (ESP-IDF, xtensa/config/core-isa.h). clang knows neither
 # chip by name.
 _XTENSA_OPTIONS = "density mul16 mul32 mul32high div32 minmax sext clamps nsa bool fp loop mac16"
-# See toolchain/xtensa.py for these tools, and targets/xtensa.py for what happens without them.
+# See module/toolchain/xtensa.py for these tools, and targets/xtensa.py for a machine without them.
 _XTENSA_LX6 = CoreRecord(
     "xtensa-lx6",
     CoreFamily.XTENSA,

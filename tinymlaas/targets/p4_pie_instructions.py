@@ -8,7 +8,7 @@ In version 2.2, a product takes a further operand, ``sat`` or ``trunc``. esp-dl 
 out, and Espressif's assembler then sets the bit for saturation. So does this one: no sum of ours
 overflows, but theirs are the words that have run on chips.
 
-``verify/harness/p4_pie_model.c`` executes the same instructions, with a decoder of its own.
+``module/verify/harness/p4_pie_model.c`` executes the same instructions, with a decoder of its own.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 No assembler of Debian knows them, so kernels contain their bytes. The bits are those of the
 ESP32-S3 Technical Reference Manual, 1.8, and the pipeline stages those of its table 1.7-2.
-``verify/harness/pie_model.c`` executes the same instructions, with a decoder of its own.
+``module/verify/harness/pie_model.c`` executes the same instructions, with a decoder of its own.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 All parts write their messages with flags, because a result is stored once for all its readers.
 Each other interface passes them through its `OptionSyntax`: ``add --max-loss 1%`` becomes
-``add max_loss="1%"`` in Python. The web page has its own, in ``web/app/hints.js``.
+``add max_loss="1%"`` in Python. The web page has its own, in ``farm/web/app/hints.js``.
 """
 
 from __future__ import annotations
