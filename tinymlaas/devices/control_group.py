@@ -12,7 +12,7 @@ comparison itself.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -50,8 +50,8 @@ _PERMUTATION_LEVEL = 0.005
 # The sizes of the two histograms that a device keeps.
 CLASS_BINS = 16
 _CONFIDENCE_BINS = 8
-WITHOUT_CLASSES = (Meaning.VALUES, Meaning.BOXES, Meaning.RECONSTRUCTION)
-_WITH_CONFIDENCE = (Meaning.PROBABILITIES, Meaning.LOGITS, Meaning.SCORE)
+MEANINGS_WITHOUT_CLASSES = (Meaning.VALUES, Meaning.BOXES, Meaning.RECONSTRUCTION)
+_MEANINGS_WITH_CONFIDENCE = (Meaning.PROBABILITIES, Meaning.LOGITS, Meaning.SCORE)
 _ZERO_COUNTERS = Counters()
 
 Mask = npt.NDArray[np.bool_]
@@ -71,6 +71,11 @@ class Snapshots(NamedTuple):
     latest: Counters
     with_answers: bool = True
     paired: bool = False
+
+    @property
+    def meanings(self) -> set[Meaning | None]:
+        """What the outputs of the former module and of the present one mean."""
+        return {(self.past or _ZERO_COUNTERS).meaning, self.latest.meaning}
 
 
 @dataclass(frozen=True)
@@ -104,31 +109,18 @@ class Regression:
         return self.p is None or self.p < (_SUSPICIOUS_EVENTS if events else _SUSPICIOUS)
 
 
+@dataclass(frozen=True, kw_only=True)
 class _DeviceCounts:
-    """The counts of several devices over some time, with a row for each device."""
+    """The counts of several devices over some time. Each array has a row for each device."""
 
-    def __init__(self, table: Floats) -> None:
-        self.inferences, self.errors, self.saturated, self.resets, self.crashes = table[:, :5].T
-        self.seconds = table[:, 5]
-        self.classes = table[:, 6 : 6 + CLASS_BINS]
-        self.confidence = table[:, 6 + CLASS_BINS :]
-
-
-def _counters_to_matrix(counters: Sequence[Counters]) -> Floats:
-    """Return a row for each device: six totals, then the histograms of classes and confidence."""
-    table = np.zeros((len(counters), 6 + CLASS_BINS + _CONFIDENCE_BINS))
-    for row, device in zip(table, counters, strict=True):
-        row[:6] = (
-            device.inferences,
-            device.errors,
-            device.saturated,
-            device.resets,
-            device.crashes,
-            device.until,
-        )
-        row[6 : 6 + len(device.classes)] = device.classes
-        row[6 + CLASS_BINS :][: len(device.confidence)] = device.confidence
-    return table
+    inferences: Floats
+    errors: Floats
+    saturated: Floats
+    resets: Floats
+    crashes: Floats
+    seconds: Floats
+    classes: Floats
+    confidence: Floats
 
 
 def _counts_between(starts: Sequence[Counters | None], ends: Sequence[Counters]) -> _DeviceCounts:
@@ -136,11 +128,38 @@ def _counts_between(starts: Sequence[Counters | None], ends: Sequence[Counters])
     start_counters = [
         start or Counters(until=end.since) for start, end in zip(starts, ends, strict=True)
     ]
-    first = _counters_to_matrix(start_counters)
-    table = np.maximum(_counters_to_matrix(ends) - first, 0)
-    # Column 5 has the seconds. A start time of 0 means that it is unknown.
-    table[first[:, 5] == 0, 5] = 0
-    return _DeviceCounts(table)
+
+    def measure_growth(read: Callable[[Counters], float | Sequence[int]]) -> Floats:
+        at_start = np.array([read(counters) for counters in start_counters], float)
+        at_end = np.array([read(counters) for counters in ends], float)
+        return np.asarray(np.maximum(at_end - at_start, 0))
+
+    def measure_histogram(read: Callable[[Counters], Sequence[int]], bins: int) -> Floats:
+        empty_bins = (0,) * bins
+        growth = measure_growth(lambda counters: (*read(counters), *empty_bins)[:bins])
+        return growth.reshape(len(ends), bins)  # also without devices
+
+    has_unknown_start = [start.until == 0 for start in start_counters]
+    return _DeviceCounts(
+        inferences=measure_growth(lambda counters: counters.inferences),
+        errors=measure_growth(lambda counters: counters.errors),
+        saturated=measure_growth(lambda counters: counters.saturated),
+        resets=measure_growth(lambda counters: counters.resets),
+        crashes=measure_growth(lambda counters: counters.crashes),
+        seconds=np.where(has_unknown_start, 0.0, measure_growth(lambda counters: counters.until)),
+        classes=measure_histogram(lambda counters: counters.classes, CLASS_BINS),
+        confidence=measure_histogram(lambda counters: counters.confidence, _CONFIDENCE_BINS),
+    )
+
+
+def _has_comparable_classes(device: Snapshots) -> bool:
+    """Return whether the device's former module and its present one both count classes."""
+    return device.with_answers and device.meanings.isdisjoint(MEANINGS_WITHOUT_CLASSES)
+
+
+def _has_comparable_confidence(device: Snapshots) -> bool:
+    """Return whether the device's former module and its present one both give a confidence."""
+    return device.with_answers and device.meanings.issubset(_MEANINGS_WITH_CONFIDENCE)
 
 
 class ControlGroupComparison:
@@ -173,50 +192,41 @@ class ControlGroupComparison:
         controls = controls if len(controls) >= MIN_CONTROL_DEVICES else []
         self.devices = len(updated)
         self.controls = len(controls)
-        self._all = every = [*updated, *controls]
+        self._updated_snapshots = tuple(updated)
         # Every array below has a row for each device: first the updated ones, then the controls.
-        # `_past` has the counts from before the comparison period, and `_period` those within it.
-        self._updated: Mask = np.arange(len(every)) < len(updated)
-        self._has_past: Mask = np.array([device.past is not None for device in every], bool)
+        devices = [*updated, *controls]
+
+        def select(condition: Callable[[Snapshots], bool]) -> Mask:
+            return np.array([condition(device) for device in devices], bool)
+
+        self._is_updated: Mask = np.arange(len(devices)) < len(updated)
+        self._has_past = select(lambda device: device.past is not None)
         self._past = _counts_between(
-            [None] * len(every), [device.past or _ZERO_COUNTERS for device in every]
+            [None] * len(devices), [device.past or _ZERO_COUNTERS for device in devices]
         )
         self._period = _counts_between(
-            [device.start for device in every], [device.latest for device in every]
+            [device.start for device in devices], [device.latest for device in devices]
         )
-        self.inferences = int(self._period.inferences[self._updated].sum())
-        self.has_past = bool(self._has_past[self._updated].any())
-        self._ran_in_both: Mask = (self._past.inferences > 0) & (self._period.inferences > 0)
-        meanings = [
-            ((device.past or _ZERO_COUNTERS).meaning, device.latest.meaning) for device in every
-        ]
-        # These masks select the devices whose class histograms (`_classifying`), confidences
-        # (`_confident`) and rates of unsettled classes (`_with_rates`) can be compared.
-        self._classifying: Mask = np.array(
-            [old not in WITHOUT_CLASSES and new not in WITHOUT_CLASSES for old, new in meanings],
-            bool,
-        )
-        self._confident: Mask = np.array(
-            [old in _WITH_CONFIDENCE and new in _WITH_CONFIDENCE for old, new in meanings], bool
-        )
-        with_answers = np.array([device.with_answers for device in every], bool)
-        self._confident &= with_answers
-        self._with_rates: Mask = self._classifying & with_answers
-        self._classifying = self._with_rates & ~np.array([device.paired for device in every], bool)
+        self.inferences = int(self._period.inferences[self._is_updated].sum())
+        self.has_past = bool(self._has_past[self._is_updated].any())
+        self._has_confidence = select(_has_comparable_confidence)
+        self._has_classes = select(_has_comparable_classes)
+        # A paired device compares its own answers, and counts here only for the unsettled classes.
+        self._has_unpaired_classes = self._has_classes & ~select(lambda device: device.paired)
 
     @property
     def size(self) -> int:
         """The amount of evidence: the sum of updated devices, their inferences and their resets."""
-        return self.devices + self.inferences + int(self._period.resets[self._updated].sum())
+        return self.devices + self.inferences + int(self._period.resets[self._is_updated].sum())
 
     def insufficient_data_reason(self, limits: Mapping[Signal, float]) -> str:
         """Return why there is too little data to compare the signals in `limits`, if that is so."""
         if self.inferences < MIN_INFERENCES:
             return f"its devices have run {self.inferences} of {MIN_INFERENCES} inferences"
-        classifies = self._updated & self._classifying & self._has_past
+        classifies = self._is_updated & self._has_unpaired_classes & self._has_past
         open_classes = np.ones(CLASS_BINS, bool)
         if self._unsettled and not classifies.any():
-            classifies = self._updated & self._with_rates & self._has_past
+            classifies = self._is_updated & self._has_classes & self._has_past
             open_classes = np.isin(np.arange(CLASS_BINS), [*self._unsettled])
         if not (classifies.any() and limits.keys() & {Signal.CLASSES, Signal.RATES}):
             return ""
@@ -236,7 +246,7 @@ class ControlGroupComparison:
 
     def predicts_single_class(self) -> bool:
         """Return whether both modules nearly always predicted the same single class."""
-        classifies = self._updated & self._classifying & self._has_past
+        classifies = self._is_updated & self._has_unpaired_classes & self._has_past
         past = self._past.classes[classifies].sum(0)
         period = self._period.classes[classifies].sum(0)
         commonest = (past + period).argmax()
@@ -266,9 +276,9 @@ class ControlGroupComparison:
 
     def _split_controls(self, scores: Floats, usable: Mask) -> tuple[Floats, Floats]:
         """Return the `usable` scores of updated devices, and those of controls if enough exist."""
-        controls = scores[usable & ~self._updated]
+        controls = scores[usable & ~self._is_updated]
         enough = len(controls) >= MIN_CONTROL_DEVICES
-        return scores[usable & self._updated], controls if enough else controls[:0]
+        return scores[usable & self._is_updated], controls if enough else controls[:0]
 
     def _rate_p_value(
         self, counts: tuple[Floats, Floats], exposures: tuple[Floats, Floats], usable: Mask
@@ -281,8 +291,8 @@ class ControlGroupComparison:
         """
         (earlier, period) = counts
         (exposure_then, exposure_now) = exposures
-        new = usable & self._updated
-        control = usable & ~self._updated
+        new = usable & self._is_updated
+        control = usable & ~self._is_updated
         past = usable & self._has_past
         exposure = exposure_then[past].sum() + exposure_now[control].sum()
         if not exposure:
@@ -307,7 +317,7 @@ class ControlGroupComparison:
         past = self._past
         period = self._period
         usable = period.inferences > 0
-        new = usable & self._updated
+        new = usable & self._is_updated
         if not new.any():
             return None
         # Here and below, an excess of 0 with a p-value of 1 means that nothing is worse.
@@ -335,18 +345,18 @@ class ControlGroupComparison:
         # Where the times are not known, they are taken to be equally long.
         timed = (past.seconds > 0) & (period.seconds > 0)
         mean_seconds = _mean(period.seconds[timed]) or 1.0
-        seconds = (
-            np.where(timed, past.seconds, mean_seconds),
-            np.where(timed, period.seconds, mean_seconds),
-        )
-        expected = past.crashes * seconds[1] / seconds[0]
+        past_seconds = np.where(timed, past.seconds, mean_seconds)
+        period_seconds = np.where(timed, period.seconds, mean_seconds)
+        expected = past.crashes * period_seconds / past_seconds
         every = np.ones_like(timed)
         crashing, of_controls = self._split_controls(
             (period.crashes > 2 * expected).astype(float), every
         )
         if crashing.sum() < min_failed:
             return Regression(Signal.CRASHES, 0, 1, "")
-        rate_p_value = self._rate_p_value((past.crashes, period.crashes), seconds, every)
+        rate_p_value = self._rate_p_value(
+            (past.crashes, period.crashes), (past_seconds, period_seconds), every
+        )
         return Regression(
             Signal.CRASHES,
             _mean(crashing) - _mean(of_controls),
@@ -382,9 +392,9 @@ class ControlGroupComparison:
     def _compare_inference_time(self) -> Regression | None:
         """Compare mean inference times. They hardly vary by chance, so no test is needed."""
         timed = [
-            (past, latest)
-            for past, _, latest, *_ in self._all[: self.devices]
-            if past and past.mean_us and latest.mean_us
+            (device.past, device.latest)
+            for device in self._updated_snapshots
+            if device.past and device.past.mean_us and device.latest.mean_us
         ]
         sides = list(zip(*timed, strict=True))
         if (
@@ -401,21 +411,21 @@ class ControlGroupComparison:
         return Regression(Signal.TIME, slower, 0.0, words)
 
     def _has_enough_inferences(self, then: Floats, now: Floats, usable: Mask) -> bool:
-        new = usable & self._updated
+        new = usable & self._is_updated
         return bool(min(then[new].sum(), now[new].sum()) >= MIN_INFERENCES)
 
     def _compare_input_saturation(self, limit: float) -> Regression | None:
         """Return the rise in the share of saturated inputs, or None with too few inferences."""
         past = self._past
         period = self._period
-        usable = self._ran_in_both
+        usable = (past.inferences > 0) & (period.inferences > 0)
         if not self._has_enough_inferences(past.inferences, period.inferences, usable):
             return None
         before, after = (
             _safe_ratio(counts.saturated, counts.inferences) for counts in (past, period)
         )
         rate_before, rate_after = (
-            _mean(rates[usable & self._updated]) for rates in (before, after)
+            _mean(rates[usable & self._is_updated]) for rates in (before, after)
         )
         words = f"{rate_after:.0%} of inputs are saturated, compared with {rate_before:.0%} before"
         return _test_scores(
@@ -443,17 +453,21 @@ class ControlGroupComparison:
         if shares is None:
             return None
         expected_shares = explain_shares(shares.then, shares.now, self._expected)
-        return shares._replace(then=np.where(self._updated[:, None], expected_shares, shares.then))
+        return shares._replace(
+            then=np.where(self._is_updated[:, None], expected_shares, shares.then)
+        )
 
     def _compare_confidence(self, limit: float) -> Regression | None:
         """Return the fall in the mean confidence, which is estimated from the bins' middles."""
-        shares = self._bin_shares(self._past.confidence, self._period.confidence, self._confident)
+        shares = self._bin_shares(
+            self._past.confidence, self._period.confidence, self._has_confidence
+        )
         if shares is None:
             return None
         middles = (np.arange(_CONFIDENCE_BINS) + 0.5) / _CONFIDENCE_BINS
         before, after = shares.then @ middles, shares.now @ middles
         mean_before, mean_after = (
-            _mean(confidences[shares.usable & self._updated]) for confidences in (before, after)
+            _mean(confidences[shares.usable & self._is_updated]) for confidences in (before, after)
         )
         words = f"the mean confidence is {mean_after:.0%}, compared with {mean_before:.0%} before"
         return _test_scores(
@@ -462,7 +476,7 @@ class ControlGroupComparison:
 
     def _compare_class_histograms(self, limit: float) -> Regression | None:
         """Compare class histograms by their total variation distance, less the sampling noise."""
-        shares = self._class_shares(self._classifying)
+        shares = self._class_shares(self._has_unpaired_classes)
         if shares is None:
             return None
         then, now, count_then, count_now, usable = shares
@@ -489,8 +503,8 @@ class ControlGroupComparison:
         """
         if limit >= 1:
             return None
-        of_unpaired = self._class_shares(self._classifying)
-        of_all = self._class_shares(self._with_rates) if self._unsettled else None
+        of_unpaired = self._class_shares(self._has_unpaired_classes)
+        of_all = self._class_shares(self._has_classes) if self._unsettled else None
         class_changes = [
             self._compare_rate(number, shares, -math.log(1 - limit))
             for number in range(CLASS_BINS)
@@ -530,7 +544,7 @@ class ControlGroupComparison:
         # Exchanged classes rise at some sites and fall at others, so the sign must not count.
         new = abs(new - control_change)
         control = abs(control - control_change)
-        total = count[shares.usable & self._updated].sum()
+        total = count[shares.usable & self._is_updated].sum()
         words = (
             f"the rate of class {number} has changed by a factor of {math.exp(_mean(new)):,.1f} on "
             f"a typical device (in all it has {observed.sum() / total:.1%} of inferences, and had "

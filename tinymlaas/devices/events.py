@@ -26,7 +26,7 @@ from tinymlaas.contract.fleets.field import (
     Signal,
 )
 from tinymlaas.devices.answer_pool import AnswerPool
-from tinymlaas.devices.control_group import CLASS_BINS, WITHOUT_CLASSES, explain_shares
+from tinymlaas.devices.control_group import CLASS_BINS, MEANINGS_WITHOUT_CLASSES, explain_shares
 from tinymlaas.devices.differences import (
     FULL_WATCH_SECONDS,
     MIN_SITUATIONS,
@@ -68,7 +68,7 @@ class ClassHistory:
             both
             for both in counters
             if all(
-                any(snapshot.classes) and snapshot.meaning not in WITHOUT_CLASSES
+                any(snapshot.classes) and snapshot.meaning not in MEANINGS_WITHOUT_CLASSES
                 for snapshot in both
             )
         ]
