@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from enum import StrEnum
 from pathlib import Path
 
@@ -18,7 +18,7 @@ from tinymlaas.contract.compiler_names import WITH_OUR_ONNX_READER
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, TinymlaasError
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
-from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.progress import Progress, Silent
@@ -32,6 +32,7 @@ from tinymlaas.module.record import read_record
 from tinymlaas.module.signing import dsse
 from tinymlaas.module.signing.provenance import decode_statement
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.module.verify.harness_streams import Sample
 from tinymlaas.module.verify.reference import budget
 from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.module.verify.reference.singularities import Singularity
@@ -46,6 +47,7 @@ from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.detector_boxes import describe_detector, list_real_outputs
 from tinymlaas.workers.build.verification.output_verification import Verifier, is_its_own_reference
 from tinymlaas.workers.build.verification.reference_outputs import (
+    Reference,
     fetch_model_files,
     load_or_make_reference,
     make_reference,
@@ -142,70 +144,96 @@ def _recheck_archive(
         return Finding.UNCHECKED, ("the store no longer has its model",)
     job = _make_job(archive, data, store, scratch)
     files = fetch_model_files(job, scratch)
-    summary = job.task.summary
-    io_specs = [tensor.spec for tensor in (*manifest.inputs, *manifest.outputs)]
-    # Earlier versions gave an SVM with probabilities no output for its class. The name of that
-    # output, an index into the class names, ends in `INDEX_SUFFIX`.
-    added = [
-        spec
-        for spec in summary.outputs[len(manifest.outputs) :]
-        if spec.name.endswith(INDEX_SUFFIX)
-    ]
-    if [(s.shape, s.dtype) for s in (*io_specs, *added)] != [
-        (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
-    ]:
+    if not _has_tensors_of_model(manifest, job.task.summary):
         return Finding.WRONG, ("its input or output shapes differ from the model's",)
     overflow_notes = _check_sums(archive, files)
     box_notes = _check_boxes(archive, job, files, scratch)
-    recorded = manifest.verification
-    has_run = recorded is not None and recorded.level is not Level.HOST
-    if manifest.compiler.calls_users_cmsis_nn or (manifest.compiler.name == "tflm" and not has_run):
+    if _is_source_only(manifest):
         return _check_source_module(archive, job, files, cache)
     if read_record(archive).own_arithmetic is not None:
         return Finding.UNCHECKED, ("its chip has its own arithmetic: only your samples judge it",)
     reference = load_or_make_reference(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
     # Keep the golden samples, and as many further inputs as the budget for this model allows.
-    reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, manifest.target))
+    extra_count = budget.extra_count(job.task.summary, manifest.target)
+    reference = reference.head(budget.GOLDEN_SAMPLES + extra_count)
+    coverage_notes = _run_and_compare(archive, job, files, reference, cache)
+    if is_its_own_reference(job, reference) and reference.facts.second is None:
+        return Finding.UNCHECKED, ("only its own interpreter runs its model",)
+    overlap_notes = [_OVERLAP] if _io_overlaps(manifest) else []
+    return Finding.RIGHT, (*coverage_notes, *overlap_notes, *overflow_notes, *box_notes)
+
+
+def _is_source_only(manifest: ModuleManifest) -> bool:
+    """Return whether the module needs the user's own library, and so cannot be run here."""
+    recorded = manifest.verification
+    has_run = recorded is not None and recorded.level is not Level.HOST
+    return manifest.compiler.calls_users_cmsis_nn or (
+        manifest.compiler.name == "tflm" and not has_run
+    )
+
+
+def _run_and_compare(
+    archive: Archive, job: CandidateJob, files: ModelFiles, reference: Reference, cache: Path
+) -> tuple[str, ...]:
+    """Run a module on the inputs of `reference`, and return notes on what was compared.
+
+    Raises:
+        OutputMismatch: its outputs or intermediate tensors differ from the reference's.
+    """
     view = ArenaView.from_members(archive.members)
-    arena_samples = view.samples_to_show(reference.inner, manifest.target)
     module_run = run_archive(
         archive,
         reference.samples,
         cache,
         thorough=True,
         runners=installed_compiler,
-        arena_samples=arena_samples,
+        arena_samples=view.samples_to_show(reference.inner, archive.manifest.target),
     )
-    # A module that was verified without a tolerance must be exact again.
-    exact = recorded is not None and recorded.numerics.tolerance == 0
+    recorded = archive.manifest.verification
     verifier = Verifier(
-        job,
-        files,
-        None,
-        exact,
-        cache,
-        module_run.machine,
-        lambda _: None,
+        job=job,
+        files=files,
+        compiler=None,
+        # A module that was verified without a tolerance must be exact again.
+        exact=recorded is not None and recorded.numerics.tolerance == 0,
+        cache=cache,
+        machine=module_run.machine,
+        say=_ignore_progress,
         excused=_choose_excused(archive, files),
     )
-    expected = split_samples(reference.vectors.outputs, reference.vectors.samples)
-    # An output that the module does not have yet (see `added`) is taken from the reference.
-    outputs = [
-        [*module_outputs, *rest[len(module_outputs) :]]
-        for module_outputs, rest in zip(module_run.outputs, expected, strict=True)
-    ]
+    outputs = _fill_missing_outputs(module_run.outputs, reference)
     coverage = verifier.reverify(
         reference, outputs, recorded.numerics.tolerance if recorded else 0.0
     )
     verifier.verify_arenas(reference, view, module_run.arenas)
-    if is_its_own_reference(job, reference) and reference.facts.second is None:
-        return Finding.UNCHECKED, ("only its own interpreter runs its model",)
-    return Finding.RIGHT, (
-        *coverage.notes,
-        *([_OVERLAP] if _io_overlaps(manifest) else []),
-        *overflow_notes,
-        *box_notes,
-    )
+    return coverage.notes
+
+
+def _ignore_progress(_stage: str) -> None:
+    pass
+
+
+def _has_tensors_of_model(manifest: ModuleManifest, summary: ModelSummary) -> bool:
+    """Return whether a module's inputs and outputs have the model's shapes and types.
+
+    Earlier versions gave an SVM with probabilities no output for its class, so that output may be
+    missing. It is an index into the class names, and its name ends in `INDEX_SUFFIX`.
+    """
+    module_specs = [tensor.spec for tensor in (*manifest.inputs, *manifest.outputs)]
+    missing_outputs = summary.outputs[len(manifest.outputs) :]
+    module_specs += [spec for spec in missing_outputs if spec.name.endswith(INDEX_SUFFIX)]
+    return [(spec.shape, spec.dtype) for spec in module_specs] == [
+        (spec.shape, spec.dtype) for spec in (*summary.inputs, *summary.outputs)
+    ]
+
+
+def _fill_missing_outputs(outputs: Sequence[Sample], reference: Reference) -> list[Sample]:
+    """Add the reference's values for the outputs that `_has_tensors_of_model` lets be missing."""
+    expected = split_samples(reference.vectors.outputs, reference.vectors.samples)
+    return [
+        [*module_outputs, *reference_outputs[len(module_outputs) :]]
+        for module_outputs, reference_outputs in zip(outputs, expected, strict=True)
+    ]
 
 
 def _check_boxes(
@@ -318,7 +346,16 @@ def _check_source_module(
     if reference.vectors.samples != golden.samples:
         return Finding.UNCHECKED, ("it is source code, and the reference refuses its inputs",)
     recorded = split_samples(golden.proven or golden.outputs, golden.samples)
-    Verifier(job, files, None, False, cache, "host", lambda _: None).reverify(reference, recorded)
+    verifier = Verifier(
+        job=job,
+        files=files,
+        compiler=None,
+        exact=False,
+        cache=cache,
+        machine="host",
+        say=_ignore_progress,
+    )
+    verifier.reverify(reference, recorded)
     return Finding.UNCHECKED, ("it is source code: only its recorded outputs were checked",)
 
 
