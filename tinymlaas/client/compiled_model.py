@@ -80,10 +80,10 @@ class JobRecord:
             self.result,
             self.order,
             store,
-            LOCAL_POOL,
-            self.typed,
-            self.layer_names,
-            archive,
+            pool=LOCAL_POOL,
+            typed=self.typed,
+            layer_names=self.layer_names,
+            archive=archive,
             with_data=with_data,
         )
 
