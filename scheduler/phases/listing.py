@@ -7,6 +7,7 @@ candidates.
 from __future__ import annotations
 
 from functools import partial
+from typing import NamedTuple
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import RACES, compiler_of
@@ -37,6 +38,13 @@ from tinymlaas.scheduler.work_items import (
 )
 
 _ENTRY_BYTES = 2000  # of a candidate or a kind of operator in memory, about
+
+
+class _ModelForm(NamedTuple):
+    """One form of the model. The original has no `quantisation`."""
+
+    inspection: Inspection
+    quantisation: QuantisationReport | None
 
 
 class WaitForPools(JobPhase):
@@ -77,7 +85,11 @@ class ListCandidates(JobPhase):
         doubts = tuple(Code.POOL_NOT_WOKEN(pool=name) for name in overdue)
         plan.notes += doubts
         try:
-            plan.table = hold_back_fallbacks(self._make_table(missing))
+            self._require_compilers(missing)
+            board = self.board
+            forms = self._take_model_forms(board)
+            self._add_model_notes([form.inspection for form in forms])
+            plan.table = hold_back_fallbacks(self._make_table(forms, board, missing))
         except Rejection as error:
             # With a pool absent, the order itself may be sound, and a failed job can be sent again.
             state = JobState.FAILED if missing or overdue else JobState.REJECTED
@@ -97,64 +109,13 @@ class ListCandidates(JobPhase):
             check_sleeping_pools((report.compiler for report in plan.reports()), plan, self.shared)
             self.shared.ending.end_with_best_candidate(self.job)
 
-    def _make_table(self, missing_pools: list[str]) -> list[CandidateRow]:
-        """Return the candidates and rejections for the original and the quantised model.
-
-        Each of `missing_pools`, which have had no worker yet, gets a row that says so.
-
-        Raises:
-            Rejection: no pool has described its compiler, or the order cannot be built.
-        """
-        plan = self.plan
-        order = plan.order
-        compilers = self.shared.pools.all_compilers()
-        if missing_pools and not compilers:
+    def _require_compilers(self, missing_pools: list[str]) -> None:
+        """Raise `Rejection` if pools are missing and no other pool has described its compiler."""
+        if missing_pools and not self.shared.pools.all_compilers():
             raise Rejection(*(unknown_pool_report(name).reasons[0] for name in missing_pools))
-        board = self.board
-        forms = self._take_model_forms(board)
-        plan.notes += tuple(
-            dict.fromkeys(note for form_inspection, _ in forms for note in form_inspection.notes)
-        )
-        accept_loss = order.race.limits.accept_loss
-        camera_notes = (form.check_camera(accept_loss=accept_loss) for form, _ in forms)
-        plan.notes += next(filter(None, camera_notes), ())
-        for result in (plan.model.trained, plan.model.original_outputs):
-            plan.notes += result.notes if result else ()
-        for inspection, _ in forms[:1]:
-            plan.notes += rate_notes(order, inspection.summary)
-        limited_pools = self._list_limited_pools()
-        table = []
-        for inspection, quantisation in forms:
-            hop_rate = hops_per_second(order, inspection.summary)
-            quality = QualityChecks.from_limits(
-                order.race.limits,
-                quantisation or plan.model.quantisation,
-                quantised=quantisation is not None,
-            )
-            make_row = partial(CandidateRow, inspection.summary, quantisation)
-            # That is the variant with int8 weights, which `PrepareModel` adds by itself.
-            is_unasked = quantisation is not None and quantisation is not plan.model.quantisation
-            list_form = self._list_builds if is_unasked else self._list_candidates
-            # A float module that shows what quantising has lost must be run, however large it is.
-            is_baseline = quantisation is None and plan.needs_float_module
-            for candidate in list_form(inspection, board, () if is_baseline else limited_pools):
-                if isinstance(candidate, WorkItem):
-                    table.append(
-                        make_row(candidate, board=board, hops_per_second=hop_rate, quality=quality)
-                    )
-                else:
-                    table.append(make_row())
-                    table[-1].record(candidate)
-        if plan.model.not_quantised is not None:
-            table.append(CandidateRow(report=plan.model.not_quantised))
-        return table + [CandidateRow(report=unknown_pool_report(name)) for name in missing_pools]
 
-    def _take_model_forms(
-        self, board: DeviceProfile
-    ) -> list[tuple[Inspection, QuantisationReport | None]]:
-        """Return the original and the quantised models' inspections, each with its report.
-
-        The inspections are removed from the plan.
+    def _take_model_forms(self, board: DeviceProfile) -> list[_ModelForm]:
+        """Remove the original and the quantised models' inspections from the plan; return them.
 
         Raises:
             UsageError: the order's features do not go with the model.
@@ -162,12 +123,12 @@ class ListCandidates(JobPhase):
         model = self.plan.model
         original_and_quantised = ((model.original, None), (model.quantised, model.quantisation))
         forms = [
-            (inspection, report)
+            _ModelForm(inspection, report)
             for inspection, report in original_and_quantised
             if inspection is not None
         ]
         if model.int8_weights is not None:
-            forms.append(model.int8_weights)
+            forms.append(_ModelForm(*model.int8_weights))
         integer_model = model.quantised or model.original
         model.may_be_pruned = bool(integer_model and integer_model.packable)
         model.original = model.quantised = model.int8_weights = None
@@ -175,8 +136,69 @@ class ListCandidates(JobPhase):
             return forms
         target = board.capability_class()
         return [
-            (inspection.with_features(features, target), report) for inspection, report in forms
+            form._replace(inspection=form.inspection.with_features(features, target))
+            for form in forms
         ]
+
+    def _add_model_notes(self, inspections: list[Inspection]) -> None:
+        """Add to the job's notes what inspecting, training and running the model have found."""
+        plan = self.plan
+        plan.notes += tuple(
+            dict.fromkeys(note for inspection in inspections for note in inspection.notes)
+        )
+        accept_loss = plan.order.race.limits.accept_loss
+        camera_notes = (
+            inspection.check_camera(accept_loss=accept_loss) for inspection in inspections
+        )
+        plan.notes += next(filter(None, camera_notes), ())
+        for result in (plan.model.trained, plan.model.original_outputs):
+            plan.notes += result.notes if result else ()
+        if inspections:
+            plan.notes += rate_notes(plan.order, inspections[0].summary)
+
+    def _make_table(
+        self, forms: list[_ModelForm], board: DeviceProfile, missing_pools: list[str]
+    ) -> list[CandidateRow]:
+        """Return the candidates and rejections for all forms of the model.
+
+        Each of `missing_pools`, which have had no worker yet, gets a row that says so.
+
+        Raises:
+            Rejection: the order cannot be built.
+        """
+        limited_pools = self._list_limited_pools()
+        table = [row for form in forms for row in self._make_rows(form, board, limited_pools)]
+        if self.plan.model.not_quantised is not None:
+            table.append(CandidateRow(report=self.plan.model.not_quantised))
+        return table + [CandidateRow(report=unknown_pool_report(name)) for name in missing_pools]
+
+    def _make_rows(
+        self, form: _ModelForm, board: DeviceProfile, limited_pools: tuple[str, ...]
+    ) -> list[CandidateRow]:
+        """Return a row for each build and each rejection of one form of the model."""
+        plan = self.plan
+        inspection, quantisation = form
+        hop_rate = hops_per_second(plan.order, inspection.summary)
+        quality = QualityChecks.from_limits(
+            plan.order.race.limits,
+            quantisation or plan.model.quantisation,
+            quantised=quantisation is not None,
+        )
+        make_row = partial(CandidateRow, inspection.summary, quantisation)
+        # That is the variant with int8 weights, which `PrepareModel` adds by itself.
+        is_unasked = quantisation is not None and quantisation is not plan.model.quantisation
+        list_form = self._list_builds if is_unasked else self._list_candidates
+        # A float module that shows what quantising has lost must be run, however large it is.
+        is_baseline = quantisation is None and plan.needs_float_module
+        rows = []
+        for candidate in list_form(inspection, board, () if is_baseline else limited_pools):
+            if isinstance(candidate, WorkItem):
+                row = make_row(candidate, board=board, hops_per_second=hop_rate, quality=quality)
+            else:
+                row = make_row()
+                row.record(candidate)
+            rows.append(row)
+        return rows
 
     def _list_limited_pools(self) -> tuple[str, ...]:
         """Return the pools whose builds may be told the job's limits on flash and RAM."""
