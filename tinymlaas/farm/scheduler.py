@@ -314,57 +314,13 @@ class _Scheduler:
         # The status page's reader of finished jobs, and its own connection to the broker.
         self._records: Records | None = None
         self._broker_link: StatusBrokerLink | None = None
-        # The pages are served before the farm's services answer. So their callbacks read attributes
-        # that are set only further down.
-        status_access = environment.status
-        api = Api(
-            environment.api,
-            self._metrics.count_page_view,
-            environment.own.keyring,
-            policy.removed,
-            answers_early=environment.answers_early,
-        )
-        site = (
-            StatusSite(VisitorGuard(status_access), own_name, lambda: self._records)
-            if status_access
-            else None
-        )
-        pages = Pages(
-            self._metrics.render_page,
-            self._check_liveness,
-            self._check_readiness,
-            site,
-            OFF,  # the text for other paths if the status page is turned off
-            self._metrics.count_page_view,
-            api,
-            lambda: backlog_response(self._broker_link.asking if self._broker_link else None),
-            app=files.ROUTES,
-            prefix=environment.http_prefix,
-        )
-        self._http = HttpServer(pages, environment.http_host, environment.http_port)
-        url = self._http.url
-        _log.info("serving metrics", url=f"{url}/metrics", pools=pools)
-        _log.info(f"status page at {url}/" if site else OFF)
+        api, site = self._serve_pages(environment, policy, pools, own_name)
         # Wait for the store and the broker, and prepare the connections for messages.
         services = open_services(environment.farm, _build_topology(environment, pools), stop)
         if pools:
             environment = replace(environment, farm=with_queue_probes(environment.farm, pools[0]))
         amqp = environment.farm.amqp_url
-        self._publisher = Publisher(amqp, "scheduler")
-        self._source = SchedulerSource(
-            amqp,
-            self._publisher,
-            services.names,
-            pools=(*pools, *policy.boards),
-            observe=self._on_publish_outcome,
-            on_inactive=self._on_inactive,
-        )
-        self._direct = DirectReplies(amqp)
-        sender = self._sender = FarmPublisher(
-            self._publisher, services.names, observe=self._on_publish_outcome, direct=self._direct
-        )
-        for name, link in {"publisher": self._publisher, **self._source.links}.items():
-            self._metrics.export_broker_link(name, link)
+        self._connect_to_broker(amqp, services, (*pools, *policy.boards))
         # Build the core, which makes all decisions, with its tracing, history, quota and keyring.
         clock = self._clock = SystemClock()
         self._tracing = open_tracing(environment.traces, SCHEDULER_SERVICE, {})
@@ -397,15 +353,15 @@ class _Scheduler:
         ports = Ports(
             self._source,
             message_kinds_by_queue(services.names),
-            sender,  # sends tasks to the pools
-            sender,  # publishes events for clients
+            self._sender,
+            self._sender,
             scheduler_store,
             clock,
             scheduler_store.cache_only_view(),
             self._unavailable_services,
             self._read_usage,
-            purge_pool=sender.purge,
-            wake_pool=sender.wake,
+            purge_pool=self._sender.purge,
+            wake_pool=self._sender.wake,
         )
         self._service = Service(core, ports, name=own_name)
         # Connect the status page and the HTTP API, which uses the farm as any client does.
@@ -421,6 +377,63 @@ class _Scheduler:
         self._redeclaring = TopologyDeclarer(
             amqp, services.wanted, self._publisher, self._source, checks=True
         )
+
+    def _serve_pages(
+        self, environment: Environment, policy: Policy, pools: tuple[str, ...], own_name: str
+    ) -> tuple[Api, StatusSite | None]:
+        """Start the HTTP server; return the API and the status page, to be connected later.
+
+        The pages are served before the farm's services answer. So their callbacks read attributes
+        that are set only afterwards.
+        """
+        status_access = environment.status
+        api = Api(
+            environment.api,
+            self._metrics.count_page_view,
+            environment.own.keyring,
+            policy.removed,
+            answers_early=environment.answers_early,
+        )
+        site = (
+            StatusSite(VisitorGuard(status_access), own_name, lambda: self._records)
+            if status_access
+            else None
+        )
+        pages = Pages(
+            self._metrics.render_page,
+            self._check_liveness,
+            self._check_readiness,
+            site,
+            OFF,  # the text for other paths if the status page is turned off
+            self._metrics.count_page_view,
+            api,
+            lambda: backlog_response(self._broker_link.asking if self._broker_link else None),
+            app=files.ROUTES,
+            prefix=environment.http_prefix,
+        )
+        self._http = HttpServer(pages, environment.http_host, environment.http_port)
+        url = self._http.url
+        _log.info("serving metrics", url=f"{url}/metrics", pools=pools)
+        _log.info(f"status page at {url}/" if site else OFF)
+        return api, site
+
+    def _connect_to_broker(self, amqp: str, services: Services, pools: tuple[str, ...]) -> None:
+        """Prepare the connections on which messages are sent and received."""
+        self._publisher = Publisher(amqp, "scheduler")
+        self._source = SchedulerSource(
+            amqp,
+            self._publisher,
+            services.names,
+            pools=pools,
+            observe=self._on_publish_outcome,
+            on_inactive=self._on_inactive,
+        )
+        self._direct = DirectReplies(amqp)
+        self._sender = FarmPublisher(
+            self._publisher, services.names, observe=self._on_publish_outcome, direct=self._direct
+        )
+        for name, link in {"publisher": self._publisher, **self._source.links}.items():
+            self._metrics.export_broker_link(name, link)
 
     def _monitor_health(
         self, amqp: str, services: Services, own_name: str, checks: SelfChecks, keyring: FarmKeyring

@@ -97,16 +97,7 @@ def make_files(
     """
     manifest = archive.manifest
     names = path_placeholders(archive, system, release)
-    if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
-        raise UsageError("a GPU module is not exported: unpack it, and compile a file of src/gpu/")
-    if manifest.compiler.name == FPGA and "src/fpga/Makefile" in archive.members:
-        raise UsageError("an FPGA module is not exported: unpack it, and see src/fpga/Makefile")
-    if system is MICROPYTHON:
-        raise UsageError(
-            "the export for MicroPython needs a C compiler: download the module, and run "
-            "'tinymlaas export'"
-        )
-    system.check_core_supported(manifest.target.core)
+    _check_exportable(archive, system)
     sources = teensy.place_weights(manifest, c_files(archive))
     extras = non_code_files(archive)
     if not sources:
@@ -115,12 +106,6 @@ def make_files(
     all_libraries = {} if manifest.compiler.calls_users_cmsis_nn else files_under(archive, "lib/")
     libraries = all_libraries if system.takes_library or not sources else {}
     core = record_of(manifest.target.core)
-    # The core's own flags describe the chip, which the user's compiler knows better.
-    flags = [flag for flag in manifest.compiler.cflags if flag not in core.flags]
-    optimisation_level = next(
-        (flag[1:] for flag in reversed(flags) if re.fullmatch("-O[0-3s]", flag)), "O2"
-    )
-    needed_flags = [flag for flag in _NEEDED if flag in flags]
     symbols = symbols_header(manifest.name)
     calls_esp_nn = system.name in ("esp-idf", "tflm") and any(
         ESP_NN_MACRO.encode() in content for content in sources.values()
@@ -159,19 +144,13 @@ def make_files(
         "vector_chip": "ESP32-P4" if manifest.target.cpu == ESP32_P4 else "ESP32-S3",
         "uses_esp_idf": system.uses_esp_idf,
         "other_abi": next((path.partition("/")[0] for path in libraries if "/" in path), None),
-        "level": optimisation_level,
-        "options": " ".join(
-            (f"-{optimisation_level}", *["-fno-fast-math"] * requirements.floats, *needed_flags)
-        ),
         "needs": requirements,
         "teensy_second_ram": teensy.needs_second_ram(manifest, sources),
         "fast_section": FAST_SECTION,
         "has_library": bool(libraries),
         "source_only": not all_libraries,
         "cmsis_nn": manifest.compiler.calls_users_cmsis_nn,
-        "optimisations": [match[1] for match in map(_OPTIMISATION.fullmatch, flags) if match],
-        "needed": needed_flags,
-        "definitions": [match.groups("1") for match in map(_DEFINITION.fullmatch, flags) if match],
+        **_describe_flags(manifest, has_floats=requirements.floats),
         **(more_facts or {}),
     }
     if system is TFLM:
@@ -194,15 +173,56 @@ def make_files(
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}
     files |= {f"lib/{path}": content for path, content in libraries.items()}
     files |= {f"extras/{path}": content for path, content in extras.items()}
+    files |= _make_sources(manifest.name, sources, system, facts)
+    return dict(sorted(files.items()))
+
+
+def _check_exportable(archive: Archive, system: BuildSystem) -> None:
+    """Raise `UsageError` if the module cannot be exported to `system`."""
+    manifest = archive.manifest
+    if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
+        raise UsageError("a GPU module is not exported: unpack it, and compile a file of src/gpu/")
+    if manifest.compiler.name == FPGA and "src/fpga/Makefile" in archive.members:
+        raise UsageError("an FPGA module is not exported: unpack it, and see src/fpga/Makefile")
+    if system is MICROPYTHON:
+        raise UsageError(
+            "the export for MicroPython needs a C compiler: download the module, and run "
+            "'tinymlaas export'"
+        )
+    system.check_core_supported(manifest.target.core)
+
+
+def _describe_flags(manifest: ModuleManifest, *, has_floats: bool) -> dict[str, object]:
+    """Return the templates' variables for the compiler flags that the module was built with."""
+    # The core's own flags describe the chip, which the user's compiler knows better.
+    core_flags = record_of(manifest.target.core).flags
+    flags = [flag for flag in manifest.compiler.cflags if flag not in core_flags]
+    level = next((flag[1:] for flag in reversed(flags) if re.fullmatch("-O[0-3s]", flag)), "O2")
+    needed_flags = [flag for flag in _NEEDED if flag in flags]
+    float_flags = ["-fno-fast-math"] if has_floats else []
+    return {
+        "level": level,
+        "options": " ".join((f"-{level}", *float_flags, *needed_flags)),
+        "optimisations": [match[1] for match in map(_OPTIMISATION.fullmatch, flags) if match],
+        "needed": needed_flags,
+        "definitions": [match.groups("1") for match in map(_DEFINITION.fullmatch, flags) if match],
+    }
+
+
+def _make_sources(
+    name: str, sources: dict[str, bytes], system: BuildSystem, facts: dict[str, object]
+) -> dict[str, bytes]:
+    """Return the module's sources by their path in the package, each C file with its preamble."""
+    files = {}
     for file, content in sources.items():
         text = content
         if file.endswith(".c"):
-            unit_facts = facts | describe_unit(manifest.name, file, sources)
+            unit_facts = facts | describe_unit(name, file, sources)
             text = render("preamble.c", unit_facts) + content + render("postamble.c", unit_facts)
             if system is TFLM and facts["is_updatable"]:
-                text = skip_if_agent_has_unit(text, manifest.name)
+                text = skip_if_agent_has_unit(text, name)
         files[f"{system.sources}/{file}"] = text
-    return dict(sorted(files.items()))
+    return files
 
 
 def _make_headers(archive: Archive, facts: Mapping[str, object]) -> dict[str, bytes]:

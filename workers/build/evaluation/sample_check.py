@@ -104,20 +104,8 @@ def compare_on_samples(
 
     model = fetch_model_files(job, tools.store)
     compiler = tools.compilers.get(job.compiler)
-    samples: list[list[Array]] = []
-    remarks: list[str] = []
     say("running the reference")
-    for file in files:
-        try:
-            samples += _pick_samples(file, archive, job, model, remarks)
-        except Rejection as error:
-            # Only a remark: where such a file is an error, quantising or the accuracy reports it.
-            reason = (
-                _HOLDS_FEATURES_REASON.format(file.name)
-                if _holds_features(file, archive)
-                else error
-            )
-            remarks.append(f"the module was not compared on {reason}")
+    samples, remarks = _gather_samples(files, archive, job, model)
     try:
         reference = tools.sample_answers.get_or_compute(model, samples) if samples else None
     except Rejection as error:
@@ -194,6 +182,26 @@ def compare_on_samples(
             model.summary, reference.vectors.outputs, read_record(archive).classes
         ),
     )
+
+
+def _gather_samples(
+    files: Sequence[UserFile], archive: Archive, job: CandidateJob, model: ModelFiles
+) -> tuple[list[list[Array]], list[str]]:
+    """Return the samples that are picked from `files`, and remarks on what is left out."""
+    samples: list[list[Array]] = []
+    remarks: list[str] = []
+    for file in files:
+        try:
+            samples += _pick_samples(file, archive, job, model, remarks)
+        except Rejection as error:
+            # Only a remark: where such a file is an error, quantising or the accuracy reports it.
+            reason = (
+                _HOLDS_FEATURES_REASON.format(file.name)
+                if _holds_features(file, archive)
+                else error
+            )
+            remarks.append(f"the module was not compared on {reason}")
+    return samples, remarks
 
 
 def _holds_features(file: UserFile, archive: Archive) -> bool:

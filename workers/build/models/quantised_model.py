@@ -36,9 +36,10 @@ from tinymlaas.contract.results.quantisation import (
     QuantisationReport,
     Quantised,
 )
-from tinymlaas.contract.tensors import DType
+from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.data.evaluate.scales import warn_of_other_scale
 from tinymlaas.data.samples import MAX_OUT_BYTES, has_state_arrays
+from tinymlaas.data.samples import Samples as LabelledSamples
 from tinymlaas.data.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import check_same_order
@@ -229,11 +230,7 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
     source = detect_format(request.model, request.model_name)
     converter = libraries.require_libraries(source)
     data, notes = choose_signature(request.model, source, request.signature)
-    load = _SOURCES[source]
-    if request.int8_weights and source is FloatFormat.TFLITE:
-        load = partial(FloatTfliteModel, needs_graph=False)
-    model = load(data, request.model_name, request.shapes or {}, scratch)
-    model.boundary = model.boundary.with_classes(request.classes)
+    model = _load_float_model(data, source, request, scratch)
     module = _summarise_module_with_state(model, request, scratch)
     calibration, playback = _read_calibration(model, module, request)
     outputs = model.boundary.outputs
@@ -279,32 +276,20 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
     else:
         tested, origins = _quantise_activations(model, request, calibration.samples.samples, judges)
     # The rest builds the report.
-    summary = tested.summary
-    quantised_outputs = tested.outputs
-    evaluation = tested.evaluation
-    labelled_meaning = evaluator.meanings[test_samples.output]
-    # An anomaly model's labels mean normal and anomalous, not the class that its output gives.
-    is_anomaly = evaluation.outputs[test_samples.output].task is TaskName.ANOMALY
-
-    def measure_accuracy(results: deviation.Outputs) -> float | None:
-        # The share of correct classes in `results`, which only a classifier has.
-        if is_anomaly or labelled_meaning.task not in (TaskName.BINARY, TaskName.MULTI_CLASS):
-            return None
-        scores = test_samples.labelled_outputs(results)
-        logit = labelled_meaning.meaning is Meaning.LOGITS
-        return accuracy(scores, test_samples.labels, outputs[test_samples.output], logit=logit)
-
+    measure_accuracy = partial(
+        _measure_accuracy, samples=test_samples, specs=outputs, evaluator=evaluator, tested=tested
+    )
     report = QuantisationReport(
         source=source,
         activations=request.activations,
         samples=len(test_samples.samples),
-        inputs=summary.inputs,
-        outputs=summary.outputs,
+        inputs=tested.summary.inputs,
+        outputs=tested.summary.outputs,
         float_bytes=len(request.model),
         quantised_bytes=len(tested.model),
         float_accuracy=measure_accuracy(expected),
-        quantised_accuracy=measure_accuracy(quantised_outputs),
-        errors=deviation.output_errors(expected, quantised_outputs, outputs),
+        quantised_accuracy=measure_accuracy(tested.outputs),
+        errors=deviation.output_errors(expected, tested.outputs, outputs),
         float_reference=model.reference,
         quantised_reference=tested.reference,
         converter=converter,
@@ -317,21 +302,11 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
                 *tested.remarks,
                 *data_remarks,
                 *scale_warnings,
-                *_warn_of_unseen_drift(model, tested, judges),
-                *([tested.suspicion] if tested.suspicion else []),
-                *damage_warnings(
-                    model,
-                    tested.evaluator,
-                    evaluation,
-                    summary.inputs,
-                    None if request.int8_weights else request.activations,
-                    only_on_data=tested.only_on_data,
-                    other_scale=bool(scale_warnings),
-                ),
+                *_warn_of_damage(model, tested, judges, request, other_scale=bool(scale_warnings)),
             ),
             "quantisation-note",
         ),
-        evaluation=evaluation,
+        evaluation=tested.evaluation,
         evaluated_on_data=tested.evaluator is data_evaluator,
         layers=tested.layers,
         origins=origins or None,
@@ -339,6 +314,60 @@ def quantise(request: QuantisationRequest, scratch: Path) -> Quantised:
         fitted_layers=rounded.fitted_layers if rounded else None,
     )
     return Quantised(tested.model, report)
+
+
+def _load_float_model(
+    data: bytes, source: FloatFormat, request: QuantisationRequest, scratch: Path
+) -> FloatModel:
+    load = _SOURCES[source]
+    if request.int8_weights and source is FloatFormat.TFLITE:
+        load = partial(FloatTfliteModel, needs_graph=False)
+    model = load(data, request.model_name, request.shapes or {}, scratch)
+    model.boundary = model.boundary.with_classes(request.classes)
+    return model
+
+
+def _measure_accuracy(
+    results: deviation.Outputs,
+    *,
+    samples: LabelledSamples,
+    specs: Sequence[TensorSpec],
+    evaluator: Evaluator,
+    tested: EvaluatedModel,
+) -> float | None:
+    """Return the share of correct classes in `results`, which only a classifier has."""
+    labelled_meaning = evaluator.meanings[samples.output]
+    # An anomaly model's labels mean normal and anomalous, not the class that its output gives.
+    is_anomaly = tested.evaluation.outputs[samples.output].task is TaskName.ANOMALY
+    if is_anomaly or labelled_meaning.task not in (TaskName.BINARY, TaskName.MULTI_CLASS):
+        return None
+    scores = samples.labelled_outputs(results)
+    logit = labelled_meaning.meaning is Meaning.LOGITS
+    return accuracy(scores, samples.labels, specs[samples.output], logit=logit)
+
+
+def _warn_of_damage(
+    model: FloatModel,
+    tested: EvaluatedModel,
+    judges: Judges,
+    request: QuantisationRequest,
+    *,
+    other_scale: bool,
+) -> tuple[str, ...]:
+    """Return the warnings of what quantising has lost, or may have lost unseen."""
+    return (
+        *_warn_of_unseen_drift(model, tested, judges),
+        *([tested.suspicion] if tested.suspicion else []),
+        *damage_warnings(
+            model,
+            tested.evaluator,
+            tested.evaluation,
+            tested.summary.inputs,
+            None if request.int8_weights else request.activations,
+            only_on_data=tested.only_on_data,
+            other_scale=other_scale,
+        ),
+    )
 
 
 def _quantise_weights(

@@ -70,10 +70,7 @@ def check_each_sample(
     # Step 1: accept a value that agrees with a float64 evaluation, where that is nearer.
     if beyond.any() and setup.can_use_float64(reference):
         rechecked = _outliers(beyond, linked=is_linked_by_state)
-        in_float64 = [y.copy() for y in vectors.outputs]
-        computed = run_in_float64(setup.files, vectors.select(rechecked), sequence=sequence)
-        for all_values, recomputed in zip(in_float64, computed, strict=True):
-            all_values[rechecked] = recomputed
+        in_float64 = _recompute_in_float64(setup, vectors, rechecked, sequence=sequence)
         nearer = pick_nearer(vectors.outputs, in_float64, module_outputs)
         # The ranges stay those of the reference, so that float64 cannot widen a tolerance.
         nearer_errors = sample_errors(nearer, module_outputs, golden.outputs, stepped=False)
@@ -141,6 +138,17 @@ def check_each_sample(
         by_float64,
         (remark,),
     )
+
+
+def _recompute_in_float64(
+    setup: VerificationSetup, vectors: Vectors, indices: Array, *, sequence: bool
+) -> list[Array]:
+    """Return the expected outputs, with those of the samples at `indices` computed in float64."""
+    outputs = [output.copy() for output in vectors.outputs]
+    computed = run_in_float64(setup.files, vectors.select(indices), sequence=sequence)
+    for all_values, recomputed in zip(outputs, computed, strict=True):
+        all_values[indices] = recomputed
+    return outputs
 
 
 def _outliers(beyond: Array, *, linked: bool) -> Array:

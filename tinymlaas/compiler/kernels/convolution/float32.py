@@ -22,6 +22,7 @@ from tinymlaas.compiler.kernels.common.updatable import unmasked
 from tinymlaas.compiler.kernels.convolution import sliding
 from tinymlaas.compiler.kernels.int8_weights.product import dense_kernel
 from tinymlaas.compiler.kernels.product.float32 import (
+    ChannelRange,
     Matmul,
     activation_for_bounds,
     as_float16,
@@ -71,6 +72,15 @@ def _split_into_assembly_tiles(
     return [(0, fives, replace(tile, pixels=5)), (fives, pixels, tile)]
 
 
+def _split_into_runs(
+    tiles: list[tuple[int, int, Matmul]], channels: int
+) -> list[tuple[int, int, list[ChannelRange]]]:
+    """Return each range of pixels that is not empty, with the products that cover its channels."""
+    return [
+        (start, end, split_channels(tile, channels)) for start, end, tile in tiles if start < end
+    ]
+
+
 def _suits_pointers(layer: ConvF32Layer | GroupedConvF32Layer, groups: int) -> bool:
     """Return whether reading the windows through pointers is faster than copying them."""
     _, rows, columns, depth = layer.weights.shape
@@ -98,6 +108,18 @@ def _list_headers(tile: Matmul, traits: CoreTraits) -> tuple[str, ...]:
     return library
 
 
+def _adapt_to_core(
+    tile: Matmul, traits: CoreTraits, channels: int, adjacent_taps: int, *, in_order: bool
+) -> Matmul:
+    """Adapt a product of plain floats to Helium's vectors, or to Xtensa's registers."""
+    if traits.helium and traits.may_fuse and not in_order and channels >= 4:
+        unroll = min(adjacent_taps, _VECTOR_UNROLL)
+        tile = replace(tile, vectors=True, unroll=unroll, odd=adjacent_taps % unroll)
+    if traits.xtensa_fpu:
+        tile = fit_xtensa_registers(tile, traits, in_order=in_order)
+    return tile
+
+
 def conv_f32(
     layer: ConvF32Layer | GroupedConvF32Layer, prefix: str, context: KernelContext
 ) -> KernelCode:
@@ -115,14 +137,26 @@ def conv_f32(
     ):
         return code
     groups = layer.input_shape[3] // layer.weights.shape[3]
-    channels = len(layer.weights) // groups
-    taps = layer.weights[0].size
-    # A layer with scales is a dynamic-range layer, which sums integers.
-    integer = layer.scales is not None
     direct = groups == 1 and _has_adjacent_windows(layer)
     # Such a layer has int8 weights, and may round its inputs to 16 bits and sum in integers.
     if direct and layer.int16_inputs:
         return dense_kernel(layer, prefix, context)
+    return _write_product_kernel(layer, prefix, context, groups=groups, direct=direct)
+
+
+def _write_product_kernel(
+    layer: ConvF32Layer | GroupedConvF32Layer,
+    prefix: str,
+    context: KernelContext,
+    *,
+    groups: int,
+    direct: bool,
+) -> KernelCode:
+    """Choose the form of the weights and the tiles of the product, and return its C."""
+    channels = len(layer.weights) // groups
+    taps = layer.weights[0].size
+    # A layer with scales is a dynamic-range layer, which sums integers.
+    integer = layer.scales is not None
     images = layer.output_shape[0]
     pixels = prod(layer.output_shape[1:3])
     # Adjacent windows continue across images, so the whole batch is one run of pixels.
@@ -162,35 +196,17 @@ def conv_f32(
         # With `in_turn`, a sum is multiplied by its channel's scale and then by the input's.
         scaling=("scaled_twice" if layer.in_turn else "scaled") if integer else "",
     )
-    # Adapt the product to the core: Helium's vectors, or assembly for Xtensa or Arm.
-    sums_plain_floats = not (integer or int8_factors or pairwise or layer.in_order)
-    if context.traits.helium and context.traits.may_fuse and sums_plain_floats and channels >= 4:
-        run = depth if indirect else taps
-        unroll = min(run, _VECTOR_UNROLL)
-        tile = replace(tile, vectors=True, unroll=unroll, odd=run % unroll)
-    if context.traits.xtensa_fpu and not (integer or int8_factors or pairwise):
-        tile = fit_xtensa_registers(tile, context.traits, in_order=layer.in_order)
-    uses_assembly = bool(context.traits.multiply_add) and not (
-        integer or int8_factors or pairwise or tile.in_order
-    )
+    sums_plain_floats = not (integer or int8_factors or pairwise)
+    if sums_plain_floats:
+        tile = _adapt_to_core(
+            tile, context.traits, channels, depth if indirect else taps, in_order=layer.in_order
+        )
+    uses_assembly = bool(context.traits.multiply_add) and sums_plain_floats and not tile.in_order
     if uses_assembly and direct and pixels * rows.size >= _LARGE:
         tiles = _split_into_assembly_tiles(tile, pixels, taps, channels)
     else:
         tiles = _split_into_tiles(tile, pixels)
-    # Each run is a range of pixels, with the products that cover its channels.
-    runs = [
-        (start, end, split_channels(range_tile, channels))
-        for start, end, range_tile in tiles
-        if start < end
-    ]
-    template_values = {
-        "integer": integer,
-        "direct": direct,
-        "indirect": indirect,
-        "images": images,
-        "taps": taps,
-        "groups": groups,
-    }
+    runs = _split_into_runs(tiles, channels)
     packer_options = {"block": tile.channels, "groups": groups, "int8": int8_factors is not None}
     weights, bias = weight_arrays(prefix, pack_conv, layer, context, **packer_options)
     # `sparse` has the nonzero weights, and then the gaps between their positions.
@@ -208,7 +224,12 @@ def conv_f32(
             layer=layer,
             runs=runs,
             unrolled=context.traits.vfp,
-            **template_values,
+            integer=integer,
+            direct=direct,
+            indirect=indirect,
+            images=images,
+            taps=taps,
+            groups=groups,
         ),
         tuple(constants),
         # Otherwise a tile's windows are copied, as int16 or as floats.

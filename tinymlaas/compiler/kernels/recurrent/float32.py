@@ -83,31 +83,14 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
     state_sums_size = round_up(first_rows, width)
     if layer.kind == "lstm" and ("input" not in matrices or "gates" in rounded):
         state_sums_size = 0  # the state's product goes straight into the gates' sums
-    # Choose the C functions of the activations for the core.
-    functions: dict[str, Snippet]
     if context.traits.scalar_arm:
-        lanes = 4 if context.traits.dual_issue else 2
-        values = {"lanes": lanes, "assembly": context.traits.multiply_add}
-        functions = {
-            "exponentials": render_shared(
-                "recurrent/exponentials_f32.c.j2", _EXPONENTIALS, **values
-            )
-        }
+        lanes = _count_arm_lanes(context.traits)
         state_sums_size = max(state_sums_size, round_up(size, lanes))
         if layer.peepholes is not None:
             # The input and forget gates are written `lanes` floats at a time. The second scratch
             # buffer, at `state_sums_offset`, must lie beyond the last of these writes.
             state_sums_offset = max(rows, size + round_up(2 * size, lanes))
-    elif context.traits.helium and rounded and _suits_vector_cell(layer):
-        functions = {
-            "whole_cell": render_shared("recurrent/lstm_cell_mve_f32.c.j2", "nn_lstm_cell4")
-        }
-    elif context.traits.xtensa_fpu and context.traits.for_speed and size >= _XTENSA_LANES:
-        functions = _write_xtensa_curves()
-    else:
-        functions = {
-            curve: curves.curve_snippet(curve, helium=context.traits.helium) for curve in _CURVES
-        }
+    functions = _write_activations(layer, context.traits, is_any_rounded=bool(rounded))
     if product is not None:
         functions["product"] = product
     # `joined` is the offset behind the sums. A joined matrix has its input and state side by side
@@ -120,8 +103,8 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         "width": width,
         "joined": joined,
         "paired": context.traits.dual_issue,
+        "back_at": state_sums_offset,
     }
-    facts["back_at"] = state_sums_offset
     scratch_bytes = 4 * floats
     snippets = tuple(functions.values())
     if rounded:
@@ -153,6 +136,31 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         snippets=snippets,
         library=(*library, compact.HALF_LIBRARY) if stores_float16 else library,
     )
+
+
+def _count_arm_lanes(traits: CoreTraits) -> int:
+    """Return how many exponentials a Cortex-M without vectors computes at a time."""
+    return 4 if traits.dual_issue else 2
+
+
+def _write_activations(
+    layer: RecurrentF32Layer, traits: CoreTraits, *, is_any_rounded: bool
+) -> dict[str, Snippet]:
+    """Return the C functions of the gates' activations for the core, by their role."""
+    if traits.scalar_arm:
+        exponentials = render_shared(
+            "recurrent/exponentials_f32.c.j2",
+            _EXPONENTIALS,
+            lanes=_count_arm_lanes(traits),
+            assembly=traits.multiply_add,
+        )
+        return {"exponentials": exponentials}
+    if traits.helium and is_any_rounded and _suits_vector_cell(layer):
+        return {"whole_cell": render_shared("recurrent/lstm_cell_mve_f32.c.j2", "nn_lstm_cell4")}
+    units = layer.weights[1].shape[1]
+    if traits.xtensa_fpu and traits.for_speed and units >= _XTENSA_LANES:
+        return _write_xtensa_curves()
+    return {curve: curves.curve_snippet(curve, helium=traits.helium) for curve in _CURVES}
 
 
 def _write_xtensa_curves() -> dict[str, Snippet]:
