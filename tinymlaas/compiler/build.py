@@ -316,13 +316,15 @@ def _lay_out_arena(
     direct = copying(
         position for position, number in enumerate(program.outputs) if number in inputs
     )
-    size_to_beat = direct[2].size - _WORTH_A_COPY
+    *_, direct_layout = direct
+    size_to_beat = direct_layout.size - _WORTH_A_COPY
     # No layout is smaller than the bytes that are live at once, even if outputs overlap inputs.
     with_overlap = replace(switches, off=switches.off | {"separate-io"})
     if max(live_bytes(program, codes, with_overlap), default=size_to_beat) >= size_to_beat:
         return direct
     copied = copying(range(len(program.outputs)))
-    return copied if copied[2].size < size_to_beat else direct
+    *_, copied_layout = copied
+    return copied if copied_layout.size < size_to_beat else direct
 
 
 def _ram_budget(target: CapabilityClass, switches: Switches) -> int | None:

@@ -15,7 +15,13 @@ from tinymlaas.contract.fleets.field import AnswerComparison, Counters, Moments
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.module.image import MEANINGS
 
-_COUNTED = struct.Struct("<6I2BH16H8H")  # the fields that all agents send; see agent/object.xml
+# The fields that all agents send, as in agent/object.xml: single numbers, and two histograms.
+_COUNTED = struct.Struct("<6I4B16H8H")
+_NUMBER_FIELDS = (
+    *("version", "inferences", "errors", "saturated", "mean_us", "max_us", "resets", "crashes"),
+    *("obstacle", "comparing_share"),
+)
+_CLASS_BINS = 16
 # The fields that newer agents append: the series, and the output's meaning.
 _NEWER = struct.Struct("<2I")
 _HALF_A_BIN = 1 << 15  # what a full 16-bit bin loses when it is halved
@@ -30,25 +36,25 @@ def decode_counters(value: object, meanings: Mapping[int, Meaning]) -> Counters 
     """
     if not isinstance(value, bytes) or len(value) < _COUNTED.size:
         return None
-    numbers = _COUNTED.unpack_from(value)
+    fields = _COUNTED.unpack_from(value)
+    numbers = dict(zip(_NUMBER_FIELDS, fields, strict=False))
+    histograms = fields[len(_NUMBER_FIELDS) :]
     if len(value) >= _COUNTED.size + _NEWER.size:
         series, number = _NEWER.unpack_from(value, _COUNTED.size)
         meaning = MEANINGS.get(number)
     else:
         series = 0
-        meaning = meanings.get(numbers[0])
+        meaning = meanings.get(numbers["version"])
         if meaning is Meaning.LOGITS:  # older agents mistake the largest logit for a probability
             meaning = None
-    # The first eight numbers are the first fields of `Counters`. The ninth has the obstacle in its
-    # low byte. Its high byte is the share of the mean time that comparing took, in 256ths.
+    comparing_share = numbers.pop("comparing_share")  # of the mean time, in 256ths
     reading = Counters(
-        **dict(zip(Counters.model_fields, numbers[:8], strict=False)),
-        classes=numbers[9:25],
-        confidence=numbers[25:],
+        **numbers,
+        classes=histograms[:_CLASS_BINS],
+        confidence=histograms[_CLASS_BINS:],
         series=series,
         meaning=meaning,
-        obstacle=numbers[8] & 0xFF,
-        comparing_us=numbers[4] * (numbers[8] >> 8) >> 8,
+        comparing_us=numbers["mean_us"] * comparing_share >> 8,
     )
     return reading if reading.version else None
 

@@ -68,7 +68,8 @@ class _Wiring:
 
     def list_added_operands(self, index: int) -> Iterator[tuple[int, int]]:
         """Yield the operator and position of what is added to operator `index`'s result, if any."""
-        result = self._operators[index][2][0]
+        _, _, writes = self._operators[index]
+        result = writes[0]
         if len(readers := self._readers[result]) == 1:
             kind, reads, _ = self._operators[readers[0]]
             if kind.lower() == "add":

@@ -63,8 +63,7 @@ _MAGIC = b"TMLI"
 # The two values of the header's format field.
 _CODE = 1
 _WEIGHTS = 2
-# Fields 0 to 3 are the magic, the format, the header's size and the image's size. Fields 4 to 14
-# are `_NUMBERS`, and 15 is the task with the flags. `decode` names the rest.
+# The magic, the format, the header's size, the image's size, `_NUMBERS`, and what `decode` names.
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32sI")
 # The bytes with which the header of each format begins.
 _STARTS = tuple(struct.pack("<4sHH", _MAGIC, kind, HEADER_BYTES) for kind in (_CODE, _WEIGHTS))
@@ -247,12 +246,15 @@ def decode(data: bytes) -> Image:
     (total,) = struct.unpack_from("<I", head, len(_STARTS[0]))
     if total != len(data):
         raise VerificationError(f"the image has {len(data):,} bytes, but its header says {total:,}")
-    fields = _HEADER.unpack(head)
+    _magic, image_format, _header_bytes, _image_bytes, *fields = _HEADER.unpack(head)
+    numbers = dict(zip(_NUMBERS, fields, strict=False))
+    task_and_flags, core, fpu, mve, dsp, meaning, name, model, digest, calls = fields[
+        len(numbers) :
+    ]
     content = data[HEADER_BYTES:]
-    core, fpu, mve, dsp, meaning, name, model, digest, calls = fields[16:]
     if sha256(content) != digest.hex():
         raise VerificationError("the image was changed after it was signed")
-    of_weights = fields[1] == _WEIGHTS
+    of_weights = image_format == _WEIGHTS
     if of_weights and len(content) < CODE_ID_BYTES:
         raise VerificationError("the image of weights does not name its code")
     try:
@@ -264,15 +266,15 @@ def decode(data: bytes) -> Image:
     return Image(
         name=name.rstrip(b"\0").decode(errors="replace"),
         target=target,
-        **dict(zip(_NUMBERS, fields[4:15], strict=True)),
+        **numbers,
         model_digest=model.hex(),
         content=content,
         signature=data[:SIGNATURE_BYTES],
         meaning=meaning,
-        task=fields[15] & 0xFF,
-        stateless=bool(fields[15] & _STATELESS),
-        short_hop=bool(fields[15] & _SHORT_HOP),
-        takes_frame=bool(fields[15] & _TAKES_FRAME),
+        task=task_and_flags & 0xFF,
+        stateless=bool(task_and_flags & _STATELESS),
+        short_hop=bool(task_and_flags & _SHORT_HOP),
+        takes_frame=bool(task_and_flags & _TAKES_FRAME),
         code_id=content[:CODE_ID_BYTES].hex() if of_weights else None,
         selftest_calls=max(calls, 1) if of_weights else 1,
     )

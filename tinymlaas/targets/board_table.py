@@ -134,7 +134,8 @@ def parse_zephyr_target(text: str) -> str | None:
 
 def find_boards_beginning(text: str) -> list[ListedBoard]:
     """Return the boards whose name has more words after those of `text`."""
-    return _index()[2].get(normalise(text), [])
+    _, _, by_prefix = _index()
+    return by_prefix.get(normalise(text), [])
 
 
 def find_boards_by_chip_prefix(text: str) -> list[ListedBoard]:

@@ -25,6 +25,7 @@ MAX_INT64_SHIFT = 7  # to the left, where accumulators have 64 bits
 # Times a multiplier of 15 bits, a larger accumulator might not fit int64.
 _MAX_ACCUMULATOR = 1 << 47
 _INT32_BIAS = 2  # INT32 in the schema's TensorType; an operator without bias has it as an option
+_CHANNELS = 3  # the axis of the channels in NHWC
 # Stride, dilation and padding.
 _Steps = tuple[layers.Pair, layers.Pair, tuple[int, int, int, int]]
 # The types of bias that TFLM's int16 kernels take, where these are not int64 and int32.
@@ -37,15 +38,17 @@ def conv_shapes_and_weights(context: Context) -> tuple[Shape4, Shape4, Array, in
     source = as_nhwc(context.input())
     target = as_nhwc(context.output())
     weights = _weights(context, 4)
-    channels = f"{source[3]} → {target[3]} channels"
+    in_channels = source[_CHANNELS]
+    out_channels = target[_CHANNELS]
+    channels = f"{in_channels} → {out_channels} channels"
     first_axis_size, _, _, last_axis_size = weights.shape
     if context.operator.name == "CONV_2D":
-        groups, rest = divmod(source[3], last_axis_size)
-        if rest or first_axis_size % groups or first_axis_size != target[3]:
+        groups, rest = divmod(in_channels, last_axis_size)
+        if rest or first_axis_size % groups or first_axis_size != out_channels:
             raise CannotLower(f"weights {weights.shape} do not match {channels}")
         return source, target, weights, 0
     multiplier = context.options.depth_multiplier
-    if first_axis_size != 1 or not last_axis_size == target[3] == source[3] * multiplier:
+    if first_axis_size != 1 or not last_axis_size == out_channels == in_channels * multiplier:
         raise CannotLower(
             f"weights {weights.shape} and depth multiplier {multiplier} do not match {channels}"
         )
@@ -63,7 +66,7 @@ def conv(context: Context) -> None:
         )
     else:
         kind = layers.DepthwiseLayer if axis else layers.ConvLayer
-        bias, quant = _scaling_s8(context, target[3], axis)
+        bias, quant = _scaling_s8(context, target[_CHANNELS], axis)
         context.add(kind(source, target, weights, bias, quant, *geometry))
 
 
@@ -107,9 +110,11 @@ def read_transposed_conv(
     source = as_nhwc(context.input())
     target = as_nhwc(context.output())
     weights = _weights(context, 4)
-    if (weights.shape[3], len(weights)) != (source[3], target[3]):
+    in_channels = source[_CHANNELS]
+    out_channels = target[_CHANNELS]
+    if (weights.shape[3], len(weights)) != (in_channels, out_channels):
         raise CannotLower(
-            f"weights {weights.shape} do not match {source[3]} → {target[3]} channels"
+            f"weights {weights.shape} do not match {in_channels} → {out_channels} channels"
         )
     # The padding is that of the convolution from the output back to the input.
     images = (source[0], *target[1:]), (target[0], *source[1:])
@@ -125,7 +130,7 @@ def transpose_conv(context: Context) -> None:
         scaling = _scaling_s16(context, weights)
         context.add(layers.TransposeConvS16Layer(source, target, weights, scaling, *steps))
     else:
-        scales = _scaling_s8(context, target[3])
+        scales = _scaling_s8(context, target[_CHANNELS])
         context.add(
             layers.TransposeConvLayer(source, target, weights, *scales, stride, padding[:2])
         )

@@ -15,6 +15,7 @@ import re
 import struct
 from dataclasses import dataclass
 from enum import StrEnum
+from itertools import islice
 from typing import Annotated
 
 from pydantic import Field
@@ -47,9 +48,10 @@ _STATE = struct.Struct("<4B4I")
 _COUNTERS_BYTES = 84
 _CODE_ID_BYTES = 32
 _LINKED_ID_BYTES = 8
-# `struct tinymlaas_comparison`. Unpacked, 0 to 7 are single integers, 8 is the step, 9 to 56 are
-# three histograms of 16 classes, and 57 to 76 are four rows of five `Moments`.
+# `struct tinymlaas_comparison`: eight integers, the step, three histograms of the classes, and
+# four rows of five `Moments`.
 _COMPARISON = struct.Struct("<I5H2Bf48H20f")
+_CLASS_BINS = 16
 # Two flags in a comparison's `state`.
 _COMPARING = 1
 _NO_ROOM = 2
@@ -223,10 +225,14 @@ def decode_state(data: bytes) -> DeviceState | None:
 
 
 def _decode_comparison(data: bytes, version: int) -> AnswerComparison:
-    numbers = _COMPARISON.unpack_from(data)
-    former, series, compared, skipped, failed, changed, state, elements = numbers[:8]
+    numbers = iter(_COMPARISON.unpack_from(data))
+    former, series, compared, skipped, failed, changed, state, elements = islice(numbers, 8)
+    raw_step = next(numbers)
+    former_classes = tuple(islice(numbers, _CLASS_BINS))
+    classes = tuple(islice(numbers, _CLASS_BINS))
+    kept_classes = tuple(islice(numbers, _CLASS_BINS))
     # The squares of very large outputs overflow a device's floats.
-    step, *sums = (x if math.isfinite(x) else _MAX_FLOAT for x in (numbers[8], *numbers[57:]))
+    step, *sums = (x if math.isfinite(x) else _MAX_FLOAT for x in (raw_step, *numbers))
     elements = elements if compared else 0
     return AnswerComparison(
         version=version,
@@ -240,9 +246,9 @@ def _decode_comparison(data: bytes, version: int) -> AnswerComparison:
         changed=changed,
         elements=elements,
         step=step,
-        former_classes=numbers[9:25],
-        classes=numbers[25:41],
-        kept=numbers[41:57],
+        former_classes=former_classes,
+        classes=classes,
+        kept=kept_classes,
         values=tuple(Moments(*sums[5 * row : 5 * row + 5]) for row in range(min(elements, 4))),
     )
 

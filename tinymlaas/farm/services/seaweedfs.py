@@ -65,7 +65,7 @@ class SeaweedFS(PrivateServer):
         Raises:
             Failure: it was never started.
         """
-        return f"http://127.0.0.1:{self._started_state.ports[4]}"
+        return f"http://127.0.0.1:{self._port_of('s3')}"
 
     @property
     def environment(self) -> dict[str, str]:
@@ -90,7 +90,7 @@ class SeaweedFS(PrivateServer):
             Failure: it was never started.
         """
         query = urlencode({"certificate": self.certificate}, safe="/")
-        return {MASTER_VARIABLE: f"https://127.0.0.1:{self._started_state.ports[0]}?{query}"}
+        return {MASTER_VARIABLE: f"https://127.0.0.1:{self._port_of('master')}?{query}"}
 
     @property
     def certificate(self) -> Path:
@@ -104,7 +104,10 @@ class SeaweedFS(PrivateServer):
         Raises:
             Failure: it was never started.
         """
-        return f"http://127.0.0.1:{self._started_state.ports[3]}/metrics"
+        return f"http://127.0.0.1:{self._port_of('metrics')}/metrics"
+
+    def _port_of(self, part: str) -> int:
+        return self._started_state.ports[_PARTS.index(part)]
 
     @property
     def is_almost_full(self) -> bool:

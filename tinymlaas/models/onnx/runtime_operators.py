@@ -57,12 +57,13 @@ def _qgemm(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """
     axis = 0 if attributes.get("transB") else 1
     operands = [nodes.dequantise(node, (0, 1, 2)), nodes.dequantise(node, (3, 4, 5), axis=axis)]
-    if len(node.input) > 6 and node.input[6]:
-        scale = nodes.add("Mul", node.input[1], node.input[4])
-        bias_steps = nodes.add("Cast", node.input[6], to=1)  # 1 is float32
+    inputs = dict(zip(("a", "as", "az", "b", "bs", "bz", "c", "ys"), node.input, strict=False))
+    if bias := inputs.get("c"):
+        scale = nodes.add("Mul", inputs["as"], inputs["bs"])
+        bias_steps = nodes.add("Cast", bias, to=1)  # 1 is float32
         operands.append(nodes.add("Mul", bias_steps, scale))
         attributes["beta"] = attributes.get("alpha", 1.0)  # c joins the sums before alpha
-    if len(node.input) > 7 and node.input[7]:
+    if inputs.get("ys"):
         nodes.quantise(node, nodes.add("Gemm", *operands, **attributes), (7, 8))
     else:
         nodes.add("Gemm", *operands, output=node.output[0], **attributes)
