@@ -267,18 +267,16 @@ class Consumer(Reconnector):
         # Only a quorum queue's delivery shows that the node has its cluster's majority.
         if subscription.exchange is None:
             self._on_work_done()
-        # The three arguments before `expires` are the correlation id, the number of earlier
-        # deliveries, and whether the message was forwarded.
         delivery = Delivery(
-            AckToken(source, self.epoch, method.delivery_tag),
-            body,
-            properties.reply_to,
-            _decode_name(method.routing_key),
-            _decode_correlation_id(properties.correlation_id),
-            max(delivery_count if isinstance(delivery_count, int) else 0, 1)
+            token=AckToken(source, self.epoch, method.delivery_tag),
+            body=body,
+            reply_to=properties.reply_to,
+            routing_key=_decode_name(method.routing_key),
+            correlation_id=_decode_correlation_id(properties.correlation_id),
+            earlier=max(delivery_count if isinstance(delivery_count, int) else 0, 1)
             if method.redelivered
             else 0,
-            bool(subscription.sources)
+            forwarded=bool(subscription.sources)
             and _is_forwarded(method.exchange, headers, subscription.sources),
             expires=properties.expiration is not None,
         )

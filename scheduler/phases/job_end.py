@@ -292,7 +292,19 @@ class JobEnder:
         log = job.plan.failures.last_words if job.plan and state is JobState.QUARANTINED else None
         now = self._clock.utc()
         took = max(0.0, self._clock.seconds() - job.times.received_at)
-        self.save_and_publish_end(job, end_event(job, state, reasons, result, now, log, took), log)
+        self.save_and_publish_end(
+            job,
+            end_event(
+                job=job,
+                state=state,
+                reasons=reasons,
+                result=result,
+                time=now,
+                last_words=log,
+                seconds=took,
+            ),
+            log,
+        )
 
     def repeat_stored_end(self, job: FarmJob, record: JobEnded) -> None:
         """Publish the `record` that a job had before. Its client may know it, and try again."""

@@ -102,7 +102,13 @@ def compress(
     options = with_class_names(options, console)
     target = _choose_outputs(model, output, plot, (model, student, *options_as_given.list_files()))
     request = compression.make_compression_request(
-        model, profile, options, target, student, effort, plot is not None
+        model=model,
+        board=profile,
+        options=options,
+        output=target,
+        student=student,
+        effort=effort,
+        front=plot is not None,
     )
     if is_default_board:
         console.notices(

@@ -150,14 +150,14 @@ def train(
     training_fields |= {"table": is_table, "regression": regression}
     training_fields |= {"ignore_split": ignore_split, "untested": untested}
     job = prepare_training(
-        data,
-        board,
-        options,
-        training_fields,
-        axes,
-        earlier,
-        directory,
-        data_notes.extend,
+        source=data,
+        board=board,
+        options=options,
+        training_fields=training_fields,
+        axes=axes,
+        earlier=earlier,
+        directory=directory,
+        tell=data_notes.extend,
         accept_worse=accept_worse,
         accept_magnitude=accept_magnitude,
     )

@@ -133,17 +133,19 @@ class BoardWorkerProcess(WorkerProcess):
         from tinymlaas.workers.boards.board_worker import BoardWorker
         from tinymlaas.workers.boards.images import fetch_signed_image
 
-        # The worker gets only signed images. It has no signer of its own, hence the None.
+        # The worker gets only signed images. It has no signer of its own.
         return BoardWorker(
-            WorkerIdentity(self._pool_name, self._name, PROTOCOL),
-            self._board,
-            lambda store: partial(fetch_signed_image, store, self._environment.own),
-            self._store,
-            outbox,
-            LIMITS,
-            self._board_metrics.count_module,
-            WorkerResultSigner(self._pool_name, None, self._environment.own).authenticate,
-            self._tracer.trace_task,
+            identity=WorkerIdentity(self._pool_name, self._name, PROTOCOL),
+            board=self._board,
+            images=lambda store: partial(fetch_signed_image, store, self._environment.own),
+            store=self._store,
+            outbox=outbox,
+            limits=LIMITS,
+            count=self._board_metrics.count_module,
+            authenticate=WorkerResultSigner(
+                self._pool_name, None, self._environment.own
+            ).authenticate,
+            trace=self._tracer.trace_task,
             store_health=self._store_health,
         )
 

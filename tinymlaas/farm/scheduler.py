@@ -351,15 +351,15 @@ class _Scheduler:
         store = self._monitor_health(amqp, services, own_name, core.checks, keyring)
         scheduler_store = self._open_store(environment, policy, names, store)
         ports = Ports(
-            self._source,
-            message_kinds_by_queue(services.names),
-            self._sender,
-            self._sender,
-            scheduler_store,
-            clock,
-            scheduler_store.cache_only_view(),
-            self._unavailable_services,
-            self._read_usage,
+            source=self._source,
+            roles=message_kinds_by_queue(services.names),
+            pools=self._sender,
+            events=self._sender,
+            store=scheduler_store,
+            clock=clock,
+            memory=scheduler_store.cache_only_view(),
+            away=self._unavailable_services,
+            read_usage=self._read_usage,
             purge_pool=self._sender.purge,
             wake_pool=self._sender.wake,
         )
@@ -400,14 +400,16 @@ class _Scheduler:
             else None
         )
         pages = Pages(
-            self._metrics.render_page,
-            self._check_liveness,
-            self._check_readiness,
-            site,
-            OFF,  # the text for other paths if the status page is turned off
-            self._metrics.count_page_view,
-            api,
-            lambda: backlog_response(self._broker_link.asking if self._broker_link else None),
+            metrics=self._metrics.render_page,
+            alive=self._check_liveness,
+            ready=self._check_readiness,
+            site=site,
+            otherwise=OFF,  # the text for other paths if the status page is turned off
+            answered=self._metrics.count_page_view,
+            api=api,
+            backlog=lambda: backlog_response(
+                self._broker_link.asking if self._broker_link else None
+            ),
             app=files.ROUTES,
             prefix=environment.http_prefix,
         )

@@ -166,19 +166,19 @@ class _CompilingWorker(WorkerProcess):
         # The signer's socket, or None if the pool has no signer.
         socket = self._socket
         worker = PoolWorker(
-            WorkerIdentity(
+            identity=WorkerIdentity(
                 pool, self._name, self._version, self._described, _list_missing_extras(pool)
             ),
-            partial(self._make_tools_factory, services),
-            self._store,
-            outbox,
-            LIMITS,
+            opener=partial(self._make_tools_factory, services),
+            store=self._store,
+            outbox=outbox,
+            limits=LIMITS,
             # Asked each time, since a restarted signer may have another key.
-            (lambda: RemoteSigner(socket).public_key) if socket and self._compiler else None,
-            self._record_report,
-            self._tracer.trace_task,
-            partial(check_store_writable, services.store, bucket_rights(pool)),
-            self._health,
+            signer=(lambda: RemoteSigner(socket).public_key) if socket and self._compiler else None,
+            note=self._record_report,
+            trace=self._tracer.trace_task,
+            try_write=partial(check_store_writable, services.store, bucket_rights(pool)),
+            health=self._health,
             authenticate=lambda store: self._make_result_signer().authenticate(store),
             store_health=self._store_health,
         )

@@ -94,13 +94,13 @@ def inspect(
     is_packable = has_integers and is_worth_packing(model, format)
     notes = (*signature_notes, *notes, *float_io_notes(summary))
     return InspectedModel(
-        format,
-        model,
-        summary,
-        notes,
-        is_packable,
-        _signature_names(signature_model, summary),
-        find_rounded_input(model, summary),
+        format=format,
+        model=model,
+        summary=summary,
+        notes=notes,
+        packable=is_packable,
+        signature_names=_signature_names(signature_model, summary),
+        rounded_input=find_rounded_input(model, summary),
     )
 
 

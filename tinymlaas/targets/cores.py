@@ -232,7 +232,13 @@ _MSP430 = CoreRecord(
     "msp430",
     CoreFamily.MSP430,
     CrossTools(
-        "", "clang lld", "", ("EM_MSP430",), ("--target=msp430", "-nostdlibinc"), "clang", "msp430"
+        prefix="",
+        packages="clang lld",
+        probe="",
+        elf_machine=("EM_MSP430",),
+        specs=("--target=msp430", "-nostdlibinc"),
+        compiler="clang",
+        runtime="msp430",
     ),
     flash_space=1 << 20,
     ram_space=1 << 20,

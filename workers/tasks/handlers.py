@@ -222,15 +222,15 @@ def plan_quantise_task(
     samples = _load_file(calibration_file, tools)
     data = _load_file(work.data, tools) if work.data else None
     request = QuantisationRequest(
-        _file_bytes(model),
-        model.name or work.model.filename,
-        samples,
-        samples.name,
-        work.activations,
-        work.shapes,
-        work.signature,
-        work.features,
-        work.stream,
+        model=_file_bytes(model),
+        model_name=model.name or work.model.filename,
+        calibration=samples,
+        calibration_name=samples.name,
+        activations=work.activations,
+        shapes=work.shapes,
+        signature=work.signature,
+        features=work.features,
+        stream=work.stream,
         classes=work.classes or (),
         criteria=work.criteria or Criteria(),
         data=data,
@@ -327,16 +327,16 @@ def _plan_accuracy(work: JudgeTask, service: str, tools: BuildTools) -> CachedWo
     criteria = work.criteria or Criteria()
     tools.progress.stage(work.module[:12], "running labelled samples")
     return plan_accuracy(
-        work.module,
-        _load_file(work.samples, tools),
-        tools.store,
-        tools.toolchain_cache,
-        service,
-        tools.pool,
-        work.sequence,
-        tools.compilers.get,
-        criteria.meanings,
-        criteria.limits,
+        module=work.module,
+        data=_load_file(work.samples, tools),
+        store=tools.store,
+        cache=tools.toolchain_cache,
+        service=service,
+        pool=tools.pool,
+        sequence=work.sequence,
+        runners=tools.compilers.get,
+        meanings=criteria.meanings,
+        limits=criteria.limits,
     )
 
 

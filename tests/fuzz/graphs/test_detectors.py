@@ -71,7 +71,15 @@ def test_a_float_model_that_selects_is_verified_and_a_wrong_number_is_noticed(fa
         reference = make_reference(files)
         module = FaultyModule(job.task, inspected.model, Path(folder), "-O0")
         outputs = [sample for sample, _ in module.run(reference.samples)]
-        verifier = Verifier(job, files, None, False, Path(), "host", lambda _: None)
+        verifier = Verifier(
+            job=job,
+            files=files,
+            compiler=None,
+            exact=False,
+            cache=Path(),
+            machine="host",
+            say=lambda _: None,
+        )
         verifier.verify_generated_inputs(reference, outputs)
         for number, spec in enumerate(inspected.summary.outputs):
             for element in range(min(spec.shape[-1], 6)):

@@ -52,7 +52,13 @@ def dense_or_matmul(context: Context) -> None:
         context.add(layer, operands)
         return
     biased = BiasedMatMulLayer(
-        layer.rows, layer.columns, layer.depth, layer.zero_points, layer.factor, low, high
+        rows=layer.rows,
+        columns=layer.columns,
+        depth=layer.depth,
+        zero_points=layer.zero_points,
+        factor=layer.factor,
+        activation_min=low,
+        activation_max=high,
     )
     context.add(biased, [*operands, context.new_tensor("bias", bias.shape, DType.INT32, bias)])
 

@@ -171,18 +171,18 @@ def lstm(context: Context) -> None:
             f"gates of {sizes} units do not match states of {states[0]} and {states[1]}"
         )
     layer = LstmLayer(
-        batch,
-        steps,
-        gates,
+        batch=batch,
+        steps=steps,
+        gates=gates,
         # The factors of: forget gate × cell, input gate × cell gate, and output gate × tanh(cell).
-        quantize_multiplier(_UNIT * float(cell.scale) / float(cell.scale)),
-        quantize_multiplier(_UNIT * _UNIT / float(cell.scale)),
-        quantize_multiplier(_UNIT * _UNIT / float(hidden.scale)),
-        hidden.zero_point,
+        forget_factor=quantize_multiplier(_UNIT * float(cell.scale) / float(cell.scale)),
+        update_factor=quantize_multiplier(_UNIT * _UNIT / float(cell.scale)),
+        output_factor=quantize_multiplier(_UNIT * _UNIT / float(hidden.scale)),
+        output_zero_point=hidden.zero_point,
         # The exponent of the cell's scale, and then the cell's limit in steps of that scale.
-        power - 1,
-        int(np.clip(options.cell_clip / float(cell.scale), -32768, 32767)),
-        context.dtype,
+        cell_power=power - 1,
+        clip=int(np.clip(options.cell_clip / float(cell.scale), -32768, 32767)),
+        dtype=context.dtype,
     )
     state_tensors = (
         mark_state(context, _HIDDEN, context.dtype),

@@ -64,9 +64,8 @@ class _PackParams:
 
 
 # For cores with 16-bit pointers, and for all others.
-# The arguments are `widest`, `alignment`, `block`, `filters`, `stack`, `reader` and `loop`.
-_SMALL = _PackParams(6, 2, 1, 4, 256, 950, 300)
-_LARGE = _PackParams(8, 16, 4, 8, 1024, 400, 130)
+_SMALL = _PackParams(widest=6, alignment=2, block=1, filters=4, stack=256, reader=950, loop=300)
+_LARGE = _PackParams(widest=8, alignment=16, block=4, filters=8, stack=1024, reader=400, loop=130)
 
 
 @dataclass(frozen=True, eq=False)

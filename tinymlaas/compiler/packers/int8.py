@@ -70,7 +70,17 @@ def blank_layer(channels: int, taps: int) -> FoldedLayer:
     weights = np.zeros((channels, taps), np.int8)
     ones = np.ones(channels, np.int32)
     # Biases of 0, multipliers of one half, right shifts of 8, zero points of 0, and no activation.
-    return FoldedLayer(weights, 0 * ones, ones << 30, 8 * ones, True, 0, 0, -128, 127)
+    return FoldedLayer(
+        weights=weights,
+        bias=0 * ones,
+        multipliers=ones << 30,
+        right=8 * ones,
+        narrow=True,
+        input_zero=0,
+        output_zero=0,
+        low=-128,
+        high=127,
+    )
 
 
 def fold_with_constant_channels(layer: Weighted) -> FoldedLayer:

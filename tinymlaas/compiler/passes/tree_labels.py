@@ -119,7 +119,16 @@ def _choice_among(classes: int) -> MinMaxLayer:
 def _lookup_among(classes: int) -> GatherLayer:
     """Return the layer that reads one int64 label from a table of so many."""
     # One position selects one element of 8 bytes. A negative position counts from the end.
-    return GatherLayer(1, 1, (classes,), 1, 1, 8, DType.INT64, True)
+    return GatherLayer(
+        batch=1,
+        outer=1,
+        sizes=(classes,),
+        count=1,
+        block=1,
+        itemsize=8,
+        index=DType.INT64,
+        from_end=True,
+    )
 
 
 def _fuse_label(program: Program, trees: Step, layer: TreesLayer) -> Program:

@@ -331,7 +331,15 @@ class _YoloFitter(_Fitter):
                     steps_by_shape[*grid, anchors, width] = rows
             if not rest and (steps := steps_by_shape.get(tuple(shape))):
                 cell_step, channel_step, anchor_step = steps
-                return _View(number, width, cells, cell_step, channel_step, (stride,), anchor_step)
+                return _View(
+                    output=number,
+                    count=width,
+                    candidates=cells,
+                    candidate_step=cell_step,
+                    channel_step=channel_step,
+                    strides=(stride,),
+                    anchor_step=anchor_step,
+                )
         if len(shape) != 2:
             return None
         length, width = shape if is_last else shape[::-1]

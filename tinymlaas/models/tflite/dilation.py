@@ -167,7 +167,13 @@ class _DilationFuser:
         target = operators[last].outputs[0]
         shapes = tuple(image(self._graph.tensors[n].shape) for n in (source, target))
         return _SplitDilatedConv(
-            tuple(operator_indices), conv, source, target, shapes, blocks, padding
+            operator_indices=tuple(operator_indices),
+            conv=conv,
+            source=source,
+            target=target,
+            shapes=shapes,
+            dilation=blocks,
+            padding=padding,
         )
 
     def _is_unit_stride_valid(self, conv: int) -> bool:

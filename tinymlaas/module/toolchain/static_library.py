@@ -131,19 +131,19 @@ def _build(
         target.core, "float_abi.c", flags, {"float_abi.c": float_abi.MARK_SOURCE}
     )
     recipe = Recipe(
-        name,
-        target.core,
-        {f"include/{name}.h": header, **_prefix_paths_with_src(sources)},
-        tuple(unit for unit in units if "/" not in unit),
-        compile_flags,
-        dict(
+        name=name,
+        core=target.core,
+        files={f"include/{name}.h": header, **_prefix_paths_with_src(sources)},
+        units=tuple(unit for unit in units if "/" not in unit),
+        flags=compile_flags,
+        objects=dict(
             zip(
                 map(object_name, kernel_units),
                 kernels.get_objects(kernel_units, target, cache),
                 strict=True,
             )
         ),
-        {path: _require_listed_file(files, path) for path in compiled.objects},
+        supplied_objects={path: _require_listed_file(files, path) for path in compiled.objects},
         two_abis=two_abis,
         entries=tuple(filter(None, (compiled.entry, compiled.init))),
         abi_mark=load_or_compile(abi_mark_compilation, cache)
@@ -169,16 +169,20 @@ def _build(
     )
     is_plain_c = all("/" not in path and path.endswith((".c", ".h")) for path in renamed_sources)
     return Library(
-        archive.library,
-        header,
-        dict(sorted(_add_rename_header(renamed_sources, source_list, archive, name).items())),
-        flags,
-        version,
-        archive.neutral,
-        archive.other,
-        archive.renamed,
-        archive.variables,
-        None if is_plain_c and not (source_list.objects or source_list.extras) else source_list,
+        library=archive.library,
+        header=header,
+        sources=dict(
+            sorted(_add_rename_header(renamed_sources, source_list, archive, name).items())
+        ),
+        cflags=flags,
+        toolchain=version,
+        neutral=archive.neutral,
+        other=archive.other,
+        renamed=archive.renamed,
+        variables=archive.variables,
+        listed=None
+        if is_plain_c and not (source_list.objects or source_list.extras)
+        else source_list,
     )
 
 

@@ -116,4 +116,12 @@ def _read_chip_specs(cpu: str) -> Chip | None:
     flash_end, ram_start, ram_end = (int(number) for number in facts.groups()[1:4])
     prints = facts.group(5) == "1"
     # The flash starts at address 0, and both ends are inclusive.
-    return Chip(cpu, architecture, flash_end + 1, ram_end + 1 - ram_start, ram_start, prints, cpu)
+    return Chip(
+        cpu=cpu,
+        architecture=architecture,
+        flash=flash_end + 1,
+        ram=ram_end + 1 - ram_start,
+        ram_start=ram_start,
+        prints=prints,
+        built_for=cpu,
+    )

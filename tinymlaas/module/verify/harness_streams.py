@@ -158,17 +158,21 @@ def decode(
         for start in (0, _MEASUREMENT.size, *starts)
     )
     return HarnessOutput(
-        empty,
-        init,
-        tuple(measured),
-        tuple(parse_outputs(stream, start + _MEASUREMENT.size, outputs) for start in starts),
-        tuple(offset for (offset,) in _OFFSET.iter_unpack(stream[offsets_start:header_bytes])),
-        tuple(
+        empty=empty,
+        init=init,
+        samples=tuple(measured),
+        outputs=tuple(
+            parse_outputs(stream, start + _MEASUREMENT.size, outputs) for start in starts
+        ),
+        offsets=tuple(
+            offset for (offset,) in _OFFSET.iter_unpack(stream[offsets_start:header_bytes])
+        ),
+        trespasses=tuple(
             _OFFSET.unpack_from(stream, start + sample_bytes)[0]
             for start in starts
             if guarded_bytes > sample_bytes
         ),
-        tuple(
+        arenas=tuple(
             stream[start + guarded_bytes : start + guarded_bytes + n]
             for start, n in zip(starts, arena_sizes, strict=False)
             if n

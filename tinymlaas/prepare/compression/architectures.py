@@ -280,7 +280,17 @@ class _Builder:
         )
         output = self._add_value(shape)
         bias = np.zeros(shape[-1], FLOAT)
-        self._nodes.append(Node(name, (x,), (output,), options, origin, random_weights, bias))
+        self._nodes.append(
+            Node(
+                name=name,
+                inputs=(x,),
+                outputs=(output,),
+                options=options,
+                origin=origin,
+                weights=random_weights,
+                bias=bias,
+            )
+        )
         return output
 
     def reshape(self, x: int, shape: Shape) -> int:

@@ -313,7 +313,15 @@ class Compressor:
         steps = max(int(steps * share * self._request.effort), _MIN_TRAINING_STEPS)
         report = partial(self._report_step, f"training {name}", steps) if name else lambda _: None
         pairs = list(zip(self._teacher_terms, self._heads, strict=False))
-        return distillation.distil_student(examples, network, pairs, steps, report, rate, batch)
+        return distillation.distil_student(
+            teacher=examples,
+            student=network,
+            pairs=pairs,
+            steps=steps,
+            report=report,
+            rate=rate,
+            batch_size=batch,
+        )
 
     def _report_step(self, stage: str, steps: int, step: int) -> None:
         if not step % max(-(-steps // _MAX_PROGRESS_REPORTS), _MIN_STEPS_BETWEEN_REPORTS):

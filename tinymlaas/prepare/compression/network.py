@@ -261,14 +261,16 @@ def from_graph(
         if needed.intersection(node.outputs):
             needed.update(node.inputs, node.outputs)
     return Network(
-        tuple(x.shape for x in tensors),
-        tuple(x.dtype for x in tensors),
-        {value_number: x.data for value_number, x in enumerate(tensors) if x.data is not None},
-        inputs,
-        outputs,
-        tuple(node for node in nodes if node.output in needed),
-        tuple(node for node in nodes if node.output not in needed),
-        heads,
+        shapes=tuple(x.shape for x in tensors),
+        dtypes=tuple(x.dtype for x in tensors),
+        constants={
+            value_number: x.data for value_number, x in enumerate(tensors) if x.data is not None
+        },
+        inputs=inputs,
+        outputs=outputs,
+        nodes=tuple(node for node in nodes if node.output in needed),
+        tail=tuple(node for node in nodes if node.output not in needed),
+        heads=heads,
     )
 
 

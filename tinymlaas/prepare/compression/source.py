@@ -271,13 +271,13 @@ class _DequantisedModel:
         names = user_names.read_embedded(data)
         names = names or read_signature_names(data, summary)
         self.boundary = ModelInterface(
-            inputs,
-            outputs,
-            (),
-            classes,
-            find_mark(data),
-            None,
-            names,
+            inputs=inputs,
+            outputs=outputs,
+            notes=(),
+            classes=classes,
+            export_mark=find_mark(data),
+            head=None,
+            user_names=names,
             readings=read_trained_readings(data),
             graph_reader=GraphReader(summary, data),
         )

@@ -159,7 +159,13 @@ class _ModelAndSamples:
             file(calibration_samples, name), file(data, request.data_name) if data else None
         )
         return _ModelAndSamples(
-            source_model, calibration_samples, data, parts, played, visible_outputs, raw
+            source_model=source_model,
+            own=calibration_samples,
+            data=data,
+            parts=parts,
+            played=played,
+            shown=visible_outputs,
+            raw=raw,
         )
 
     @property

@@ -135,13 +135,13 @@ def compare_on_samples(
     exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)
     record = read_record(archive)
     verifier = Verifier(
-        job,
-        model,
-        compiler if shows_layers else None,
-        exact,
-        cache,
-        simulation.machine,
-        say,
+        job=job,
+        files=model,
+        compiler=compiler if shows_layers else None,
+        exact=exact,
+        cache=cache,
+        machine=simulation.machine,
+        say=say,
         without_clamps=lacks_clamps(record, model.summary),
         emulated=record.emulated,
     )

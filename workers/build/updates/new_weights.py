@@ -341,14 +341,14 @@ def _verify(
     exact = promises_exactness(description, summary, job.task.kernels)
     record = read_record(module)
     verifier = Verifier(
-        job,
-        files,
-        probe_compiler,
-        exact,
-        cache,
-        simulation.machine,
-        say,
-        record.classes,
+        job=job,
+        files=files,
+        compiler=probe_compiler,
+        exact=exact,
+        cache=cache,
+        machine=simulation.machine,
+        say=say,
+        classes=record.classes,
         without_clamps=lacks_clamps(record, summary),
     )
     try:

@@ -427,14 +427,14 @@ class VerificationStages:
         exact = promises_exactness(self._description, files.summary, job.task.kernels)
         names = tuple(map(to_utf8, self._classes))
         verifier = Verifier(
-            job,
-            files,
-            self._compiler,
-            exact,
-            self._cache,
-            simulation.machine,
-            self._announce,
-            names,
+            job=job,
+            files=files,
+            compiler=self._compiler,
+            exact=exact,
+            cache=self._cache,
+            machine=simulation.machine,
+            say=self._announce,
+            classes=names,
             emulated=bool(compiled.emulated),
         )
         verdict: PassedVerification | None

@@ -130,13 +130,13 @@ def build_tables(layers: Sequence[EngineLayer], lanes: int) -> Tables:
         default=1,
     )
     return Tables(
-        lanes,
-        tuple(rows),
-        np.concatenate(weights),
-        tuple(scales),
-        max(words, 2),
-        sum_bits,
-        max_position.bit_length() + 1,
+        lanes=lanes,
+        rows=tuple(rows),
+        weights=np.concatenate(weights),
+        scales=tuple(scales),
+        words=max(words, 2),
+        sum_bits=sum_bits,
+        position_bits=max_position.bit_length() + 1,
     )
 
 
@@ -225,14 +225,14 @@ def _make_row(
         x = _make_cursor(-layer.before[1], (0, layer.dilation[1], 0, 0, layer.stride[1], 0), counts)
         height, width = _input_size(layer)
     return LayerRow(
-        layer,
-        counts,
-        _make_cursor(start, steps, counts),
-        _make_cursor(weight, weight_strides, counts),
-        y,
-        x,
-        height,
-        width,
+        layer=layer,
+        counts=counts,
+        source=_make_cursor(start, steps, counts),
+        weight=_make_cursor(weight, weight_strides, counts),
+        y=y,
+        x=x,
+        height=height,
+        width=width,
         lanes=active_lanes,
         last_lanes=(channels - 1) % active_lanes + 1,
         # A group takes `taps` cycles to compute, and one cycle for each result to requantise.

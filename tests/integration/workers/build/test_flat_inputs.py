@@ -121,7 +121,16 @@ def test_state_recovers_from_a_division_by_zero(tmp_path):
 
 def make_verifier(files: ModelFiles, folder, *, without_clamps: bool = False) -> Verifier:
     job = make_native_job(files, {WEIGHTS_BLOCK: "on"})  # which must excuse nothing by itself
-    return Verifier(job, files, None, False, folder, "host", print, without_clamps=without_clamps)
+    return Verifier(
+        job=job,
+        files=files,
+        compiler=None,
+        exact=False,
+        cache=folder,
+        machine="host",
+        say=print,
+        without_clamps=without_clamps,
+    )
 
 
 def verify(

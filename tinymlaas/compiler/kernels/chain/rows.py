@@ -106,7 +106,25 @@ def _make_stage(program: Program, step: Step) -> _Stage | None:
     _, height, width, depth = source.shape
     # A global sum takes the image row by row: a 1×1 window, with strides of 1 and no padding.
     total = _Stage(
-        "total", layer, Geometry(1, height, width, depth, height, 1, depth, 1, 1, 1, 1, 1, 1, 0, 0)
+        "total",
+        layer,
+        Geometry(
+            batch=1,
+            height=height,
+            width=width,
+            channels=depth,
+            out_height=height,
+            out_width=1,
+            out_channels=depth,
+            window_height=1,
+            window_width=1,
+            step_y=1,
+            step_x=1,
+            dilation_y=1,
+            dilation_x=1,
+            top=0,
+            left=0,
+        ),
     )
     if isinstance(layer, ReduceLayer):
         # `reduced` has a count and a stride for each axis: here, all rows and all columns.

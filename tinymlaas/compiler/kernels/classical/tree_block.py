@@ -55,7 +55,13 @@ def kernel(layer: TreesLayer, prefix: str, context: KernelContext) -> KernelCode
         return {"scores": trees.describe_scores(ensemble), "key_room": count_keys(capacity), **form}
 
     stored = pack_with_capacity(
-        prefix, trees.pack_trees, layer, context.switches.capacity, "trees", context, parameters
+        prefix=prefix,
+        packer=trees.pack_trees,
+        layer=layer,
+        capacity=context.switches.capacity,
+        key="trees",
+        context=context,
+        parameters=parameters,
     )
     feature_bits, child_bits = trees.link_fields(layer.features)
     body = render_body(

@@ -145,7 +145,18 @@ def _list_branches(tree: Tree) -> list[Branch]:
     """Return a tree's distinct branches, each before its larger child. A lone leaf gets one."""
     if isinstance(tree, VotingLeaf):
         # A dummy test of feature 0, with the leaf on both sides. Its size and its depth are 1.
-        return [Branch(0, 0.0, None, False, tree, tree, 1, 1)]
+        return [
+            Branch(
+                feature=0,
+                threshold=0.0,
+                members=None,
+                missing_left=False,
+                left=tree,
+                right=tree,
+                size=1,
+                depth=1,
+            )
+        ]
     branches = dict[Branch, None]()
     pending = list[Tree]([tree])
     while pending:

@@ -79,16 +79,16 @@ def weighted_call(
             arrays = {}
         quant = [f"const cmsis_nn_per_tensor_quant_params quant = {factors};"]
     return CmsisCall(
-        prefix,
-        call,
-        params,
-        dims_structs(
+        function=prefix,
+        kernel=call,
+        params=params,
+        dims=dims_structs(
             input=shapes[0], filter=shapes[1], bias=(1, 1, 1, shapes[2][3]), output=shapes[2]
         ),
-        f"{call}(&ctx, &params, &quant, &input, in, &filter, {prefix}_w, &bias, {prefix}_b, "
+        call=f"{call}(&ctx, &params, &quant, &input, in, &filter, {prefix}_w, &bias, {prefix}_b, "
         "&output, out);",
-        quant,
-        {"w": layer.weights, "b": layer.bias, **arrays},
+        quant=quant,
+        arrays={"w": layer.weights, "b": layer.bias, **arrays},
     )
 
 

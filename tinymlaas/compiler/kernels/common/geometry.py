@@ -50,7 +50,23 @@ class Geometry:
     @classmethod
     def for_dense_layer(cls, count: int, channels: int, out_channels: int) -> Geometry:
         """Return the geometry of a 1×1 convolution that equals a dense layer on `count` rows."""
-        return cls(1, 1, count, channels, 1, count, out_channels, 1, 1, 1, 1, 1, 1, 0, 0)
+        return cls(
+            batch=1,
+            height=1,
+            width=count,
+            channels=channels,
+            out_height=1,
+            out_width=count,
+            out_channels=out_channels,
+            window_height=1,
+            window_width=1,
+            step_y=1,
+            step_x=1,
+            dilation_y=1,
+            dilation_x=1,
+            top=0,
+            left=0,
+        )
 
     def turned(self) -> Geometry:
         """Return the geometry with rows and columns exchanged."""

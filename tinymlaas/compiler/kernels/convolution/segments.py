@@ -93,13 +93,54 @@ class _Prices:
     max_share: float = 1
 
 
-_HELIUM = _Prices(0.16, 4, 8, 0.3, 1.2, 12, 0, scratch_share=1)
-_DUAL_MAC = _Prices(1.1, 9, 6, 1.5, 6, 14, 1.5, shared_steps=4, pixels=4)
-_S3 = _Prices(0.07, 8, 20, 4, 3, 5, 0.2, unrolled_copies=MAX_UNROLLED_COPIES)
-_P4 = _Prices(0.07, 16, 20, 4, 3, 5, 1.5, shared_window=35, unrolled_copies=MAX_UNROLLED_COPIES)
-_MAC16 = _Prices(1.2, 20, 30, 5, 5, 1, 1.4, shared_window=25, max_share=1 / 8)
-_PLAIN = _Prices(3, 20, 3, 4, 16, 14, 4, pixels=4)
-_RV32 = _Prices(2.2, 16, 3, 4, 16, 12, 3, pixels=4)
+_HELIUM = _Prices(
+    mac=0.16, result=4, run=8, byte=0.3, word=1.2, padded_tap=12, shared_byte=0, scratch_share=1
+)
+_DUAL_MAC = _Prices(
+    mac=1.1,
+    result=9,
+    run=6,
+    byte=1.5,
+    word=6,
+    padded_tap=14,
+    shared_byte=1.5,
+    shared_steps=4,
+    pixels=4,
+)
+_S3 = _Prices(
+    mac=0.07,
+    result=8,
+    run=20,
+    byte=4,
+    word=3,
+    padded_tap=5,
+    shared_byte=0.2,
+    unrolled_copies=MAX_UNROLLED_COPIES,
+)
+_P4 = _Prices(
+    mac=0.07,
+    result=16,
+    run=20,
+    byte=4,
+    word=3,
+    padded_tap=5,
+    shared_byte=1.5,
+    shared_window=35,
+    unrolled_copies=MAX_UNROLLED_COPIES,
+)
+_MAC16 = _Prices(
+    mac=1.2,
+    result=20,
+    run=30,
+    byte=5,
+    word=5,
+    padded_tap=1,
+    shared_byte=1.4,
+    shared_window=25,
+    max_share=1 / 8,
+)
+_PLAIN = _Prices(mac=3, result=20, run=3, byte=4, word=16, padded_tap=14, shared_byte=4, pixels=4)
+_RV32 = _Prices(mac=2.2, result=16, run=3, byte=4, word=16, padded_tap=12, shared_byte=3, pixels=4)
 
 
 @dataclass(frozen=True)

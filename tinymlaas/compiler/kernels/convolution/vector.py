@@ -115,7 +115,13 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     dots = vectors.dots is not None and depthwise and modest
     wide = dots and vectors.wide and width % 16 == 0
     kernel = ConvKernel(
-        depthwise, scaling.numbers, pixels, width, _PARAMS[scaling.numbers], dots, wide
+        depthwise=depthwise,
+        numbers=scaling.numbers,
+        pixels=pixels,
+        channels=width,
+        parameters=_PARAMS[scaling.numbers],
+        dots=dots,
+        wide=wide,
     )
     # A window is read in runs of adjacent inputs: a whole row, or one pixel if the layer is
     # depthwise or dilated. `offsets` has the start of each run in the plane.

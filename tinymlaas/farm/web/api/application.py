@@ -200,15 +200,15 @@ class Api:
             self._tenant_limiters[grant.tenant] = RequestLimiter(REQUESTS_OF_A_TENANT)
         head_only = scope["method"] == "HEAD"
         context = RequestContext(
-            grant,
-            headers,
-            self._services,
-            self._keyring,
-            self._bodies,
-            functools.partial(self._authenticate, headers),
-            scope[STOPPING],
-            is_proxied(scope),
-            self._answers_early,
+            grant=grant,
+            headers=headers,
+            services=self._services,
+            keyring=self._keyring,
+            bodies=self._bodies,
+            grant_now=functools.partial(self._authenticate, headers),
+            stopping=scope[STOPPING],
+            is_proxied=is_proxied(scope),
+            answers_early=self._answers_early,
         )
         routed = {
             **scope,

@@ -81,7 +81,15 @@ class FormField:
 
 def _training_field(key: str, control: str, label: str, text: str) -> FormField:
     name = key if key in options.TRAINING else f"training.{key}"
-    return FormField(f"training-{key}", name, control, label, text, key.replace("_", "-"), "train")
+    return FormField(
+        id=f"training-{key}",
+        name=name,
+        control=control,
+        label=label,
+        help=text,
+        flag=key.replace("_", "-"),
+        task="train",
+    )
 
 
 _TRAINING_FIELDS = {

@@ -46,8 +46,17 @@ class HostLibrary:
         if archive.manifest.compiler.calls_users_cmsis_nn:
             return None
         flags = (*toolchain_for(Core.HOST).cflags(_HOST), "-Iinclude", "-fno-strict-aliasing")
-        # The empty arguments say: no ready-made objects, one float ABI, and no entry functions.
-        recipe = Recipe(archive.manifest.name, Core.HOST, files, units, flags, {}, {}, False, ())
+        recipe = Recipe(
+            name=archive.manifest.name,
+            core=Core.HOST,
+            files=files,
+            units=units,
+            flags=flags,
+            objects={},
+            supplied_objects={},
+            two_abis=False,
+            entries=(),
+        )
         step = sandbox.WorkKind.COMPILE
         activity = "compiling the module's sources"
         return HostLibrary(

@@ -106,7 +106,7 @@ class Race:
         self._put(keys.accuracy(LOCAL_POOL, digest_of(facts)), found.model_dump_json())
 
     def plan_judging(
-        self, module: str, data: UserFile, *_: object
+        self, module: str, data: UserFile, **_: object
     ) -> CachedWork[accuracy.Accuracy]:
         key = keys.accuracy(LOCAL_POOL, module)
         return CachedWork(
