@@ -19,7 +19,7 @@ _NEEDS_XTENSA = pytest.mark.skipif(
     not xtensa.tools_installed(), reason=optional("this distribution has no clang-22")
 )
 _BOARDS = (M55, M4, pytest.param(S3, marks=_NEEDS_XTENSA))
-_SIGNS = {M55: "nn_micro_turn4", M4: "nn_micro_turn2", S3: "ee.vmulas.s16"}
+_SIGNS = {M55: "nn_micro_cmul4", M4: "nn_micro_turn2", S3: "ee.vmulas.s16"}
 _FLOAT = ("float32", None)
 
 

@@ -19,8 +19,9 @@ NN_ALWAYS_INLINE int16x8_t nn_micro_window8(int16x8_t x, int16x8_t window) {
   return vshrntq_n_s32(vreinterpretq_s16_s32(even), vmulltq_int_s16(x, window), 12);
 }
 
-/* These instructions would saturate, but no number that is turned has a magnitude of 2^15. */
-NN_ALWAYS_INLINE int16x8_t nn_micro_turn4(int16x8_t x, int16x8_t by) {
+/* Complex multiplication by twiddle factors in Q15. These instructions would saturate, but no number
+   in `x` has a magnitude of 2^15. */
+NN_ALWAYS_INLINE int16x8_t nn_micro_cmul4(int16x8_t x, int16x8_t by) {
   return vqrdmladhxq_s16(vqrdmlsdhq_s16(x, x, by), x, by);
 }
 
@@ -30,17 +31,19 @@ NN_ALWAYS_INLINE uint32x4_t nn_micro_energy4(int16x8_t r, int16x8_t i) {
                    vreinterpretq_u32_s32(vmulltq_int_s16(i, i)));
 }
 
-NN_ALWAYS_INLINE uint32x4_t nn_micro_raise4(uint32x4_t x, uint32x4_t bits) {
+NN_ALWAYS_INLINE uint32x4_t nn_micro_shift4(uint32x4_t x, uint32x4_t bits) {
   return vshlq_u32(x, vreinterpretq_s32_u32(bits));
 }
 
-/* The roots of sums below 2^42, from their bits 0 to 31 and 12 to 43. */
+/* The square roots of sums below 2^42, from their bits 0 to 31 and 12 to 43. */
 NN_ALWAYS_INLINE uint32x4_t nn_micro_root4(uint32x4_t low, uint32x4_t high) {
   const mve_pred16_t wide = vcmphiq_n_u32(high, 0xFFFFF);
   uint32x4_t top = vpselq_u32(high, low, wide);
   const uint32x4_t raised = vshrq_n_u32(vclzq_u32(top), 1);
-  top = nn_micro_raise4(top, vaddq_u32(raised, raised));
-  /* The reciprocal root with 30 fraction bits: a line, and three of Newton's steps. */
+  top = nn_micro_shift4(top, vaddq_u32(raised, raised));
+  /* y is 1 / sqrt(x) in Q30, where x is `top` / 2^32 and lies from 1/4 to 1. It begins as the line
+     2.133 - 1.219 x: 2290000000 is 2.133 in Q30, and 19968 is 1.219 in Q14. Three of Newton's steps
+     follow, y = y * (3 - x * y * y) / 2. */
   uint32x4_t y = vsubq_u32(vdupq_n_u32(2290000000u), vmulq_n_u32(vshrq_n_u32(top, 16), 19968));
   NN_UNROLL_4
   for (int32_t step = 0; step < 3; step++) {
@@ -62,10 +65,11 @@ NN_ALWAYS_INLINE uint32x4_t nn_micro_mix4(uint32x4_t x, uint32x4_t y, uint32x4_t
   return vaddq_u32(vaddq_u32(y, vmulq_u32(high, share)), vreinterpretq_u32_s32(carry));
 }
 
+/* As nn_micro_gain: a parabola over the 10 bits that follow the leading 1 of the noise. */
 NN_ALWAYS_INLINE uint32x4_t nn_micro_gain4(uint32x4_t noise, const int16_t *gains) {
   const uint32x4_t zeros = vclzq_u32(noise);
   const uint32x4_t row = vmulq_n_u32(vsubq_u32(vdupq_n_u32(32), zeros), 3);
-  const uint32x4_t place = nn_micro_raise4(noise, vaddq_n_u32(zeros, 1));
+  const uint32x4_t place = nn_micro_shift4(noise, vaddq_n_u32(zeros, 1));
   const int32x4_t part = vreinterpretq_s32_u32(vshrq_n_u32(place, 22));
   int32x4_t y = vshrq_n_s32(vmulq_s32(vldrhq_gather_shifted_offset_s32(gains + 2, row), part), 5);
   y = vmulq_s32(vmlaq_n_s32(y, vldrhq_gather_shifted_offset_s32(gains + 1, row), 32), part);
@@ -73,17 +77,20 @@ NN_ALWAYS_INLINE uint32x4_t nn_micro_gain4(uint32x4_t noise, const int16_t *gain
   return vreinterpretq_u32_s32(vmovlbq_s16(vreinterpretq_s16_s32(y)));
 }
 
-/* Multiplies by gains of so many fraction `bits`, and compresses small results. */
-NN_ALWAYS_INLINE uint32x4_t nn_micro_shrink4(uint32x4_t level, uint32x4_t gain, int32_t bits) {
+/* Per-channel amplitude normalisation. Multiplies by gains of so many fraction `bits`, which gives a
+   ratio r in Q12. Returns r * r / 4 if r is below 2, and otherwise r - 1, in Q6. */
+NN_ALWAYS_INLINE uint32x4_t nn_micro_pcan4(uint32x4_t level, uint32x4_t gain, int32_t bits) {
   const uint32x4_t ratio = vorrq_u32(vshlq_r_u32(vmulq_u32(level, gain), -bits),
                                      vshlq_r_u32(vmulhq_u32(level, gain), 32 - bits));
   const uint32x4_t square = vshrq_n_u32(vmulq_u32(ratio, ratio), 20);
   return vpselq_u32(vsubq_n_u32(vshrq_n_u32(ratio, 6), 64), square, vcmpcsq_n_u32(ratio, 8192));
 }
 
+/* As nn_micro_log: log2 in Q16, corrected by the 128 segments of `logs`, and then times ln 2.
+   45426 is ln 2 in Q16. */
 NN_ALWAYS_INLINE uint32x4_t nn_micro_log4(uint32x4_t level, const uint16_t *logs) {
   const uint32x4_t zeros = vclzq_u32(vorrq_n_u32(level, 1));
-  const uint32x4_t part = vshrq_n_u32(nn_micro_raise4(level, vaddq_n_u32(zeros, 1)), 16);
+  const uint32x4_t part = vshrq_n_u32(nn_micro_shift4(level, vaddq_n_u32(zeros, 1)), 16);
   const uint32x4_t row = vshrq_n_u32(part, 9);
   const uint32x4_t low = vldrhq_gather_shifted_offset_u32(logs, row);
   const uint32x4_t slope = vsubq_u32(vldrhq_gather_shifted_offset_u32(logs + 1, row), low);
