@@ -70,8 +70,9 @@ def _onnx() -> dict[str, bytes]:
 def _tflite() -> dict[str, bytes]:
     from ai_edge_litert import schema_py_generated as schema
 
-    from tests.support.models.builders import pack, tflite_builder, tiny_tflite
+    from tests.support.models.builders import tflite_builder, tiny_tflite
     from tests.support.models.tflite.unusual_files import sparse
+    from tests.support.models.tflite.writer import pack
 
     build, inputs, outputs = tflite_builder(False)
     tree = build.tree(inputs, outputs)

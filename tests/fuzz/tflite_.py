@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from tests.fuzz.bytes_ import interesting
-from tests.support.models.builders import pack
+from tests.support.models.tflite.writer import pack
 
 Place = tuple[Any, Any]
 

@@ -12,7 +12,7 @@ from pathlib import Path
 import onnx
 from onnx import TensorProto, helper
 
-from tests.support.models.builders import TfliteBuilder
+from tests.support.models.tflite.writer import TfliteBuilder
 
 
 def onnx_of(*nodes: onnx.NodeProto, initializers: tuple[TensorProto, ...] = ()) -> bytes:

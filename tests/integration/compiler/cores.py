@@ -8,7 +8,6 @@ from tests.support.compiler.int8_graphs import S3
 from tests.support.compiler.operators.simulate import CORES
 from tests.support.compiler.xtensa_tools import with_tools
 from tests.support.models import mlperf
-from tests.support.workers.compilers.tvm.tflite_models import FOLDER
 
 M4 = "mps2-an386"
 
@@ -18,9 +17,9 @@ def slow_but(quick, names):
 
 
 def shared(name: str) -> bytes:
-    if not FOLDER.is_dir():
+    if not mlperf.FOLDER.is_dir():
         pytest.skip(mlperf.MISSING)
-    return (FOLDER / f"{name}.tflite").read_bytes()
+    return (mlperf.FOLDER / f"{name}.tflite").read_bytes()
 
 
 TARGETS = CORES | {"s3": S3}

@@ -2,13 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
-import flatbuffers
 import numpy as np
 import onnx
 from ai_edge_litert import schema_py_generated as schema
 from onnx import TensorProto, helper, numpy_helper
+
+from tests.support.models.tflite.writer import TfliteBuilder
 
 FLOAT, INT32, INT64, INT8 = (
     schema.TensorType.FLOAT32,
@@ -16,67 +15,6 @@ FLOAT, INT32, INT64, INT8 = (
     schema.TensorType.INT64,
     schema.TensorType.INT8,
 )
-
-
-class TfliteBuilder:
-    """Collects tensors and operators of one subgraph."""
-
-    def __init__(self) -> None:
-        self.tensors: list[Any] = []
-        self.buffers: list[Any] = [schema.BufferT()]
-        self.operators: list[Any] = []
-        self.codes: list[int] = []
-
-    def tensor(self, name, shape, type=FLOAT, data=None, signature=None, quantization=None) -> int:
-        tensor = schema.TensorT()
-        tensor.name, tensor.shape, tensor.type = name, list(shape), type
-        tensor.shapeSignature = signature
-        tensor.quantization = quantization
-        tensor.buffer = 0
-        if data is not None:
-            buffer = schema.BufferT()
-            buffer.data = np.frombuffer(np.ascontiguousarray(data).tobytes(), np.uint8)
-            tensor.buffer = len(self.buffers)
-            self.buffers.append(buffer)
-        self.tensors.append(tensor)
-        return len(self.tensors) - 1
-
-    def operator(self, name, inputs, outputs, options=None, **fields) -> None:
-        code = getattr(schema.BuiltinOperator, name)
-        if code not in self.codes:
-            self.codes.append(code)
-        operator = schema.OperatorT()
-        operator.opcodeIndex = self.codes.index(code)
-        operator.inputs, operator.outputs = list(inputs), list(outputs)
-        if options:
-            operator.builtinOptions = getattr(schema, f"{options}T")()
-            operator.builtinOptionsType = getattr(schema.BuiltinOptions, options)
-            for field, value in fields.items():
-                assert hasattr(operator.builtinOptions, field), field
-                setattr(operator.builtinOptions, field, value)
-        self.operators.append(operator)
-
-    def tree(self, inputs, outputs) -> Any:
-        graph = schema.SubGraphT()
-        graph.tensors, graph.operators = self.tensors, self.operators
-        graph.inputs, graph.outputs = list(inputs), list(outputs)
-        model = schema.ModelT()
-        model.version, model.subgraphs, model.buffers = 3, [graph], self.buffers
-        model.operatorCodes = []
-        for code in self.codes:
-            entry = schema.OperatorCodeT()
-            entry.deprecatedBuiltinCode, entry.builtinCode, entry.version = min(code, 127), code, 1
-            model.operatorCodes.append(entry)
-        return model
-
-    def bytes(self, inputs, outputs) -> bytes:
-        return pack(self.tree(inputs, outputs))
-
-
-def pack(tree: Any) -> bytes:
-    builder = flatbuffers.Builder(1024)
-    builder.Finish(tree.Pack(builder), b"TFL3")
-    return bytes(builder.Output())
 
 
 def tflite_builder(batch_signature: bool = True) -> tuple[TfliteBuilder, list[int], list[int]]:

@@ -1,18 +1,21 @@
-"""Builds TFLite files in memory, table by table of the schema."""
+"""TFLite models that grow operator by operator, and that can be joined into one."""
 
 from __future__ import annotations
 
 import dataclasses
+import re
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-import flatbuffers
 import numpy as np
-import tflite
 
 from tests.support.compiler.operators.options import CallOnceOptions, VarHandleOptions
-
-VERSION = 3
+from tests.support.models.tflite.writer import (
+    TfliteBuilder,
+    make_quantisation,
+    make_table,
+    tensor_type,
+)
 
 
 @dataclass(frozen=True, eq=False)
@@ -77,7 +80,13 @@ class Model:
             self.others.append(dataclasses.replace(graph, operators=operators))
 
     def to_bytes(self) -> bytes:
-        return _Writer((self, *self.others)).write()
+        builder = TfliteBuilder(aligned=True)
+        *former_graphs, last_graph = self, *self.others
+        for graph in former_graphs:
+            _add_subgraph(builder, graph)
+            builder.end_subgraph(graph.inputs, graph.outputs)
+        _add_subgraph(builder, last_graph)
+        return builder.bytes(last_graph.inputs, last_graph.outputs)
 
 
 def _moved(op: Op, shift: int, graphs: int, tag: str) -> Op:
@@ -91,120 +100,33 @@ def _moved(op: Op, shift: int, graphs: int, tag: str) -> Op:
     return Op(op.name, inputs, tuple(n + shift for n in op.outputs), options)
 
 
-class _Writer:
-    def __init__(self, graphs: Sequence[Model]) -> None:
-        self.graphs = graphs
-        self.b = flatbuffers.Builder(1024)
-        self.buffers: list[bytes] = [b""]
-        self.codes: list[str] = []
-
-    def write(self) -> bytes:
-        b = self.b
-        subgraphs = self._offsets([self._graph(g) for g in self.graphs])
-        codes = self._offsets([self._code(name) for name in self.codes])
-        buffers = self._offsets([self._buffer(data) for data in self.buffers])
-        tflite.ModelStart(b)
-        tflite.ModelAddVersion(b, VERSION)
-        tflite.ModelAddOperatorCodes(b, codes)
-        tflite.ModelAddSubgraphs(b, subgraphs)
-        tflite.ModelAddBuffers(b, buffers)
-        b.Finish(tflite.ModelEnd(b), b"TFL3")
-        return bytes(b.Output())
-
-    def _offsets(self, offsets: Sequence[int]) -> int:
-        self.b.StartVector(4, len(offsets), 4)
-        for offset in reversed(offsets):
-            self.b.PrependUOffsetTRelative(offset)
-        return self.b.EndVector()
-
-    def _ints(self, values: Sequence[int]) -> int:
-        return self.b.CreateNumpyVector(np.asarray(values, np.int32))
-
-    def _buffer(self, data: bytes) -> int:
-        vector = None
-        if data:
-            self.b.StartVector(1, len(data), 16)
-            self.b.head -= len(data)
-            self.b.Bytes[self.b.head : self.b.head + len(data)] = data
-            vector = self.b.EndVector()
-        tflite.BufferStart(self.b)
-        if vector is not None:
-            tflite.BufferAddData(self.b, vector)
-        return tflite.BufferEnd(self.b)
-
-    def _code(self, name: str) -> int:
-        number = getattr(tflite.BuiltinOperator, name)
-        tflite.OperatorCodeStart(self.b)
-        tflite.OperatorCodeAddBuiltinCode(self.b, number)
-        tflite.OperatorCodeAddDeprecatedBuiltinCode(self.b, min(number, 127))
-        tflite.OperatorCodeAddVersion(self.b, 1)
-        return tflite.OperatorCodeEnd(self.b)
-
-    def _graph(self, graph: Model) -> int:
-        tensors = self._offsets([self._tensor(i, t) for i, t in enumerate(graph.tensors)])
-        operators = self._offsets([self._operator(op) for op in graph.operators])
-        inputs, outputs = self._ints(graph.inputs), self._ints(graph.outputs)
-        tflite.SubGraphStart(self.b)
-        tflite.SubGraphAddTensors(self.b, tensors)
-        tflite.SubGraphAddInputs(self.b, inputs)
-        tflite.SubGraphAddOutputs(self.b, outputs)
-        tflite.SubGraphAddOperators(self.b, operators)
-        return tflite.SubGraphEnd(self.b)
-
-    def _tensor(self, index: int, tensor: T) -> int:
-        b = self.b
-        name = b.CreateString(f"t{index}")
-        shape = self._ints(tensor.shape)
-        quantisation = self._quantisation(tensor)
-        number = 0
+def _add_subgraph(builder: TfliteBuilder, graph: Model) -> None:
+    for number, tensor in enumerate(graph.tensors):
+        data = None
         if tensor.data is not None:
             data = np.asarray(tensor.data, tensor.dtype)
             assert data.shape == tensor.shape
-            self.buffers.append(data.tobytes())
-            number = len(self.buffers) - 1
-        tflite.TensorStart(b)
-        tflite.TensorAddShape(b, shape)
-        tflite.TensorAddType(b, getattr(tflite.TensorType, tensor.dtype.upper()))
-        tflite.TensorAddBuffer(b, number)
-        tflite.TensorAddName(b, name)
-        tflite.TensorAddIsVariable(b, tensor.variable)
-        if quantisation is not None:
-            tflite.TensorAddQuantization(b, quantisation)
-        return tflite.TensorEnd(b)
+        quantisation = None
+        if tensor.scale is not None:
+            quantisation = make_quantisation(tensor.scale, tensor.zero, tensor.axis)
+        builder.tensor(
+            f"t{number}",
+            tensor.shape,
+            tensor_type(tensor.dtype),
+            data,
+            quantization=quantisation,
+            variable=tensor.variable,
+        )
+    for op in graph.operators:
+        builder.operator(op.name, op.inputs, op.outputs, _to_table(op.options))
 
-    def _quantisation(self, tensor: T) -> int | None:
-        if tensor.scale is None:
-            return None
-        scales = np.atleast_1d(np.asarray(tensor.scale, np.float32))
-        zeros = np.broadcast_to(np.asarray(tensor.zero, np.int64), scales.shape)
-        scale, zero = self.b.CreateNumpyVector(scales), self.b.CreateNumpyVector(zeros.copy())
-        tflite.QuantizationParametersStart(self.b)
-        tflite.QuantizationParametersAddScale(self.b, scale)
-        tflite.QuantizationParametersAddZeroPoint(self.b, zero)
-        tflite.QuantizationParametersAddQuantizedDimension(self.b, tensor.axis)
-        return tflite.QuantizationParametersEnd(self.b)
 
-    def _operator(self, op: Op) -> int:
-        if op.name not in self.codes:
-            self.codes.append(op.name)
-        options = self._options(op.options) if op.options is not None else None
-        inputs, outputs = self._ints(op.inputs), self._ints(op.outputs)
-        tflite.OperatorStart(self.b)
-        tflite.OperatorAddOpcodeIndex(self.b, self.codes.index(op.name))
-        tflite.OperatorAddInputs(self.b, inputs)
-        tflite.OperatorAddOutputs(self.b, outputs)
-        if options is not None:
-            kind = getattr(tflite.BuiltinOptions, type(op.options).__name__)
-            tflite.OperatorAddBuiltinOptionsType(self.b, kind)
-            tflite.OperatorAddBuiltinOptions(self.b, options)
-        return tflite.OperatorEnd(self.b)
-
-    def _options(self, options: object) -> int:
-        kind = type(options).__name__
-        values = {f.name: getattr(options, f.name) for f in dataclasses.fields(options)}
-        texts = {n: self.b.CreateString(v) for n, v in values.items() if isinstance(v, str)}
-        getattr(tflite, f"{kind}Start")(self.b)
-        for name, value in (values | texts).items():
-            camel = "".join(part.capitalize() for part in name.split("_"))
-            getattr(tflite, f"{kind}Add{camel}")(self.b, value)
-        return getattr(tflite, f"{kind}End")(self.b)
+def _to_table(options: object) -> object:
+    """Return the schema's table for an instance of a class in `options.py`, or None for None."""
+    if options is None:
+        return None
+    fields = {
+        re.sub("_(.)", lambda match: match[1].upper(), name): value
+        for name, value in vars(options).items()
+    }
+    return make_table(type(options).__name__, **fields)

@@ -19,9 +19,9 @@ from tests.support.models.tflite.tflite_graph import (
     Graph,
     Steps,
     Tensor,
-    _table,
     _windows,
 )
+from tests.support.models.tflite.writer import make_table, tensor_type
 
 SHAPES = {"small": (4, 4, 8), "odd": (7, 9, 13), "large": (16, 16, 32)}
 DTYPES = ("int8", "int16", "uint8", "float32")
@@ -53,20 +53,20 @@ class Layers(Graph):
         weights, bias, numbers = self._weighted(x, (channels, *window, x.shape[3] // groups), 0)
         pairs = zip(seen, np.split(weights, groups), strict=True)
         sums = np.concatenate([np.tensordot(*pair, ((5, 6, 4), (1, 2, 3))) for pair in pairs], -1)
-        options = _table("Conv2DOptions", strideH=1, strideW=1, fusedActivationFunction=RELU)
+        options = make_table("Conv2DOptions", strideH=1, strideW=1, fusedActivationFunction=RELU)
         return self._add("CONV_2D", numbers, np.maximum(sums + bias, 0), options)
 
     def padded_pool(self, x: Tensor, kind: str, size: int, stride: int) -> Tensor:
         """Add a pool whose windows overlap."""
         made = _windows(x.samples, (size, size), stride, 1, True).max((5, 6))
         sizes = {"filterHeight": size, "filterWidth": size, "strideH": stride, "strideW": stride}
-        options = _table("Pool2DOptions", **sizes)
+        options = make_table("Pool2DOptions", **sizes)
         return self._add(f"{kind}_POOL_2D", [x.number], made, options, x.steps)
 
     def resize(self, x: Tensor, kind: str) -> Tensor:
         """Add a resize that doubles height and width."""
         made = x.samples.repeat(2, 2).repeat(2, 3)
-        options = _table(f"Resize{kind.title().replace('_', '')}Options", halfPixelCenters=True)
+        options = make_table(f"Resize{kind.title().replace('_', '')}Options", halfPixelCenters=True)
         return self.operator(f"RESIZE_{kind}", [x, made.shape[2:4]], made, options, x.steps)
 
     def svdf(self, x: Tensor, units: int, memory: int) -> Tensor:
@@ -78,7 +78,7 @@ class Layers(Graph):
         state = self._tensor((1, units * memory), "int16", 1e-4, variable=True)
         made = self._random.normal(0, 0.3, (len(x.samples), 1, units))
         inputs = [x.number, features, times, bias, state]
-        return self._add("SVDF", inputs, made, _table("SVDFOptions", rank=1))
+        return self._add("SVDF", inputs, made, make_table("SVDFOptions", rank=1))
 
     def operator(
         self, name: str, inputs: list[Any], made: Any, options: Any = None, steps: Any = None
@@ -90,7 +90,7 @@ class Layers(Graph):
     def positive_input(self, *shape: int) -> Tensor:
         """Add an input of positive numbers."""
         tensor = self._activation(self._random.uniform(0.1, 4, (2, *shape)))
-        self._graph.inputs.append(tensor.number)
+        self._inputs.append(tensor.number)
         return tensor
 
     def converted(self, name: str, x: Tensor, dtype: str) -> Tensor:
@@ -103,15 +103,15 @@ class Layers(Graph):
     ) -> Tensor:
         """Add an operator whose result is of `dtype` and has no scale."""
         result = self.operator(name, inputs, made, options)
-        tensor = self._graph.tensors[result.number]
-        tensor.type = getattr(schema.TensorType, dtype.upper())
+        tensor = self._file.tensors[result.number]
+        tensor.type = tensor_type(dtype)
         tensor.quantization = None
         return result
 
     def top(self, x: Tensor, count: int) -> Tensor:
         """Add a TOPK_V2, and return its values."""
         values = self.operator("TOPK_V2", [x, count], x.samples[..., :count], None, x.steps)
-        self._graph.operators[-1].outputs.append(self._tensor(values.shape, "int32"))
+        self._file.operators[-1].outputs.append(self._tensor(values.shape, "int32"))
         return values
 
     def _weights(
@@ -144,7 +144,7 @@ class Layers(Graph):
     def _activation(self, samples: Array, steps: Steps | None = None) -> Tensor:
         tensor = super()._activation(samples, steps)
         if self._dtype == "uint8":  # `steps` stay those of int8
-            self._graph.tensors[tensor.number].quantization.zeroPoint += 128
+            self._file.tensors[tensor.number].quantization.zeroPoint += 128
         return tensor
 
     @property
@@ -233,7 +233,7 @@ def _global_pool(g: Layers, h: int, w: int, c: int) -> Written:
 def _reduce(name: str, axes: tuple[int, ...], g: Layers, h: int, w: int, c: int) -> Written:
     x = g.input(1, h, w, c)
     made = getattr(x.samples, name.lower())(tuple(axis + 1 for axis in axes))
-    y = g.operator(name, [x, axes], made, _table("ReducerOptions"))
+    y = g.operator(name, [x, axes], made, make_table("ReducerOptions"))
     return Written(y, compared=x.samples.size // made.size)
 
 
@@ -271,7 +271,7 @@ def _function(name: str, steps: int, g: Layers, h: int, w: int, c: int) -> Writt
     x = (g.positive_input if name in OF_POSITIVES else g.input)(1, h, w, c)
     unit = {"LOGISTIC": (1 / 256, -128), "TANH": (1 / 128, 0)}.get(name)
     unit = (2.0**-15, 0) if unit and g.dtype == "int16" else unit
-    options = _table("LeakyReluOptions", alpha=0.1) if name == "LEAKY_RELU" else None
+    options = make_table("LeakyReluOptions", alpha=0.1) if name == "LEAKY_RELU" else None
     y = g.operator(name, [x], 1.5 * x.samples, options, unit)
     return Written(y, steps={"float32": steps, "int16": min(steps, 2)}.get(g.dtype, 0), compared=2)
 
@@ -291,21 +291,21 @@ def _move(name: str, g: Layers, h: int, w: int, c: int) -> Written:
     margins = ((0, 0), (1, 1), (1, 1), (0, 0))
     picked = [(n * n + 1) % w for n in range(2 * w)]
     inputs, made, options = {
-        "CONCATENATION": ([x], np.tile(data, 2), _table("ConcatenationOptions", axis=3)),
-        "PACK": ([x], np.stack([data] * 2, 2), _table("PackOptions", valuesCount=2, axis=1)),
+        "CONCATENATION": ([x], np.tile(data, 2), make_table("ConcatenationOptions", axis=3)),
+        "PACK": ([x], np.stack([data] * 2, 2), make_table("PackOptions", valuesCount=2, axis=1)),
         "PAD": ([margins], np.pad(data, ((0, 0), *margins)), None),
         "REVERSE_V2": ([[2]], data, None),
         "SLICE": ([[0, 0, 0, 1], [1, h, w, c // 2]], data[..., : c // 2], None),
         "STRIDED_SLICE": (
             [[0] * 4, x.shape, [1, 2, 2, 1]],
             data[:, :, ::2, ::2],
-            _table("StridedSliceOptions"),
+            make_table("StridedSliceOptions"),
         ),
         "TILE": ([[1, 1, 2, 1]], np.tile(data, (2, 1)), None),
         "TRANSPOSE": ([[0, 3, 1, 2]], data.transpose(0, 1, 4, 2, 3), None),
         "BROADCAST_TO": ([[2, h, w, c]], data.repeat(2, 1), None),
-        "MIRROR_PAD": ([margins], np.pad(data, ((0, 0), *margins)), _table("MirrorPadOptions")),
-        "GATHER": ([picked], data[:, :, :, picked], _table("GatherOptions", axis=2)),
+        "MIRROR_PAD": ([margins], np.pad(data, ((0, 0), *margins)), make_table("MirrorPadOptions")),
+        "GATHER": ([picked], data[:, :, :, picked], make_table("GatherOptions", axis=2)),
         "GATHER_ND": ([[[0, n % h, n] for n in picked]], data[:, 0, 0, picked], None),
     }[name]
     return Written(g.operator(name, [x, *inputs], made, options, x.steps), steps=0)
@@ -318,7 +318,7 @@ def _blocks(name: str, g: Layers, h: int, w: int, c: int) -> Written:
     x = g.input(*source)
     kind = name.title().replace("_", "")
     inputs = [x] if "DEPTH" in name else [x, [2, 2], [[0, 0]] * 2]
-    options = _table(f"{kind}Options", blockSize=2) if "DEPTH" in name else None
+    options = make_table(f"{kind}Options", blockSize=2) if "DEPTH" in name else None
     return Written(g.operator(name, inputs, x.samples.reshape(-1, *target), options, x.steps), 0, 0)
 
 
@@ -326,9 +326,9 @@ def _extreme_of_channels(name: str, g: Layers, h: int, w: int, c: int) -> Writte
     x = g.input(1, h, w, c)
     if name.startswith("ARG"):
         kind = f"{name.title().replace('_', '')}Options"
-        options = _table(kind, outputType=schema.TensorType.INT32)
+        options = make_table(kind, outputType=schema.TensorType.INT32)
         return Written(g.unscaled(name, [x, 3], x.samples[..., 0], "int32", options), 0, 0, c)
-    y = g.operator(name, [x, [3]], x.samples[..., 0], _table("ReducerOptions"), x.steps)
+    y = g.operator(name, [x, [3]], x.samples[..., 0], make_table("ReducerOptions"), x.steps)
     return Written(y, 0, 0, c)
 
 
@@ -351,7 +351,7 @@ def _cast(g: Layers, h: int, w: int, c: int) -> Written:
 def _normalise(name: str, g: Layers, h: int, w: int, c: int) -> Written:
     x = g.input(h, w + c)
     steps = (1 / 16, 127) if name == "LOG_SOFTMAX" else (1 / 128, 0)
-    options = _table("L2NormOptions") if name == "L2_NORMALIZATION" else None
+    options = make_table("L2NormOptions") if name == "L2_NORMALIZATION" else None
     y = g.operator(name, [x], x.samples, options, steps)
     return Written(y, 1, 12 if (name, g.dtype) == ("LOG_SOFTMAX", "float32") else 3)
 

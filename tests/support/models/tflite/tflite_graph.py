@@ -1,4 +1,4 @@
-"""Writes a TFLite file operator by operator, without TensorFlow.
+"""Builds a calibrated TFLite model operator by operator, without TensorFlow.
 
 Each operator is also computed in float on a few samples, and its output is quantised to their
 range, as the converter does it. Weights are random and dense, so that no channel is dead, unless
@@ -11,10 +11,16 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-import flatbuffers
 import numpy as np
 from ai_edge_litert import schema_py_generated as schema
 from numpy.lib.stride_tricks import sliding_window_view
+
+from tests.support.models.tflite.writer import (
+    TfliteBuilder,
+    make_quantisation,
+    make_table,
+    tensor_type,
+)
 
 Array = np.ndarray[Any, Any]
 Pair = tuple[int, int]
@@ -87,34 +93,18 @@ class Graph:
         self._training = random.spawn(1)[0] if trained else None
         self._dtype = dtype
         self._unit = (2.0**-15, 0) if dtype == "int16" else _UNIT  # for results from 0 to 1
-        self._graph = schema.SubGraphT()
-        self._graph.tensors = []
-        self._graph.operators = []
-        self._graph.inputs = []
-        self._buffers = [schema.BufferT()]
-        self._codes = list[str]()
+        self._file = TfliteBuilder()
+        self._inputs = list[int]()
 
     def input(self, *shape: int) -> Tensor:
         """Add an input."""
         tensor = self._activation(self._random.uniform(-1, 1, (_SAMPLES, *shape)))
-        self._graph.inputs.append(tensor.number)
+        self._inputs.append(tensor.number)
         return tensor
 
     def file(self, *outputs: Tensor) -> bytes:
         """Return the model that ends in the `outputs`."""
-        self._graph.outputs = [each.number for each in outputs]
-        model = schema.ModelT()
-        builder = flatbuffers.Builder()
-        model.version = 3
-        model.subgraphs = [self._graph]
-        model.buffers = self._buffers
-        numbers = (getattr(schema.BuiltinOperator, name) for name in self._codes)
-        model.operatorCodes = [
-            _table("OperatorCode", builtinCode=n, deprecatedBuiltinCode=min(n, 127))
-            for n in numbers
-        ]
-        builder.Finish(model.Pack(builder), b"TFL3")
-        return bytes(builder.Output())
+        return self._file.bytes(self._inputs, [output.number for output in outputs])
 
     def conv(
         self,
@@ -136,12 +126,12 @@ class Graph:
             weights, bias, numbers = self._weighted(x, (1, *window, depth), 3)
             sums = np.einsum("snhwcyx,yxc->snhwc", seen, weights[0])
             name = "DEPTHWISE_CONV_2D"
-            table = _table("DepthwiseConv2DOptions", depthMultiplier=1, **options)
+            table = make_table("DepthwiseConv2DOptions", depthMultiplier=1, **options)
         else:
             weights, bias, numbers = self._weighted(x, (channels, *window, depth), 0)
             sums = np.tensordot(seen, weights, ((5, 6, 4), (1, 2, 3)))
             name = "CONV_2D"
-            table = _table("Conv2DOptions", **options)
+            table = make_table("Conv2DOptions", **options)
         return self._add(name, numbers, np.clip(sums + bias, *_BOUNDS[activation]), table)
 
     def grouped_conv(self, x: Tensor, groups: int, stride: int = 1) -> Tensor:
@@ -151,7 +141,7 @@ class Graph:
         windows = np.split(_windows(x.samples, (3, 3), stride, 1, True), groups, 4)
         parts = zip(windows, np.split(weights, groups), strict=True)
         sums = [np.tensordot(seen, filters, ((5, 6, 4), (1, 2, 3))) for seen, filters in parts]
-        table = _table(
+        table = make_table(
             "Conv2DOptions", strideH=stride, strideW=stride, fusedActivationFunction=RELU
         )
         return self._add("CONV_2D", numbers, np.maximum(np.concatenate(sums, -1) + bias, 0), table)
@@ -163,7 +153,7 @@ class Graph:
         name, kind = (
             ("BILINEAR", "Bilinear") if bilinear else ("NEAREST_NEIGHBOR", "NearestNeighbor")
         )
-        options = _table(f"Resize{kind}Options", halfPixelCenters=True)
+        options = make_table(f"Resize{kind}Options", halfPixelCenters=True)
         inputs = [x.number, self._integers(made.shape[2:4])]
         return self._add(f"RESIZE_{name}", inputs, made, options, x.steps)
 
@@ -182,7 +172,7 @@ class Graph:
         cut = (window - 2) // 2
         made = whole[:, :, cut : cut + 2 * height, cut : cut + 2 * width] + bias
         inputs = self._integers(made.shape[1:]), numbers[0], x.number, numbers[1]
-        options = _table("TransposeConvOptions", strideH=2, strideW=2)
+        options = make_table("TransposeConvOptions", strideH=2, strideW=2)
         return self._add("TRANSPOSE_CONV", inputs, made, options)
 
     def dense(self, x: Tensor, units: int, activation: int = LINEAR) -> Tensor:
@@ -190,7 +180,7 @@ class Graph:
         weights, bias, numbers = self._weighted(x, (units, x.shape[-1]), None)
         options = {"fusedActivationFunction": activation, "keepNumDims": len(x.shape) > 2}
         made = np.clip(x.samples @ weights.T + bias, *_BOUNDS[activation])
-        table = _table("FullyConnectedOptions", **options)
+        table = make_table("FullyConnectedOptions", **options)
         return self._add("FULLY_CONNECTED", numbers, made, table)
 
     def lstm(self, x: Tensor, units: int) -> Tensor:
@@ -204,13 +194,13 @@ class Graph:
         ]
         inputs = [x.number, *(each[1] for each in direct), *recurrent, *[-1] * 3]
         inputs += [*(each[2] for each in direct), -1, -1, *states, *[-1] * 4]
-        options = _table(
+        options = make_table(
             "UnidirectionalSequenceLSTMOptions", fusedActivationFunction=_TANH, cellClip=10.0
         )
         typical = self._random.normal(0, 0.2, (_SAMPLES, 1, x.shape[1], units))
         made = self._add("UNIDIRECTIONAL_SEQUENCE_LSTM", inputs, typical, options, hidden)
         unused = [self._tensor((0,), "float32") for _ in range(4)]
-        self._graph.operators[-1].intermediates = [*unused, self._tensor((0,), "int8", *hidden)]
+        self._file.operators[-1].intermediates = [*unused, self._tensor((0,), "int8", *hidden)]
         return made
 
     def pool(self, x: Tensor, window: Pair, kind: str = "MAX") -> Tensor:
@@ -219,13 +209,13 @@ class Graph:
         seen = sliding_window_view(x.samples, window, (2, 3))[:, :, ::rows, ::columns]
         made = seen.max((5, 6)) if kind == "MAX" else seen.mean((5, 6))
         sizes = {"filterHeight": rows, "filterWidth": columns, "strideH": rows, "strideW": columns}
-        options = _table("Pool2DOptions", padding=1, **sizes)
+        options = make_table("Pool2DOptions", padding=1, **sizes)
         return self._add(f"{kind}_POOL_2D", [x.number], made, options, x.steps)
 
     def mean(self, x: Tensor, *axes: int, keep: bool = False) -> Tensor:
         """Add a mean."""
         made = x.samples.mean(tuple(axis + 1 for axis in axes), keepdims=keep)
-        options = _table("ReducerOptions", keepDims=keep)
+        options = make_table("ReducerOptions", keepDims=keep)
         return self._add("MEAN", [x.number, self._integers(axes)], made, options)
 
     def function(self, name: str, x: Tensor) -> Tensor:
@@ -244,20 +234,21 @@ class Graph:
             b = Tensor(number, np.full(1, b), (b / 255, -128))
         compute, kind = _BINARY[name]
         made = np.clip(compute(a.samples, b.samples), *_BOUNDS[activation])
-        options = _table(f"{kind}Options", fusedActivationFunction=activation)
+        fields = {"fusedActivationFunction": activation} if activation else {}
+        options = make_table(f"{kind}Options", **fields)
         return self._add(name, [a.number, b.number], made, options)
 
     def matmul(self, a: Tensor, b: Tensor, *, turned: bool = False) -> Tensor:
         """Add a product of two batches of matrices, of which the second may be `turned`."""
         made = a.samples @ (b.samples.swapaxes(-1, -2) if turned else b.samples)
-        options = _table("BatchMatMulOptions", adjY=turned)
+        options = make_table("BatchMatMulOptions", adjY=turned)
         return self._add("BATCH_MATMUL", [a.number, b.number], made, options)
 
     def softmax(self, x: Tensor) -> Tensor:
         """Add a softmax over the last axis."""
         powers = np.exp(x.samples - x.samples.max(-1, keepdims=True))
         made = powers / powers.sum(-1, keepdims=True)
-        options = _table("SoftmaxOptions", beta=1.0)
+        options = make_table("SoftmaxOptions", beta=1.0)
         return self._add("SOFTMAX", [x.number], made, options, self._unit)
 
     def reshape(self, x: Tensor, *shape: int) -> Tensor:
@@ -281,26 +272,26 @@ class Graph:
         """Join images along their channels. Their writers then quantise them all alike."""
         made = np.concatenate([part.samples for part in parts], -1)
         steps = self._steps(made)
-        tensors = self._graph.tensors
+        tensors = self._file.tensors
         for part in parts:
-            pooled = (o.outputs[0] for o in self._graph.operators if o.inputs == [part.number])
+            pooled = (o.outputs[0] for o in self._file.operators if o.inputs == [part.number])
             for number in (part.number, *pooled):
-                tensors[number].quantization = _quantisation(*steps)
+                tensors[number].quantization = make_quantisation(*steps)
         self._rescale_biases()
-        options = _table("ConcatenationOptions", axis=3)
+        options = make_table("ConcatenationOptions", axis=3)
         return self._add("CONCATENATION", [part.number for part in parts], made, options, steps)
 
     def round_up_scale(self, x: Tensor) -> Tensor:
         """Give a result of int16 that nothing reads yet the next power of 2 as its scale."""
         steps = 2.0 ** np.ceil(np.log2(x.steps[0])), 0
-        self._graph.tensors[x.number].quantization = _quantisation(*steps)
+        self._file.tensors[x.number].quantization = make_quantisation(*steps)
         return replace(x, steps=steps)
 
     def _rescale_biases(self) -> None:
         """Give the biases of all convolutions the scale that their input now asks for."""
-        tensors = self._graph.tensors
-        for operator in self._graph.operators:
-            if self._codes[operator.opcodeIndex] == "CONV_2D":
+        tensors = self._file.tensors
+        for operator in self._file.operators:
+            if self._file.codes[operator.opcodeIndex] == schema.BuiltinOperator.CONV_2D:
                 source, weights, bias = (tensors[n].quantization for n in operator.inputs)
                 bias.scale = source.scale[0] * weights.scale
 
@@ -384,18 +375,7 @@ class Graph:
         steps: Steps | None = None,
     ) -> Tensor:
         output = self._activation(made, steps)
-        if name not in self._codes:
-            self._codes.append(name)
-        kind = type(options).__name__.removesuffix("T") if options else "NONE"
-        operator = _table(
-            "Operator",
-            opcodeIndex=self._codes.index(name),
-            inputs=list(inputs),
-            outputs=[output.number],
-            builtinOptions=options,
-            builtinOptionsType=getattr(schema.BuiltinOptions, kind),
-        )
-        self._graph.operators.append(operator)
+        self._file.operator(name, inputs, [output.number], options)
         return output
 
     def _tensor(
@@ -409,29 +389,15 @@ class Graph:
         *,
         variable: bool = False,
     ) -> int:
-        number = len(self._graph.tensors)
-        kind = getattr(schema.TensorType, dtype.upper())
-        tensor = _table("Tensor", name=f"t{number}", shape=shape, type=kind, isVariable=variable)
-        if scale is not None and dtype != "float32":
-            tensor.quantization = _quantisation(scale, zero, axis)
-        if data is not None:
-            tensor.buffer = len(self._buffers)
-            content = np.frombuffer(np.asarray(data).astype(dtype).tobytes(), np.uint8)
-            self._buffers.append(_table("Buffer", data=content))
-        self._graph.tensors.append(tensor)
-        return number
-
-
-def _table(kind: str, **fields: Any) -> Any:
-    table = getattr(schema, f"{kind}T")()
-    vars(table).update(fields)
-    return table
-
-
-def _quantisation(scale: Any, zero: int, axis: int = 0) -> Any:
-    scales = np.atleast_1d(scale).astype(np.float32)
-    zeros = np.full(len(scales), zero, np.int64)
-    return _table("QuantizationParameters", scale=scales, zeroPoint=zeros, quantizedDimension=axis)
+        has_scale = scale is not None and dtype != "float32"
+        return self._file.tensor(
+            f"t{len(self._file.tensors)}",
+            shape,
+            tensor_type(dtype),
+            data=None if data is None else np.asarray(data).astype(dtype),
+            quantization=make_quantisation(scale, zero, axis) if has_scale else None,
+            variable=variable,
+        )
 
 
 def _windows(images: Array, window: Pair, stride: int, dilation: int, same: bool) -> Array:

@@ -5,7 +5,8 @@ from typing import Any
 import numpy as np
 from ai_edge_litert import schema_py_generated as schema
 
-from tests.support.models.builders import TfliteBuilder, pack, tflite_builder
+from tests.support.models.builders import tflite_builder
+from tests.support.models.tflite.writer import TfliteBuilder, pack
 
 
 def changed(change) -> bytes:
@@ -47,18 +48,14 @@ def sparse(**changes):
 
 def signed(**operators: str) -> bytes:
     """One subgraph a signature, each of one operator on two rows and on a constant of its own."""
-    trees: list[Any] = []
-    buffers: list[Any] = [schema.BufferT()]
     build = TfliteBuilder()
-    for name, operator in operators.items():
-        build.tensors, build.operators, build.buffers = [], [], buffers
+    for place, (name, operator) in enumerate(operators.items()):
         a, y = build.tensor(f"{name}_a", (1, 4)), build.tensor(f"{name}_y", (1, 4))
-        own = build.tensor(f"{name}_b", (1, 4), data=np.full((1, 4), len(trees) + 3, "f4"))
-        options = f"{operator.capitalize()}Options"
-        build.operator(operator, [a, own], [y], options)
-        trees.append(build.tree([a], [y]))
-    whole = trees[-1]
-    whole.subgraphs = [tree.subgraphs[0] for tree in trees]
+        own = build.tensor(f"{name}_b", (1, 4), data=np.full((1, 4), place + 3, "f4"))
+        build.operator(operator, [a, own], [y], f"{operator.capitalize()}Options")
+        if place < len(operators) - 1:
+            build.end_subgraph([a], [y])
+    whole = build.tree([a], [y])
     whole.signatureDefs = [_signature(name, place) for place, name in enumerate(operators)]
     return pack(whole)
 

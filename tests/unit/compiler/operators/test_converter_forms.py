@@ -8,7 +8,8 @@ import pytest
 from ai_edge_litert import schema_py_generated as schema
 
 from tests.support.compiler.operators.running import assert_equal, compiled
-from tests.support.models.builders import INT32, TfliteBuilder
+from tests.support.models.builders import INT32
+from tests.support.models.tflite.writer import TfliteBuilder
 from tests.unit.compiler.operators.indexing_cases import Case, tflm
 from tinymlaas.compiler.layers.indexing import GatherLayer
 from tinymlaas.compiler.pipeline import to_program

@@ -7,8 +7,9 @@ import struct
 import pytest
 from ai_edge_litert import schema_py_generated as schema
 
-from tests.support.models.builders import pack, tflite_builder, tiny_tflite
+from tests.support.models.builders import tflite_builder, tiny_tflite
 from tests.support.models.tflite.unusual_files import changed, sparse
+from tests.support.models.tflite.writer import pack
 from tests.support.project.project import DIGITS
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits

@@ -10,7 +10,7 @@ from ai_edge_litert import schema_py_generated as schema
 
 from tests.support.compiler.operators.options import SplitOptions
 from tests.support.compiler.operators.schema import Model, Op, T
-from tests.support.models.builders import pack
+from tests.support.models.tflite.writer import pack
 from tests.support.project.project import DIGITS
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.models.reference import TfliteReference, open_exact_reference

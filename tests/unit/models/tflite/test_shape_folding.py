@@ -6,7 +6,8 @@ import numpy as np
 import pytest
 from ai_edge_litert import schema_py_generated as schema
 
-from tests.support.models.builders import FLOAT, INT32, INT64, TfliteBuilder
+from tests.support.models.builders import FLOAT, INT32, INT64
+from tests.support.models.tflite.writer import TfliteBuilder
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import fix_shapes

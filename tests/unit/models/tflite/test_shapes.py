@@ -4,7 +4,8 @@ import numpy as np
 import pytest
 from ai_edge_litert import schema_py_generated as schema
 
-from tests.support.models.builders import INT32, TfliteBuilder, tflite_builder, tiny_tflite
+from tests.support.models.builders import INT32, tflite_builder, tiny_tflite
+from tests.support.models.tflite.writer import TfliteBuilder
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.file_check import check_format
@@ -95,7 +96,7 @@ def test_tensor_lists_are_refused_with_the_switch_of_keras():
     build, inputs, outputs = tflite_builder()
     tree = build.tree(inputs, outputs)
     tree.subgraphs[0].tensors[outputs[0]].type = 14  # VARIANT in schema.fbs
-    from tests.support.models.builders import pack
+    from tests.support.models.tflite.writer import pack
 
     with pytest.raises(UnsupportedModel, match="unroll=True"):
         fixed(pack(tree), x=(2, 6, 6, 1))

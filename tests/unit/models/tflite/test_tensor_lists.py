@@ -5,7 +5,8 @@ import pytest
 from ai_edge_litert import schema_py_generated as schema
 
 from tests.support.compiler.operators.running import compiled
-from tests.support.models.builders import FLOAT, INT32, TfliteBuilder, pack
+from tests.support.models.builders import FLOAT, INT32
+from tests.support.models.tflite.writer import TfliteBuilder, pack
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import inspect

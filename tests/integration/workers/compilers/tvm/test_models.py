@@ -7,7 +7,6 @@ import pytest
 
 from tests.support.models import mlperf
 from tests.support.workers.compilers.tvm import harness
-from tests.support.workers.compilers.tvm.tflite_models import FOLDER
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
@@ -23,7 +22,7 @@ HOST = CapabilityClass(core=Core.HOST)
     "model", ["kws", "ad", *(pytest.param(each, marks=pytest.mark.slow) for each in ("ic", "vww"))]
 )
 def test_tvm_mlperf_models_match_litert(model, kind, tmp_path):
-    path = FOLDER / f"{model}_{kind}.tflite"
+    path = mlperf.FOLDER / f"{model}_{kind}.tflite"
     if not path.exists():
         pytest.skip(mlperf.MISSING)
     from ai_edge_litert.interpreter import Interpreter, OpResolverType

@@ -5,8 +5,8 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
-from tests.support.models.builders import TfliteBuilder
 from tests.support.models.tflite.unusual_files import sparse
+from tests.support.models.tflite.writer import TfliteBuilder
 from tests.support.workers.compilers.tvm import harness, tflite_cases
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.device import CapabilityClass, Core
