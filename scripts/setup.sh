@@ -157,7 +157,7 @@ install_python_packages() {
   # Under LC_ALL=C, Python before 3.13 does not start if a .pth file names a path with accents.
   if pwd | LC_ALL=C grep -q '[^ -~]'; then
     for file in "$VENV"/lib/python*/site-packages/*tinymlaas.pth; do
-      [ ! -f "$file" ] || echo ../../../.. >"$file"
+      [ ! -f "$file" ] || printf '../../../../.editable/%s\n' run types >"$file"
     done
   fi
   # The sandbox can write no bytecode, and would compile these sources at each start.

@@ -9,6 +9,7 @@ from onnx import TensorProto, helper
 
 from tests.support.models import mlperf
 from tests.support.models.builders import onnx_model, tflite_builder, tiny_onnx, tiny_tflite
+from tests.support.project.project import ROOT
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
@@ -124,7 +125,7 @@ except MemoryError as error:
 def test_a_lack_of_memory_is_not_the_models_fault():
     """Or another reference would judge the module, and what it says would be stored."""
     command = [sys.executable, "-c", _NO_ROOM]
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
     assert "cannot allocate 256 MiB for TFLM's arena" in done.stderr
 
 

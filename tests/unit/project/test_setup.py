@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import tomllib
 import venv
 from pathlib import Path
 
@@ -394,12 +395,17 @@ def test_python_finds_a_clone_with_accents_in_the_c_locale(machine: Machine) -> 
     venv.create(machine.project / "real", symlinks=True)
     (packages,) = machine.project.glob("real/lib/*/site-packages")
     (machine.project / ".venv/lib").symlink_to(machine.project / "real/lib")
-    (packages / "_tinymlaas.pth").write_text(str(machine.project), "utf-8")  # as hatchling does
+    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]
+    folders = [machine.project / f for f in settings["build"]["targets"]["wheel"]["dev-mode-dirs"]]
+    for folder in folders:
+        folder.mkdir(parents=True)
+    (packages / "_tinymlaas.pth").write_text("\n".join(map(str, folders)), "utf-8")  # as hatchling
     (machine.project / ".venv/.tinymlaas-setup").unlink()
     machine.run()
-    command = [machine.project / "real/bin/python", "-Ic", "import sys; print(sys.path[-1])"]
+    program = "import sys; print(*sys.path[-2:], sep='\\n')"
+    command = [machine.project / "real/bin/python", "-Ic", program]
     found = subprocess.check_output(command, env={"LC_ALL": "C"})
-    assert found.strip() == os.fsencode(machine.project)
+    assert found.splitlines() == list(map(os.fsencode, folders))
 
 
 @pytest.mark.parametrize(("system", "installed"), [("debian", True), ("ubuntu", False)])

@@ -11,6 +11,7 @@ from importlib import import_module
 
 import pytest
 
+from tests.support.project.project import ROOT
 from tests.support.scheduler.simulation.faulty_world import FaultyWorld
 from tests.support.scheduler.simulation.schedule import Kind, make_schedule
 from tests.unit.scheduler.simulation import scenarios
@@ -68,7 +69,9 @@ def test_a_seed_replays_exactly_in_another_process() -> None:
     world = FaultyWorld(make_scenario(2))
     world.play()
     command = [sys.executable, "-m", __package__, "--only", "2"]
-    printed = subprocess.check_output(command, env=os.environ | {"PYTHONHASHSEED": "7"}, text=True)
+    printed = subprocess.check_output(
+        command, cwd=ROOT, env=os.environ | {"PYTHONHASHSEED": "7"}, text=True
+    )
     assert printed.splitlines()[len(world.clients) :] == world.trace
 
 
