@@ -57,7 +57,7 @@ def list_build_components(archive: Archive) -> tuple[tuple[Maker, ...], str]:
     makers = [Maker(name=used.name, version=used.version)]
     if version:
         makers.append(Maker(name=kernels, version=version))
-    if used.name == "gpu":
+    if used.name == "gpu" and used.version != native_maker.version:  # before 0.9.0 it was TVM's
         makers.append(Maker(name="tvm", version=version_in_sbom(archive, "apache-tvm")))
     if used.name in _WITH_OURS:
         makers.append(native_maker)

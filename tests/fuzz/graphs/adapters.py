@@ -71,7 +71,7 @@ _M4 = "nucleo-l4r5zi"
 _M55 = "corstone-300-u55-128"
 _RV32 = "esp32-c3-devkitm-1"
 _MAX_DRAWS = 10
-_WITH_OUR_KERNELS = ("ethos-u", "cmsis-nn")
+_WITH_OUR_KERNELS = ("ethos-u", "cmsis-nn", "gpu")
 
 
 @dataclass(frozen=True)
@@ -117,6 +117,7 @@ ADAPTERS = {
     "iree": Adapter("iree"),
     "emx": Adapter("emx", formats=("onnx", "onnx", "onnx", "tflite")),
     "cmsis-nn/source": Adapter("cmsis-nn", "source", integers=True),
+    "gpu": Adapter("gpu", boards=("gpu",), accelerators=("gpu",), verified_share=0.2),
     "tflm/source": Adapter("tflm", "source", formats=("tflite", "tflite", "tflite", "onnx")),
 }
 

@@ -40,15 +40,17 @@ def is_composite(operator: Operator) -> bool:
     return result is not None and operator.name in REWRITES.get(result, {})
 
 
-def expand_composite(operator: Operator) -> list[Operator]:
+def expand_composite(operator: Operator, rewrite: _Rewrite | None = None) -> list[Operator]:
     """Return the operators that compute the outputs of `operator`. Some may be composite too.
+
+    A `rewrite` takes the place of the one in `REWRITES`.
 
     Raises:
         NotExpandable: says why there are none.
     """
     graph = Graph(operator.inputs)
     graph.origin = operator.origin
-    rewrite = REWRITES[DType(operator.outputs[0].dtype.name)][operator.name]
+    rewrite = rewrite or REWRITES[DType(operator.outputs[0].dtype.name)][operator.name]
     for result, output in zip(rewrite(graph, operator), operator.outputs, strict=True):
         operands = [result, indices(output.shape)]
         graph.append(Operator("RESHAPE", operands, [output], origin=operator.origin))
@@ -222,6 +224,23 @@ def _resize_bilinear(graph: Graph, operator: Operator) -> list[Tensor]:
     loop = make_loop(body, [*sequences, rows], [result], turns=result.shape[0], kinds=(0, 3))
     graph.append(replace(loop, origin=graph.origin))
     return [result]
+
+
+def resize_whole_images(graph: Graph, operator: Operator) -> list[Tensor]:
+    """Rewrite RESIZE_BILINEAR without a loop, for a target on which memory is cheap."""
+    x = operator.inputs[0]
+    for axis in (1, 2):
+        size = operator.outputs[0].shape[axis]
+        lower, upper, shares = _find_neighbours(operator, x.shape[axis], size)
+        shape = (*x.shape[:axis], size, *x.shape[axis + 1 :])
+        first, second = (
+            graph.add("GATHER", x, indices(neighbours), shape=shape, axis=axis)
+            for neighbours in (lower, upper)
+        )
+        shares = shares.reshape(size, *[1] * (3 - axis))
+        first_part = graph.add("MUL", first, constant(1 - shares))
+        x = graph.add("ADD", first_part, graph.add("MUL", second, constant(shares)))
+    return [x]
 
 
 def _find_neighbours(resize: Operator, before: int, after: int) -> tuple[Array, Array, Array]:

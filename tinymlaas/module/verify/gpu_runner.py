@@ -14,7 +14,7 @@ import json
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import contextmanager
 from math import prod
 from pathlib import Path
@@ -27,9 +27,9 @@ LLVMPIPE_ITERATIONS = 65535  # LP_MAX_TGSI_LOOP_ITERATIONS in Mesa, for all loop
 # What a module's C calls in place of the network: it leads back to Python.
 _CALLBACK = """
 #include <stdint.h>
-int32_t (*run_network)(void);
-int32_t {network}_setup(uint8_t *arena) {{ (void)arena; return 0; }}
-int32_t {network}_run(uint8_t *arena) {{ (void)arena; return run_network(); }}
+int32_t (*call_network)(int32_t is_setup);
+int32_t {network}_setup(uint8_t *arena) {{ (void)arena; return call_network(1); }}
+int32_t {network}_run(uint8_t *arena) {{ (void)arena; return call_network(0); }}
 """
 
 
@@ -49,58 +49,63 @@ class Module:
         if api not in APIS:
             raise ValueError(f"the API is {' or '.join(APIS)}, not {api!r}")
         self._manifest = json.loads((Path(folder) / "manifest.json").read_bytes())
-        self._arena = np.zeros(self._manifest["arena"]["size"], np.uint8)
         name = self._manifest["name"]
         plan = _load_plan(Path(folder))
-        self._runner = APIS[api](Path(folder), name, self._arena)
+        self._runner = APIS[api](Path(folder), name, self._manifest["arena"]["size"])
+        self._inputs = self._make_views("inputs")
+        self._outputs = self._make_views("outputs")
         self._core = None
         if "core" in plan:
-            self._core = _ModuleCLibrary(Path(folder), name, self._arena, self._runner.run)
-            self.reset()
+            self._core = _ModuleCLibrary(Path(folder), name, self._runner)
+        self._run = (self._core or self._runner).run
+        self.reset()
         self.device: str = self._runner.device
         self.software: bool = self._runner.software
 
     def __call__(self, *inputs: ArrayLike) -> list[NDArray[Any]]:
         """Run one inference. A quantised input takes its integers, not real numbers."""
-        views = self._tensor_views("inputs")
-        if len(inputs) != len(views):
-            raise ValueError(f"the module has {len(views)} input(s), not {len(inputs)}")
-        for view, array in zip(views, map(np.asarray, inputs), strict=True):
-            fits = view.dtype.kind == "f" or np.array_equal(array.astype(view.dtype), array)
-            if not fits or array.squeeze().shape not in (view.squeeze().shape, (view.size,)):
-                raise ValueError(
-                    f"the input is {view.dtype}{list(view.shape)}, "
-                    f"not {array.dtype}{list(array.shape)}"
-                )
-            view[...] = array.reshape(view.shape)
-        (self._core or self._runner).run()
-        return [view.copy() for view in self._tensor_views("outputs")]
+        if len(inputs) != len(self._inputs):
+            raise ValueError(f"the module has {len(self._inputs)} input(s), not {len(inputs)}")
+        for view, array in zip(self._inputs, map(np.asarray, inputs), strict=True):
+            is_exact = array.dtype == view.dtype and array.shape == view.shape
+            view[...] = array if is_exact else _convert_input(array, view)
+        self._run()
+        return [view.copy() for view in self._outputs]
 
     def reset(self) -> None:
-        """Forget all earlier inferences of a stream, for example after a gap in the data."""
+        """Forget all earlier inferences, for example after a gap in a stream's data."""
         if self._core is not None and self._manifest.get("stateful"):
             self._core.call("setup")
+        self._runner.reset()
 
-    def _tensor_views(self, side: str) -> list[NDArray[Any]]:
+    def _make_views(self, side: str) -> list[NDArray[Any]]:
         layouts = [
             (t["spec"]["dtype"], t["spec"]["shape"], t["offset"]) for t in self._manifest[side]
         ]
         return [
-            np.frombuffer(self._arena.data, dtype, prod(shape), offset).reshape(shape)
+            np.frombuffer(self._runner.arena.data, dtype, prod(shape), offset).reshape(shape)
             for dtype, shape, offset in layouts
         ]
 
 
+def _convert_input(array: NDArray[Any], view: NDArray[Any]) -> NDArray[Any]:
+    fits = view.dtype.kind == "f" or np.array_equal(array.astype(view.dtype), array)
+    if not fits or array.squeeze().shape not in (view.squeeze().shape, (view.size,)):
+        raise ValueError(
+            f"the input is {view.dtype}{list(view.shape)}, not {array.dtype}{list(array.shape)}"
+        )
+    return array.reshape(view.shape)
+
+
 def _load_plan(folder: Path) -> Any:
-    return json.loads((folder / "src" / "gpu" / "plan.json").read_bytes())
+    # Modules from before 0.9.0 have no state on the GPU.
+    return {"state_bytes": 0} | json.loads((folder / "src" / "gpu" / "plan.json").read_bytes())
 
 
 class _ModuleCLibrary:
     """The module's own C for features, window and state. It calls `network` in each inference."""
 
-    def __init__(
-        self, folder: Path, name: str, arena: NDArray[np.uint8], network: Callable[[], None]
-    ) -> None:
+    def __init__(self, folder: Path, name: str, network: _WebGpu | _Cuda) -> None:
         compiler = shutil.which("cc") or shutil.which("gcc")
         plan = _load_plan(folder)
         if compiler is None:
@@ -116,16 +121,16 @@ class _ModuleCLibrary:
                 raise GpuError(f"{compiler} failed: {done.stderr.strip()[-300:]}")
             self._library = ctypes.CDLL(library)
         self._name = name
-        self._arena = arena
+        self._arena = network.arena
         self._network = network
         self._errors: list[BaseException] = []
-        self._hook = ctypes.CFUNCTYPE(ctypes.c_int32)(self._run_network)
+        self._hook = ctypes.CFUNCTYPE(ctypes.c_int32, ctypes.c_int32)(self._call_network)
         address = ctypes.cast(self._hook, ctypes.c_void_p).value
-        ctypes.c_void_p.in_dll(self._library, "run_network").value = address
+        ctypes.c_void_p.in_dll(self._library, "call_network").value = address
 
-    def _run_network(self) -> int:
+    def _call_network(self, is_setup: int) -> int:
         try:
-            self._network()
+            (self._network.reset if is_setup else self._network.run)()
         except BaseException as error:  # ctypes would only print it
             self._errors.append(error)
         return 0
@@ -151,7 +156,7 @@ def _wrap_device_errors() -> Iterator[None]:
 
 class _WebGpu:
     @_wrap_device_errors()
-    def __init__(self, folder: Path, _: str, arena: NDArray[np.uint8]) -> None:
+    def __init__(self, folder: Path, _: str, arena_bytes: int) -> None:
         import wgpu
 
         try:
@@ -160,7 +165,7 @@ class _WebGpu:
             raise GpuError("WebGPU finds no device: install your GPU's Vulkan driver") from None
         self.device = f"{adapter.info['device']} by {adapter.info['backend_type']}"
         self.software = not adapter.info["adapter_type"].endswith("GPU")
-        self._arena = arena
+        self.arena = np.zeros(arena_bytes, np.uint8)
         files = folder / "src" / "gpu"
         self._plan = _load_plan(folder)
         if "llvmpipe" in self.device and self._plan.get("iterations", 0) > LLVMPIPE_ITERATIONS:
@@ -169,12 +174,15 @@ class _WebGpu:
                 f"layer of this model has {self._plan['iterations']:,}: run it on a GPU"
             )
         self._gpu = gpu = adapter.request_device_sync()
-        self._memory = gpu.create_buffer(size=arena.size, usage="STORAGE|COPY_SRC|COPY_DST")
+        self._memory = gpu.create_buffer(size=arena_bytes, usage="STORAGE|COPY_SRC|COPY_DST")
+        result_bytes = self._plan["state_bytes"] + self._plan["output_bytes"]
+        self._results = gpu.create_buffer(size=result_bytes, usage="MAP_READ|COPY_DST")
         constants = (files / "constants.bin").read_bytes()
+        self._first_state = np.frombuffer(constants[: self._plan["state_bytes"]], np.uint8)
         buffers = {
             "storage": self._memory,
             "read-only-storage": gpu.create_buffer_with_data(data=constants, usage="STORAGE"),
-            # TVM's kernels skip the blocks after this number.
+            # The kernels of modules from before 0.9.0 skip the blocks after this number.
             "uniform": gpu.create_buffer_with_data(data=b"\xff" * 16, usage="UNIFORM"),
         }
         slots = []
@@ -192,12 +200,16 @@ class _WebGpu:
             pipeline = gpu.create_compute_pipeline(layout=layout, compute=stage)
             self._launches.append((pipeline, blocks))
 
+    def reset(self) -> None:
+        self.arena[self._plan["input_bytes"] :][: self._first_state.size] = self._first_state
+
     @_wrap_device_errors()
     def run(self) -> None:
+        # The state lies between the inputs and the outputs, and travels with both.
         start = self._plan["input_bytes"]
-        size = self._plan["output_bytes"]
+        size = self._plan["state_bytes"] + self._plan["output_bytes"]
         queue = self._gpu.queue
-        queue.write_buffer(self._memory, 0, self._arena[: max(start, 4)])
+        queue.write_buffer(self._memory, 0, self.arena[: max(start + self._first_state.size, 4)])
         encoder = self._gpu.create_command_encoder()
         computing = encoder.begin_compute_pass()
         computing.set_bind_group(0, self._group)
@@ -205,14 +217,17 @@ class _WebGpu:
             computing.set_pipeline(pipeline)
             computing.dispatch_workgroups(blocks)
         computing.end()
+        encoder.copy_buffer_to_buffer(self._memory, start, self._results, 0, size)
         queue.submit([encoder.finish()])
-        self._arena[start : start + size] = queue.read_buffer(self._memory, start, size)
+        self._results.map_sync("READ")
+        self.arena[start : start + size] = self._results.read_mapped(copy=False)
+        self._results.unmap()
 
 
 class _Cuda:
     software = False
 
-    def __init__(self, folder: Path, name: str, arena: NDArray[np.uint8]) -> None:
+    def __init__(self, folder: Path, name: str, arena_bytes: int) -> None:
         nvcc = shutil.which("nvcc") or shutil.which("/usr/local/cuda/bin/nvcc")
         if nvcc is None:
             raise GpuError("nvcc is not installed: it comes with NVIDIA's CUDA Toolkit")
@@ -220,27 +235,45 @@ class _Cuda:
             library = f"{scratch}/module.so"
             command = [nvcc, "--fmad=false", "-shared", "-Xcompiler=-fPIC", "-Iinclude"]
             command += ["src/gpu/cuda.cu", "-o", library]
-            done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
-            if done.returncode != 0:
+            # A toolkit that is older than the GPU leaves the last step to the driver.
+            for architecture in (["-arch=native"], []):
+                done = subprocess.run(
+                    command + architecture, cwd=folder, capture_output=True, text=True, check=False
+                )
+                if done.returncode == 0:
+                    break
+            else:
                 raise GpuError(f"nvcc failed: {done.stderr.strip()[-300:]}")
             self._library = ctypes.CDLL(library)
-        self._name = name
-        self._arena = arena
-        self._network = _load_plan(folder).get("network", name)
-        self.device = f"{self._call('setup')} by CUDA"
+        plan = _load_plan(folder)
+        network = plan.get("network", name)
+        self._describe = self._library[f"{name}_describe"]
+        self._describe.restype = ctypes.c_char_p
+        self._setup = self._library[f"{network}_setup"]
+        self._run = self._library[f"{network}_run"]
+        self._use_arena(np.zeros(arena_bytes, np.uint8))
+        self.reset()
+        # Without a core, all that is needed of an arena can be the module's own pinned buffer.
+        if "core" not in plan and hasattr(self._library, f"{name}_pinned"):
+            size = plan["input_bytes"] + plan["state_bytes"] + plan["output_bytes"]
+            find_buffer = self._library[f"{name}_pinned"]
+            find_buffer.restype = ctypes.POINTER(ctypes.c_uint8)
+            self._use_arena(np.ctypeslib.as_array(find_buffer(), (size,)))
+        self.device = f"{self._describe(0).decode()} by CUDA"
+
+    def reset(self) -> None:
+        self._check(self._setup(self._address))
 
     def run(self) -> None:
-        self._call("run")
+        self._check(self._run(self._address))
 
-    def _call(self, function: str) -> str:
-        arena = ctypes.c_void_p(self._arena.ctypes.data)
-        status = self._library[f"{self._network}_{function}"](arena)
-        describe = self._library[f"{self._name}_describe"]
-        describe.restype = ctypes.c_char_p
-        message = str(describe(status).decode())
+    def _use_arena(self, arena: NDArray[np.uint8]) -> None:
+        self.arena = arena
+        self._address = ctypes.c_void_p(arena.ctypes.data)
+
+    def _check(self, status: int) -> None:
         if status != 0:
-            raise GpuError(f"CUDA cannot run it: {message}")
-        return message
+            raise GpuError(f"CUDA cannot run it: {self._describe(status).decode()}")
 
 
 APIS: dict[str, type[_WebGpu | _Cuda]] = {"webgpu": _WebGpu, "cuda": _Cuda}

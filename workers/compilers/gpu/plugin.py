@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from importlib import metadata
 from pathlib import Path
 
-from tinymlaas.compiler.lower.onnx_operators import FLOAT_OPERATORS, INTEGER_OPERATORS
-from tinymlaas.compiler.lower.table import BEYOND_INTEGERS, BEYOND_TFLM, LOOPS, OPERATORS
+from tinymlaas import __version__
+from tinymlaas.compiler.lower.onnx_operators import onnx_names_for, onnx_operators
 from tinymlaas.compiler.memory.debug_copies import describe_debug_copies
+from tinymlaas.compiler.supported import exact_tflite_operators, tflite_operators
 from tinymlaas.compiler.switches import compile_task_options, parse
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.device import Core
@@ -21,49 +21,63 @@ from tinymlaas.contract.module.compiler import (
     CompilerDescription,
     CompileTask,
     OperatorSupport,
+    StateRange,
     Support,
 )
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.tflite.complex_tensors import PARTS, TRANSFORM
+from tinymlaas.models.tflite.detections import DETECTION
 from tinymlaas.sandbox import job_files
+from tinymlaas.workers.compilers.gpu.language.expressions import WORD_BYTES
 
 NAME = "gpu"
-_TVM = "apache-tvm"
-# Operators that our compiler can lower, but for whose layers there is no GPU kernel.
+_TYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT32, DType.INT64, DType.BOOL)
+# The graph's operators that our compiler can lower, but for whose layers there is no GPU kernel.
 _WITHOUT_KERNEL = {
-    *("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE", "SVDF", "GRU", "LSTM"),
-    *("RESIZE_BILINEAR", "RESIZE_NEAREST_NEIGHBOR", "TRANSPOSE_CONV", "ConvTranspose", "Resize"),
-    *("UNIDIRECTIONAL_SEQUENCE_LSTM", "RECURRENT", "ACTIVATION"),
+    *("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE", "SVDF"),
+    *("FLOOR_DIV", "FLOOR_MOD", "FMOD", "FOURIER", "IS_NAN", "SCATTER_AT", TRANSFORM, *PARTS),
+    *("SUPPRESSION", "SVM", "TOP_K", "TOPK_V2", "TREES", DETECTION),
 }
+_WITHOUT_INTEGER_KERNEL = {"DIV", "L2_NORMALIZATION", "LOG_SOFTMAX"}
 
 
 def _list_operators() -> tuple[OperatorSupport, ...]:
     """Return the operators that our own compiler lowers, less those without a GPU kernel."""
-    tflite = ModelFormat.TFLITE
-    onnx = ModelFormat.ONNX
-    float32 = DType.FLOAT32
-    # A row has a format, a type, operator names, and whether they match TFLite Micro bit for bit.
-    rows = [(onnx, dtype, set(names), False) for dtype, names in INTEGER_OPERATORS.items()]
-    rows.append((onnx, float32, set(FLOAT_OPERATORS), False))
-    for dtype in (DType.INT8, DType.UINT8, DType.INT32, float32):
-        floats = {*BEYOND_INTEGERS[float32]} - {"WHILE"} if dtype is float32 else set()
-        inexact = {*BEYOND_TFLM, *floats, *(LOOPS if dtype is DType.INT8 else ())}
+    rows = []
+    for dtype in _TYPES:
+        unsupported_names = _WITHOUT_KERNEL | (
+            set() if dtype is DType.FLOAT32 else _WITHOUT_INTEGER_KERNEL
+        )
+        exact_names = exact_tflite_operators(dtype) - unsupported_names
         rows += [
-            (tflite, dtype, {*OPERATORS[dtype]} - inexact, True),
-            (tflite, dtype, inexact, False),
+            (
+                ModelFormat.ONNX,
+                dtype,
+                onnx_operators(dtype) - onnx_names_for(_WITHOUT_KERNEL),
+                False,
+            ),
+            (ModelFormat.TFLITE, dtype, exact_names, True),
+            (
+                ModelFormat.TFLITE,
+                dtype,
+                tflite_operators(dtype) - unsupported_names - exact_names,
+                False,
+            ),
         ]
     return tuple(
         OperatorSupport(
-            format=fmt, dtype=dtype, operators=tuple(sorted(names - _WITHOUT_KERNEL)), exact=exact
+            format=model_format, dtype=dtype, operators=tuple(sorted(names)), exact=exact
         )
-        for fmt, dtype, names, exact in rows
+        for model_format, dtype, names, exact in rows
+        if names
     )
 
 
 def describe() -> CompilerDescription:
-    """Describe the GPU compiler's version and supported operators, without importing TVM."""
+    """Describe the GPU compiler's version and supported operators."""
     return CompilerDescription(
         name=NAME,
-        version=metadata.version(_TVM),
+        version=__version__,
         cores=(Core.HOST,),
         accelerators=(GPU,),
         operators=_list_operators(),
@@ -89,13 +103,12 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: the model cannot be compiled.
     """
-    from tinymlaas.compiler.pipeline import to_graph, to_program, unroll_while_loops
     from tinymlaas.compiler.wrapper import needs_wrapper, wrap_compiled_network, wrapper_file_name
     from tinymlaas.workers.compilers.gpu.launches import LaunchPlan
+    from tinymlaas.workers.compilers.gpu.lowering import lower_model
     from tinymlaas.workers.compilers.gpu.sources import generate_files
 
-    switches = parse(compile_task_options(task))
-    program = to_program(unroll_while_loops(to_graph(model, task.format, switches)), switches)
+    program = lower_model(model, task.format, parse(compile_task_options(task)))
     # The GPU computes only the bare network, so the program must have its inputs and outputs.
     network = task.summary.unstreamed()
     specs = (*network.inputs, *network.outputs)
@@ -107,24 +120,27 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     # Features, window and state are computed on the CPU, around the network's own functions.
     wrapper_file = wrapper_file_name(task.name) if needs_wrapper(task) else None
     prefix = f"{task.name}_net" if wrapper_file else task.name
-    files = generate_files(task.name, launches, input_count, prefix=prefix, core=wrapper_file)
-    # `launches.ends` has the offset of each input and output, in words of 4 bytes.
+    files = generate_files(task.name, launches, prefix=prefix, core=wrapper_file)
+    memory = launches.memory
     io_tensors = [
-        ArenaTensor(spec=s, offset=4 * word_offset)
-        for s, word_offset in zip(specs, launches.ends, strict=False)
+        ArenaTensor(spec=spec, offset=WORD_BYTES * start)
+        for spec, start in zip(specs, (*memory.input_starts, *memory.output_starts), strict=True)
     ]
+    state = StateRange(offset=WORD_BYTES * memory.input_words, size=len(memory.first_state))
     compiled = Compiled(
         compiler=NAME,
-        version=metadata.version(_TVM),
+        version=__version__,
         entry=f"{prefix}_run",
         init=f"{prefix}_setup",
         inputs=tuple(io_tensors[:input_count]),
         outputs=tuple(io_tensors[input_count:]),
-        arena=ArenaPlan(size=4 * launches.words),
+        arena=ArenaPlan(size=WORD_BYTES * memory.words),
+        stateful=state.size > 0,
+        state=state if state.size else None,
         sources=(f"{task.name}_cpu.c",),
         cflags=("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off"),
         weight_bytes=len(launches.constants.data),
-        taps=tuple(describe_debug_copies(tuple(launches.kept), program)),
+        taps=tuple(describe_debug_copies(tuple(launches.debug_copies), program)),
         extras=tuple(path for path in files if "/" in path),
     )
     if wrapper_file:

@@ -6,41 +6,35 @@ A runner is the host code that launches the kernels: on CUDA, on WebGPU, or on t
 from __future__ import annotations
 
 import json
-import os
-import re
-from collections.abc import Sequence
 from pathlib import Path
 
-import numpy as np
-import tvm
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
-from tinymlaas.compiler.kernels.common.code import Constant, define_c_array
 from tinymlaas.module.verify import gpu_runner
-from tinymlaas.workers.compilers.gpu.kernel import BLOCK, GpuKernel
+from tinymlaas.workers.compilers.gpu.kernels.float_elements import C_FUNCTIONS, WGSL_FUNCTIONS
+from tinymlaas.workers.compilers.gpu.language.expressions import WORD_BYTES
+from tinymlaas.workers.compilers.gpu.language.printing import print_cuda, print_wgsl
 from tinymlaas.workers.compilers.gpu.launches import LaunchPlan
-
-_CUDA_HEAD = re.compile(r'extern "C" __global__ void (?:__launch_bounds__\(\d+\) )?')
 
 
 def generate_files(
-    name: str, launches: LaunchPlan, inputs: int, *, prefix: str, core: str | None
+    name: str, launches: LaunchPlan, *, prefix: str, core: str | None
 ) -> dict[str, bytes]:
-    """Generate a GPU module's files, by path below ``src/``; `inputs` is the number of inputs.
+    """Generate a GPU module's files, by path below ``src/``.
 
     The runners' functions begin with `prefix`. `core` is the C file that calls them, if the module
     has features, a stream or state.
     """
-    shader = _generate_wgsl(launches.kernels)
+    kernels = launches.kernels
+    memory = launches.memory
     constants = bytes(launches.constants.data)
-    iterations = max(kernel.iterations for kernel in launches.kernels)
-    # `launches.ends` has the word offsets at which the inputs and then the outputs begin, and
-    # lastly their end. A word has 4 bytes.
+    iterations = max(kernel.iterations for kernel in kernels)
     plan = {
-        "block": BLOCK,
-        "input_bytes": 4 * launches.ends[inputs],
-        "output_bytes": 4 * (launches.ends[-1] - launches.ends[inputs]),
-        "launches": [(kernel.name, kernel.blocks) for kernel in launches.kernels],
+        "memory_bytes": WORD_BYTES * memory.words,
+        "input_bytes": WORD_BYTES * memory.input_words,
+        "state_bytes": len(memory.first_state),
+        "output_bytes": WORD_BYTES * memory.output_words,
+        "launches": [(kernel.name, kernel.blocks) for kernel in kernels],
         "iterations": iterations,
     }
     if core is not None:
@@ -52,18 +46,21 @@ def generate_files(
         keep_trailing_newline=True,
     )
 
-    def filled(template: str, **variables: object) -> str:
+    def render(template: str, **variables: object) -> str:
         return templates.get_template(f"{template}.j2").render(
             plan, name=name, prefix=prefix, core=core, **variables
         )
 
-    array = define_c_array(Constant("constant_words", np.frombuffer(constants, "<i4")))
+    cuda = render("functions.h", c_names=C_FUNCTIONS) + "\n".join(map(print_cuda, kernels))
+    shader = render("functions.wgsl", builtin_functions=WGSL_FUNCTIONS)
+    shader += "\n".join(map(print_wgsl, kernels))
     texts = {
-        f"{name}_kernels.h": _generate_cuda(launches.kernels),
-        f"{name}_plan.h": filled("plan.h", constants=array),
-        f"{name}_cpu.c": filled("cpu.c"),
-        "gpu/cuda.cu": filled("cuda.cu"),
-        "gpu/webgpu.c": filled(
+        f"{name}_kernels.h": cuda,
+        f"{name}_plan.h": render("plan.h", kernels=kernels),
+        f"{name}_cpu.c": render("cpu.c"),
+        "gpu/constants": render("constants", constant_bytes=len(constants)),
+        "gpu/cuda.cu": render("cuda.cu"),
+        "gpu/webgpu.c": render(
             "webgpu.c",
             shader=map(json.dumps, shader.splitlines(True)),
             has_long_loops=iterations > gpu_runner.LLVMPIPE_ITERATIONS,
@@ -73,33 +70,3 @@ def generate_files(
         "gpu/run.py": Path(gpu_runner.__file__).read_text(),
     }
     return {path: text.encode() for path, text in texts.items()} | {"gpu/constants.bin": constants}
-
-
-def _generate_kernel_source(kernel: GpuKernel, **kind: str) -> str:
-    """Return the source that TVM generates for `kernel`; `kind` holds the target's settings."""
-    target = tvm.target.Target(kind)
-    module = tvm.IRModule({kernel.name: kernel.to_prim_func().with_attr("target", target)})
-    module = tvm.tirx.transform.LowerIntrin()(module)
-    generator = tvm.get_global_func(f"target.build.{kind['kind']}")
-    return str(generator(module, target).inspect_source())
-
-
-def _generate_cuda(kernels: Sequence[GpuKernel]) -> str:
-    """Generate the GPU kernels' CUDA source as bare functions that also compile as plain C."""
-    os.environ["TVM_COMPILE_FORCE_FALLBACK"] = "1"  # source only, whether nvcc is here or not
-    sources = (_generate_kernel_source(kernel, kind="cuda", arch="sm_75") for kernel in kernels)
-    # A runner defines PLACE as any further parameters that tell a thread its position.
-    # Each kernel loses CUDA's qualifiers, and gets the macro PLACE at the end of its parameters.
-    functions = (_CUDA_HEAD.split(source)[-1].replace(")", " PLACE)", 1) for source in sources)
-    head = "/* Generated by tinymlaas with Apache TVM. A runner defines KERNEL and PLACE. */\n"
-    return head + "".join(f"KERNEL {function}" for function in functions)
-
-
-def _generate_wgsl(kernels: Sequence[GpuKernel]) -> str:
-    """Generate one WGSL shader with all GPU kernels, by merging TVM's per-kernel shaders."""
-    parts = [
-        _generate_kernel_source(kernel, kind="webgpu").partition("@compute") for kernel in kernels
-    ]
-    # All shaders declare the same buffers before "@compute", so those of the first are kept.
-    bindings = parts[0][0][parts[0][0].index("@group") :]
-    return bindings + "".join(mark + function for _, mark, function in parts)

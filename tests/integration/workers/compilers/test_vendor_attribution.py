@@ -19,7 +19,7 @@ from tinymlaas import __version__
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 
 TABLE = BUILT_IN | FOR_ACCELERATORS
-_BOARDS = {"ethos-u": "corstone-300-u55-128", "gpu": "gpu", "fpga": "colorlight-i5"}
+_BOARDS = {"ethos-u": "corstone-300-u55-128", "fpga": "colorlight-i5"}
 _BOARDS |= {"nncase": "canmv-k230", "xmos": "xk-evk-xu316"}
 _NEED_A_TREE = ("cmsis-nn", "tflm")
 _BROKEN = "it is not really here"
@@ -54,7 +54,7 @@ def records(cli: Cli, ran: Ran) -> tuple[dict, dict[str, str], str]:
 
 
 @pytest.mark.wide("tvm", "cmsis-nn")
-@pytest.mark.parametrize("name", sorted(TABLE.keys() - {"native"}))
+@pytest.mark.parametrize("name", sorted(TABLE.keys() - {"native", "gpu"}))
 def test_without_the_vendors_code_no_module_has_its_name(name: str, cli: Cli, tmp_path: Path):
     hidden = {} if name in _NEED_A_TREE else without(TABLE[name].requires, tmp_path)
     model = FLOAT if name in ("tvm", "emx", "nncase") else INT8

@@ -21,6 +21,7 @@ from tests.support.compiler.stream.running import ending, recording
 from tests.support.optional import needs, optional
 from tests.support.workers.compilers.ethos_u.graphs import GRAPHS
 from tests.support.workers.compilers.ethos_u.running import network
+from tests.support.workers.compilers.gpu.running import write_mock_nvcc
 from tinymlaas.models.summary import inspect
 
 needs("wgpu", "gpu")
@@ -96,9 +97,7 @@ def test_webgpu_c_runner_runs_the_module(cli: Cli) -> None:
 
 
 def mock_nvcc(folder: Path, monkeypatch) -> None:
-    nvcc, here = folder / "nvcc", Path(__file__).parent
-    nvcc.write_text(f'#!/bin/sh\nshift 3\nexec g++ -shared -fPIC "-I{here}" -xc++ "$@"\n')
-    nvcc.chmod(0o755)
+    write_mock_nvcc(folder)
     monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
 
 

@@ -2,12 +2,7 @@
 
 from __future__ import annotations
 
-import ctypes
-import json
-import pickle
 import subprocess
-import sys
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import numpy as np
@@ -19,87 +14,62 @@ from tests.support.compiler.operators import random_state as state
 from tests.support.compiler.operators import random_weighted_operators as weighted
 from tests.support.compiler.operators.networks import KIND, conv, weights_of
 from tests.support.compiler.operators.random_cases import Case, draw, merged, values
-from tests.support.compiler.operators.running import HOST, Oracle, assert_equal
+from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import needs
 from tests.support.workers.compilers.ethos_u.graphs import GRAPHS
+from tests.support.workers.compilers.gpu.running import GpuModule
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.module.compiler import Compiled, CompileTask
-from tinymlaas.models.summary import inspect
-from tinymlaas.module.toolchain import c_interface
-from tinymlaas.workers.compilers.gpu import plugin
+from tinymlaas.workers.compilers.gpu.language.kernel import THREAD, ConstantBuffer, GpuKernel
 
 needs("wgpu", "gpu")
-WITHOUT_KERNEL = (
-    single.resize_nearest,
-    single.resize_bilinear,
-    single.transpose_conv,
-    weighted.matmul,
-)
-CASES = [c for c in (*weighted.CASES, *single.CASES, *sums.CASES) if c not in WITHOUT_KERNEL]
-RUN = """
-import pickle, sys
-from src.gpu.run import Module
-pickle.dump(Module(".")(*pickle.load(sys.stdin.buffer)), sys.stdout.buffer)
-"""
+CASES = [*weighted.CASES, *single.CASES, *sums.CASES, state.lstm]
 
 
-def compiled(data: bytes, folder: Path) -> Compiled:
-    found = inspect(data, "model")
-    summary = found.summary
-    task = CompileTask(name="m", model="m", format=summary.format, summary=summary, target=HOST)
-    return plugin.compile(task, found.model, folder / "src")
+def draw_model(case: Case, count: int) -> Model:
+    """Return one model of so many cases at most, without those that compute in int16."""
+    models = draw(case, 2 * count)[::-1]
+    if case is weighted.matmul:
+        models = [model for model in models if model.tensors[0].dtype == "int8"]
+    return merged(models[:count])
 
 
-def runners(data: bytes, folder: Path) -> Iterator[Callable[..., list[np.ndarray]]]:
-    made = compiled(data, folder)
-    (folder / "src/m.h").write_text(c_interface.generate_header("m", made))
-    (folder / "manifest.json").write_text(json.dumps({"name": "m", **made.model_dump()}))
-    command = ["gcc", "-std=c11", "-Werror", *made.cflags, "-shared", "-fPIC", "src/m_cpu.c"]
-    subprocess.run([*command, "-lm"], cwd=folder, check=True)
-    arena = np.full(made.arena.size, 0xA5, np.uint8)
-    given, results = (
-        [np.ndarray(t.spec.shape, t.spec.dtype.value, arena, t.offset) for t in side]
-        for side in (made.inputs, made.outputs)
-    )
-
-    def on_cpu(*inputs: np.ndarray) -> list[np.ndarray]:
-        for place, value in zip(given, inputs, strict=True):
-            place[...] = value
-        assert ctypes.CDLL(str(folder / "a.out")).m_run(ctypes.c_void_p(arena.ctypes.data)) == 0
-        return results
-
-    def by_webgpu(*inputs: np.ndarray) -> list[np.ndarray]:
-        # In a process of its own: Mesa's LLVM must not meet those that other tests have loaded.
-        command = [sys.executable, "-c", RUN]
-        return pickle.loads(
-            subprocess.check_output(command, cwd=folder, input=pickle.dumps(inputs))
-        )
-
-    yield on_cpu
-    yield by_webgpu
+def check_beside_tflm(model: Model, rng: np.random.Generator, folder: Path) -> None:
+    """Run two inferences in a row, so that an LSTM's state has to last."""
+    samples = [[values(rng, model.tensors[n]) for n in model.inputs] for _ in range(2)]
+    oracle = Oracle(model.to_bytes())
+    expected = [oracle.run(inputs, len(model.outputs)) for inputs in samples]
+    module = GpuModule(model.to_bytes(), folder)
+    for run in (module.run_as_c, module.run_on_mock, module.run_by_webgpu):
+        for outputs, expected_outputs in zip(run(samples), expected, strict=True):
+            assert_equal(outputs, expected_outputs, run.__name__)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
 @pytest.mark.exhaustive(every=2)
 def test_random_operators_equal_tflm(case: Case, tmp_path: Path) -> None:
-    model, rng = merged(draw(case, 12)[::2]), np.random.default_rng(1)
-    oracle = Oracle(model.to_bytes())
-    for run in runners(model.to_bytes(), tmp_path):
-        for _ in range(2):
-            inputs = [values(rng, model.tensors[n]) for n in model.inputs]
-            assert_equal(run(*inputs), oracle.run(inputs, len(model.outputs)), str(run))
+    check_beside_tflm(draw_model(case, 6), np.random.default_rng(1), tmp_path)
 
 
 @pytest.mark.slow
 def test_unusual_graphs_on_the_gpu_match_tflm(tmp_path: Path) -> None:
     model = merged([each for name, each in GRAPHS.items() if name != "long_rows"])
-    rng = np.random.default_rng(1)
-    inputs = [values(rng, model.tensors[n]) for n in model.inputs]
-    want = Oracle(model.to_bytes()).run(inputs, len(model.outputs))
-    for run in runners(model.to_bytes(), tmp_path):
-        assert_equal(run(*inputs), want, str(run))
+    check_beside_tflm(model, np.random.default_rng(1), tmp_path)
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        single.resize_bilinear,
+        single.resize_nearest,
+        single.transpose_conv,
+        weighted.matmul,
+        state.lstm,
+    ],
+)
+def test_int8_layers_of_detectors_and_sequences_equal_tflm(case: Case, tmp_path: Path) -> None:
+    check_beside_tflm(draw_model(case, 3), np.random.default_rng(2), tmp_path)
 
 
 def test_constants_must_fit_a_buffer(tmp_path: Path, monkeypatch) -> None:
@@ -108,31 +78,28 @@ def test_constants_must_fit_a_buffer(tmp_path: Path, monkeypatch) -> None:
     x = model.input(T(shape, *KIND))
     model.outputs.append(conv(model, x, weights_of((64, 1, 1, 64)), shape))
     with pytest.raises(UnsupportedModel, match="its constants take 4,"):
-        compiled(model.to_bytes(), tmp_path)
+        GpuModule(model.to_bytes(), tmp_path)
 
 
 def test_iterations_add_up_in_sequence_and_multiply_when_nested() -> None:
     """A loop also counts the iteration that ends it, as llvmpipe's limit does."""
-    from tinymlaas.workers.compilers.gpu.kernel import ConstantBuffer, GpuKernel
-
     kernel = GpuKernel("k", ConstantBuffer())
-    total = kernel.declare(0)
-    with kernel.loop(10) as i:
-        total.value += i
+    with kernel.loop(10):
+        pass
     assert kernel.iterations == 11
     with kernel.loop(3):
-        with kernel.nested_loops((4, 5)) as (i, j):
-            total.value += i * j
-        with kernel.if_block(total.value > 0), kernel.loop(7) as i:
-            total.value += i
+        with kernel.loop(4), kernel.loop(5):
+            pass
+        with kernel.branch(THREAD > 0), kernel.loop(7):
+            pass
     assert kernel.iterations == 11 + 4 + 3 * (5 + 4 * 6 + 8)
 
 
 def test_an_error_of_the_device_is_a_gpu_error(tmp_path: Path, capfd) -> None:
-    _, by_webgpu = runners(GRAPHS["no_weights"].to_bytes(), tmp_path)
+    module = GpuModule(GRAPHS["no_weights"].to_bytes(), tmp_path)
     (tmp_path / "src/gpu/kernels.wgsl").write_text("no shader")
     with pytest.raises(subprocess.CalledProcessError):
-        by_webgpu()
+        module.run_by_webgpu([])
     assert "GpuError: WebGPU cannot run it: " in capfd.readouterr().err
 
 
@@ -167,8 +134,9 @@ def test_gpu_float_layers_and_rounding_of_halves_match_onnx(tmp_path: Path) -> N
     want = reference.ReferenceEvaluator(version_converter.convert_version(model, 19)).run(
         None, {"x": x}
     )
-    for run in runners(model.SerializeToString(), tmp_path):
-        for got, expected in zip(run(x), want, strict=True):
+    module = GpuModule(model.SerializeToString(), tmp_path)
+    for run in (module.run_as_c, module.run_by_webgpu):
+        for got, expected in zip(run([[x]])[0], want, strict=True):
             np.testing.assert_allclose(got, expected, rtol=1e-5, atol=1e-6)
 
 
@@ -177,4 +145,4 @@ def test_state_and_huge_tensors_are_refused(tmp_path: Path) -> None:
     huge.outputs.append(huge.op("RELU", [huge.input(tensor)], tensor))
     for model, said in ((state.streaming(), "keeps no state"), (huge, "more than 8,388,480")):
         with pytest.raises(UnsupportedModel, match=said):
-            compiled(model.to_bytes(), tmp_path)
+            GpuModule(model.to_bytes(), tmp_path)

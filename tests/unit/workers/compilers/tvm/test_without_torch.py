@@ -3,7 +3,7 @@
 import subprocess
 import sys
 
-from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
+from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
 _JOB = """
 import importlib, sys
@@ -14,7 +14,7 @@ import torch
 
 
 def test_tvm_starts_without_importing_torch(tmp_path):
-    entries = (BUILT_IN["native"], BUILT_IN["tvm"], FOR_ACCELERATORS["gpu"])
+    entries = (BUILT_IN["native"], BUILT_IN["tvm"])
     (first,) = {entry.preload[0] for entry in entries}
     (tmp_path / "torch.py").write_text("print('imported')")  # found before an installed one
     ran = subprocess.run(

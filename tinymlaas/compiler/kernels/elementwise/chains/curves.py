@@ -11,13 +11,12 @@ segment are flat, so a position beyond them may take theirs.
 
 from __future__ import annotations
 
-import re
 from dataclasses import dataclass
 from functools import cached_property
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.common.library import library_file_paths
+from tinymlaas.compiler.kernels.common.library import read_sigmoid_table
 from tinymlaas.models.arrays import Array
 
 MIDDLE = 256
@@ -44,8 +43,7 @@ class Curve:
 
     @cached_property
     def _knots(self) -> Array:
-        text = library_file_paths()["nn_sigmoid_table.h"].read_text()
-        table = [int(number) for number in re.findall(r"\d+", text.partition("{")[2])]
+        table = read_sigmoid_table()
         upper = np.array([*table[:-1], self.last_knot, self.last_knot], np.int64) - table[0]
         return np.concatenate([-upper[:0:-1], upper])
 
