@@ -3,25 +3,32 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.lower.table import (
-    BATCHING,
-    BEYOND_INTEGERS,
-    BEYOND_TFLM,
-    FURTHER,
-    OPERATORS,
+    C_KERNEL_ONLY_OPERATORS,
+    COMMON_OPERATORS,
+    FLOAT_AND_LOOP_OPERATORS,
+    OPERATORS_MISSING_IN_TFLM,
+    SPACE_BATCH_OPERATORS,
 )
 from tinymlaas.contract.tensors import DType
-from tinymlaas.models.graph.composites import REWRITES
+from tinymlaas.models.graph import composites
 
-# Further operators whose C kernels match TensorFlow Lite Micro bit for bit.
-_EXACT_IN_C = {DType.INT8: {"DIV"}, DType.INT16: {"ABS"}}
+# Their C kernels match TensorFlow Lite Micro bit for bit.
+_EXACT_C_KERNEL_ONLY_OPERATORS = {DType.INT8: {"DIV"}, DType.INT16: {"ABS"}}
 # These operators count under the type of their indices.
-_TYPED_BY_INDICES = {DType.INT32: ("EMBEDDING_LOOKUP",)}
+_OPERATORS_TYPED_BY_INDICES = {DType.INT32: ("EMBEDDING_LOOKUP",)}
 
 
 def tflite_operators(dtype: DType) -> set[str]:
     """Return all operators that we can compute on elements of `dtype`."""
     # Each table maps an element type to the names of operators.
-    tables = (OPERATORS, BEYOND_INTEGERS, FURTHER, REWRITES, _EXACT_IN_C, _TYPED_BY_INDICES)
+    tables = (
+        COMMON_OPERATORS,
+        FLOAT_AND_LOOP_OPERATORS,
+        C_KERNEL_ONLY_OPERATORS,
+        composites.REWRITES,
+        _EXACT_C_KERNEL_ONLY_OPERATORS,
+        _OPERATORS_TYPED_BY_INDICES,
+    )
     return {name for table in tables for name in table.get(dtype, ())}
 
 
@@ -29,6 +36,6 @@ def exact_tflite_operators(dtype: DType) -> set[str]:
     """Return the operators on `dtype` that are tested to match TensorFlow Lite Micro bit
     for bit.
     """
-    # `BEYOND_TFLM` are the operators that TensorFlow Lite Micro lacks.
-    shared = set(OPERATORS.get(dtype, ())).difference(BEYOND_TFLM)
-    return shared | tflite_operators(dtype).intersection(BATCHING) | _EXACT_IN_C.get(dtype, set())
+    common = set(COMMON_OPERATORS.get(dtype, ())).difference(OPERATORS_MISSING_IN_TFLM)
+    space_batch = tflite_operators(dtype).intersection(SPACE_BATCH_OPERATORS)
+    return common | space_batch | _EXACT_C_KERNEL_ONLY_OPERATORS.get(dtype, set())

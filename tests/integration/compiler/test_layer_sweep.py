@@ -10,7 +10,7 @@ import pytest
 
 from tests.support.project.project import ROOT
 from tinymlaas.compiler.lower.plain import COMPARISONS
-from tinymlaas.compiler.lower.table import FURTHER, OPERATORS
+from tinymlaas.compiler.lower.table import C_KERNEL_ONLY_OPERATORS, COMMON_OPERATORS
 from tinymlaas.contract.tensors import DType
 
 # These have no code, or are lowered to the same layer as PAD, SLICE or BROADCAST_TO.
@@ -39,7 +39,10 @@ def test_groups_pools_and_resizing_are_right_and_near_their_limits() -> None:
 def test_sweep_has_every_operator_and_number_type_and_all_are_right(core: str) -> None:
     rows = _sweep(f"--cores={core}", "--shapes=odd")
     swept = {row["layer"].split()[0] for row in rows}
-    assert {*OPERATORS[DType.INT8], *FURTHER[DType.INT8]} - swept == _NOT_SWEPT
+    assert {
+        *COMMON_OPERATORS[DType.INT8],
+        *C_KERNEL_ONLY_OPERATORS[DType.INT8],
+    } - swept == _NOT_SWEPT
     assert {row["dtype"] for row in rows} == {"int8", "int16", "uint8", "float32"}
     assert [row for row in rows if not row["right"]] == []
 

@@ -14,7 +14,7 @@ from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.lower import loops, own_operators, unsigned
 from tinymlaas.compiler.lower.context import LAYER, Context
 from tinymlaas.compiler.lower.numbering import TensorNumbering
-from tinymlaas.compiler.lower.table import BY_TYPE, LOWERINGS, Lowering
+from tinymlaas.compiler.lower.table import LOWERINGS, LOWERINGS_BY_TYPE, Lowering
 from tinymlaas.compiler.lower.tensor_checks import MALFORMED, CannotLower
 from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.contract.errors import UnsupportedModel
@@ -144,7 +144,9 @@ def _lowerings_for_dtype(context: Context) -> Mapping[str, Lowering]:
     first_types = [
         x.element_type for x in (*operator.inputs[source : source + 1], *operator.outputs[:1])
     ]
-    return next((table for dtype, table in BY_TYPE.items() if first_types == [dtype, dtype]), {})
+    return next(
+        (table for dtype, table in LOWERINGS_BY_TYPE.items() if first_types == [dtype, dtype]), {}
+    )
 
 
 def _delegated_operator_step(context: Context, reason: str) -> Step:

@@ -5,7 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from tinymlaas.compiler.lower import float32, own_operators
-from tinymlaas.compiler.lower.table import FURTHER, MOVES, OPERATORS
+from tinymlaas.compiler.lower.table import (
+    C_KERNEL_ONLY_OPERATORS,
+    COMMON_OPERATORS,
+    DATA_MOVEMENT_OPERATORS,
+)
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.graph.from_onnx.decompositions.table import (
     DECOMPOSITIONS,
@@ -21,11 +25,11 @@ def onnx_names_for(operators: Collection[str]) -> set[str]:
 
 
 # The operators that only move data, and those that the reader folds away.
-_MOVES = {*FOLDED, *onnx_names_for(MOVES)}
+_MOVES = {*FOLDED, *onnx_names_for(DATA_MOVEMENT_OPERATORS)}
 # The operators on 8 bits also include those that become lookup tables, and ONNX's QLinear ones.
 _QUANTISED = {
     *(*FOLDED, *TABULATED, *QLINEAR),
-    *onnx_names_for((*OPERATORS[DType.INT8], *own_operators.OF_INT8)),
+    *onnx_names_for((*COMMON_OPERATORS[DType.INT8], *own_operators.INT8_OPERATORS)),
 }
 
 INTEGER_OPERATORS: dict[DType, tuple[str, ...]] = {
@@ -38,7 +42,9 @@ INTEGER_OPERATORS: dict[DType, tuple[str, ...]] = {
 
 There an operator between DequantizeLinear and QuantizeLinear has the type of the integers.
 """
-FLOAT_OPERATORS = tuple(sorted(onnx_names_for((*float32.LOWERINGS, *own_operators.OF_FLOATS))))
+FLOAT_OPERATORS = tuple(
+    sorted(onnx_names_for((*float32.LOWERINGS, *own_operators.FLOAT_OPERATORS)))
+)
 """The ONNX operators that compute floats."""
 # Folded, since a model with static shapes can have them only on constants or shapes.
 _OF_CONSTANTS = (
@@ -61,11 +67,14 @@ def onnx_operators(dtype: DType) -> set[str]:
     if dtype is DType.FLOAT16:
         return set()
     supported_names = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, *_OF_CONSTANTS}
-    # `FURTHER` operators are those that have only our C kernels, and none in Arm's library.
-    supported_names |= onnx_names_for((*FURTHER[dtype], *own_operators.OF_ANY_TYPE))
+    supported_names |= onnx_names_for(
+        (*C_KERNEL_ONLY_OPERATORS[dtype], *own_operators.ANY_TYPE_OPERATORS)
+    )
     if dtype in (DType.FLOAT32, DType.INT8, DType.UINT8):  # dequantised, if there is no other way
-        further = onnx_names_for((*FURTHER[DType.FLOAT32], *own_operators.FURTHER))
-        supported_names |= {*FLOAT_OPERATORS, *further, *DECOMPOSITIONS, "Mod"}
+        c_kernel_only = onnx_names_for(
+            (*C_KERNEL_ONLY_OPERATORS[DType.FLOAT32], *own_operators.C_KERNEL_ONLY_OPERATORS)
+        )
+        supported_names |= {*FLOAT_OPERATORS, *c_kernel_only, *DECOMPOSITIONS, "Mod"}
     if dtype in (DType.INT8, DType.UINT8):  # read together with a DynamicQuantizeLinear
         supported_names |= {"ConvInteger", "MatMulInteger"}
     return supported_names

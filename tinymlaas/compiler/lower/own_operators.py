@@ -219,8 +219,8 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
     "TREES": _lower_tree_ensemble,
 }
 # For the lists of supported operators: those above that take int8, floats, or any type.
-OF_INT8 = ("RESAMPLE", "SCATTER")
-OF_FLOATS = (*_FUNCTIONS, "FOURIER", "RECURRENT", "SCATTER")
-OF_ANY_TYPE = ("SCATTER", "TOP_K")
-FURTHER = ("IS_NAN", "SCATTER_AT", "SUPPRESSION", "SVM", "TOP_K", "TREES")
+INT8_OPERATORS = ("RESAMPLE", "SCATTER")
+FLOAT_OPERATORS = (*_FUNCTIONS, "FOURIER", "RECURRENT", "SCATTER")
+ANY_TYPE_OPERATORS = ("SCATTER", "TOP_K")
+C_KERNEL_ONLY_OPERATORS = ("IS_NAN", "SCATTER_AT", "SUPPRESSION", "SVM", "TOP_K", "TREES")
 """Operators whose layers have C kernels only: neither Arm's library nor a GPU computes them."""

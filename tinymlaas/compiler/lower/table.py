@@ -1,7 +1,8 @@
 """Maps each TFLite operator to the function that lowers it, and to its element types.
 
-To lower an operator is to turn it into the compiler's layers. The layers of the *further* operators
-have only our C kernels, unlike the *common* ones.
+To lower an operator is to turn it into the compiler's layers. Other compilers, such as those for
+Arm's library and for a GPU, also compute the layers of the *common* operators. The layers of the
+rest have only our C kernels.
 """
 
 from __future__ import annotations
@@ -36,10 +37,10 @@ from tinymlaas.models.tflite.complex_tensors import PARTS, TRANSFORM
 from tinymlaas.models.tflite.detections import DETECTION
 
 Lowering = Callable[[Context], None]
-BATCHING = ("BATCH_TO_SPACE_ND", "SPACE_TO_BATCH_ND")
-_BLOCKS = ("DEPTH_TO_SPACE", "SPACE_TO_DEPTH")
+SPACE_BATCH_OPERATORS = ("BATCH_TO_SPACE_ND", "SPACE_TO_BATCH_ND")
+_SPACE_DEPTH_OPERATORS = ("DEPTH_TO_SPACE", "SPACE_TO_DEPTH")
 
-_COMMON: dict[str, Lowering] = {
+_COMMON_LOWERINGS: dict[str, Lowering] = {
     "ASSIGN_VARIABLE": state.assign_variable,
     "BATCH_MATMUL": matmul.matmul,
     "CALL_ONCE": state.call_once,
@@ -78,7 +79,7 @@ _COMMON: dict[str, Lowering] = {
 }
 
 # Their layers have C kernels only: neither Arm's library nor a GPU computes them.
-_FURTHER: dict[str, Lowering] = {
+_C_KERNEL_ONLY_LOWERINGS: dict[str, Lowering] = {
     "BROADCAST_TO": rearranging.broadcast_to,
     "CAST": plain.cast,
     "DIV": elementwise.divide,
@@ -95,47 +96,56 @@ _FURTHER: dict[str, Lowering] = {
     DETECTION: selection.detection_postprocess,
     unsigned.AVERAGE: unsigned.lower_average_pool,
     unsigned.WIDE: unsigned.lower_nine_bit_weights,
-    **dict.fromkeys(BATCHING, batching.lower_space_batch_operator),
-    **dict.fromkeys(_BLOCKS, rearranging.lower_space_depth_operator),
+    **dict.fromkeys(SPACE_BATCH_OPERATORS, batching.lower_space_batch_operator),
+    **dict.fromkeys(_SPACE_DEPTH_OPERATORS, rearranging.lower_space_depth_operator),
     **dict.fromkeys(indexing.EXTREMES, indexing.lower_min_max_reduction),
     **dict.fromkeys(indexing.LOGICAL_REDUCTIONS, indexing.lower_logical_reduction),
     **dict.fromkeys(plain.CHOICES, plain.lower_select),
     **dict.fromkeys(plain.COMPARISONS, plain.comparison),
     **dict.fromkeys(plain.LOGIC, plain.logic),
 }
-LOWERINGS = _COMMON | _FURTHER
-BY_TYPE: dict[DType, Mapping[str, Lowering]] = {
+LOWERINGS = _COMMON_LOWERINGS | _C_KERNEL_ONLY_LOWERINGS
+LOWERINGS_BY_TYPE: dict[DType, Mapping[str, Lowering]] = {
     DType.FLOAT32: float32.LOWERINGS,
     DType.INT16: {"ABS": functions.lower_int16_abs},
     **{dtype: dict.fromkeys(plain.ARITHMETIC, plain.arithmetic) for dtype in plain.WHOLE},
 }
 """What takes the place of `LOWERINGS` where an operator computes this type from this type."""
 
-# Groups of further operators, by the types that they take. `FURTHER` is put together from them.
-_OF_ANY = ("BROADCAST_TO", "CAST", "FILL", "GATHER_ND")
-_OF_NUMBERS = (*_OF_ANY, *BATCHING, "MIRROR_PAD", "TOPK_V2")
-_OF_INTEGERS = (*_OF_NUMBERS, *_BLOCKS, "GATHER", *plain.CHOICES)
-_OF_SIGNED = (*_OF_INTEGERS, *indexing.EXTREMES)
-_OF_DECISIONS = (*indexing.EXTREMES, *plain.CHOICES, *plain.COMPARISONS)
-_SPECTRA = (TRANSFORM, *PARTS)  # see `graph.spectra`
-FURTHER: dict[DType, tuple[str, ...]] = {
+# The parts of `C_KERNEL_ONLY_OPERATORS`, by the types that they take.
+_ANY_TYPE_OPERATORS = ("BROADCAST_TO", "CAST", "FILL", "GATHER_ND")
+_NUMERIC_OPERATORS = (*_ANY_TYPE_OPERATORS, *SPACE_BATCH_OPERATORS, "MIRROR_PAD", "TOPK_V2")
+_INTEGER_OPERATORS = (*_NUMERIC_OPERATORS, *_SPACE_DEPTH_OPERATORS, "GATHER", *plain.CHOICES)
+_SIGNED_INTEGER_OPERATORS = (*_INTEGER_OPERATORS, *indexing.EXTREMES)
+_COMPARING_OPERATORS = (*indexing.EXTREMES, *plain.CHOICES, *plain.COMPARISONS)
+_SPECTRUM_OPERATORS = (TRANSFORM, *PARTS)  # see `graph.spectra`
+C_KERNEL_ONLY_OPERATORS: dict[DType, tuple[str, ...]] = {
     DType.FLOAT32: (
-        *_OF_NUMBERS,
-        *_OF_DECISIONS,
-        *_SPECTRA,
-        *_BLOCKS,
+        *_NUMERIC_OPERATORS,
+        *_COMPARING_OPERATORS,
+        *_SPECTRUM_OPERATORS,
+        *_SPACE_DEPTH_OPERATORS,
         "GATHER",
         "POW",
         "RESIZE_NEAREST_NEIGHBOR",
         "ZEROS_LIKE",
         DETECTION,
     ),
-    DType.INT8: (*_OF_SIGNED, *plain.COMPARISONS, "DIV", "L2_NORMALIZATION", "LOG_SOFTMAX", "SQRT"),
-    DType.UINT8: (*_OF_INTEGERS, DETECTION, *unsigned.OPERATORS),
-    DType.INT16: _OF_SIGNED,
-    **dict.fromkeys(plain.WHOLE, (*_OF_SIGNED, *plain.COMPARISONS, *plain.ARITHMETIC)),
+    DType.INT8: (
+        *_SIGNED_INTEGER_OPERATORS,
+        *plain.COMPARISONS,
+        "DIV",
+        "L2_NORMALIZATION",
+        "LOG_SOFTMAX",
+        "SQRT",
+    ),
+    DType.UINT8: (*_INTEGER_OPERATORS, DETECTION, *unsigned.OPERATORS),
+    DType.INT16: _SIGNED_INTEGER_OPERATORS,
+    **dict.fromkeys(
+        plain.WHOLE, (*_SIGNED_INTEGER_OPERATORS, *plain.COMPARISONS, *plain.ARITHMETIC)
+    ),
     DType.BOOL: (
-        *_OF_ANY,
+        *_ANY_TYPE_OPERATORS,
         "EQUAL",
         "GATHER",
         "NOT_EQUAL",
@@ -145,28 +155,27 @@ FURTHER: dict[DType, tuple[str, ...]] = {
     ),
 }
 """The operators that have C kernels only, by the type of their first input that is no constant."""
-# The operators that only move data.
-MOVES = tuple(sorted(name for name in _COMMON if traits(name).moves))
+DATA_MOVEMENT_OPERATORS = tuple(sorted(name for name in _COMMON_LOWERINGS if traits(name).moves))
 _CONVERSIONS = ("DEQUANTIZE", "QUANTIZE")
-# Operators without int16: but for ABS and RSQRT, TFLM has no kernel for them either.
-_INT8_ONLY = ("HARD_SWISH", "RESIZE_BILINEAR", "SVDF", *functions.OF_INT8)
-_VARIABLES = ("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE")
+# But for ABS and RSQRT, TFLM has no int16 kernel for these either.
+_OPERATORS_WITHOUT_INT16 = ("HARD_SWISH", "RESIZE_BILINEAR", "SVDF", *functions.OF_INT8)
+_VARIABLE_OPERATORS = ("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE")
 
-BEYOND_TFLM = ("EXP", "GELU", "LOG", "TILE")
+OPERATORS_MISSING_IN_TFLM = ("EXP", "GELU", "LOG", "TILE")
 """Operators that TFLM lacks, at least for integers. Their results cannot be compared with it."""
 
-# The operators by the element type that they compute on. Data movement takes any type.
-OPERATORS: dict[DType, tuple[str, ...]] = {
-    **{dtype: MOVES for dtype in DType if dtype is not DType.FLOAT16},
-    DType.INT8: tuple(sorted(_COMMON)),
-    DType.UINT8: tuple(sorted((*MOVES, *_CONVERSIONS, *_VARIABLES))),
-    DType.INT16: tuple(sorted(_COMMON.keys() - set(_INT8_ONLY))),
-    DType.INT32: tuple(sorted((*MOVES, "QUANTIZE"))),
-    DType.FLOAT32: tuple(sorted((*MOVES, *_CONVERSIONS, *_VARIABLES))),
+# By the element type that they compute on. Data movement takes any type.
+COMMON_OPERATORS: dict[DType, tuple[str, ...]] = {
+    **{dtype: DATA_MOVEMENT_OPERATORS for dtype in DType if dtype is not DType.FLOAT16},
+    DType.INT8: tuple(sorted(_COMMON_LOWERINGS)),
+    DType.UINT8: tuple(sorted((*DATA_MOVEMENT_OPERATORS, *_CONVERSIONS, *_VARIABLE_OPERATORS))),
+    DType.INT16: tuple(sorted(_COMMON_LOWERINGS.keys() - set(_OPERATORS_WITHOUT_INT16))),
+    DType.INT32: tuple(sorted((*DATA_MOVEMENT_OPERATORS, "QUANTIZE"))),
+    DType.FLOAT32: tuple(sorted((*DATA_MOVEMENT_OPERATORS, *_CONVERSIONS, *_VARIABLE_OPERATORS))),
 }
-LOOPS = ("BROADCAST_TO", "WHILE")
+RECURRENT_LOOP_OPERATORS = ("BROADCAST_TO", "WHILE")
 """What our quantiser writes for a recurrent layer, besides the operators of its cell."""
-BEYOND_INTEGERS: dict[DType, tuple[str, ...]] = {
+FLOAT_AND_LOOP_OPERATORS: dict[DType, tuple[str, ...]] = {
     DType.FLOAT32: (*(name for name in float32.LOWERINGS if not traits(name).own), "WHILE"),
     **dict.fromkeys((DType.INT8, DType.INT16, DType.INT32, DType.BOOL), ("WHILE",)),
 }

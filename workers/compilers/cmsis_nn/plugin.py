@@ -5,7 +5,11 @@ from __future__ import annotations
 from pathlib import Path
 
 from tinymlaas.compiler.lower.onnx_operators import INTEGER_OPERATORS
-from tinymlaas.compiler.lower.table import BEYOND_TFLM, LOOPS, OPERATORS
+from tinymlaas.compiler.lower.table import (
+    COMMON_OPERATORS,
+    OPERATORS_MISSING_IN_TFLM,
+    RECURRENT_LOOP_OPERATORS,
+)
 from tinymlaas.compiler.switches import OPTIONS, compile_task_options, parse
 from tinymlaas.contract.compiler_names import CMSIS_NN, CMSIS_NN_SOURCE
 from tinymlaas.contract.device import Core
@@ -38,7 +42,10 @@ _NO_VERSION = "none"
 # The cores for which the kernel library `CMSIS_NN_SOURCE` is offered.
 _SOURCE_FAMILIES = (CoreFamily.CORTEX_M, CoreFamily.RV32)
 # The supported TFLite operators by element type. Integer models may also have loops.
-_TFLITE = OPERATORS | {dtype: (*OPERATORS[dtype], *LOOPS) for dtype in (DType.INT8, DType.INT16)}
+_TFLITE = COMMON_OPERATORS | {
+    dtype: (*COMMON_OPERATORS[dtype], *RECURRENT_LOOP_OPERATORS)
+    for dtype in (DType.INT8, DType.INT16)
+}
 PRELOADED_MODULES = (
     "tinymlaas.compiler.warm",
     "tinymlaas.workers.compilers.cmsis_nn.compile_model",
@@ -89,7 +96,11 @@ def describe() -> CompilerDescription:
 
 def _group_by_exactness(names: tuple[str, ...]) -> tuple[tuple[bool, tuple[str, ...]], ...]:
     """Split operators into those tested against TFLM to the bit, and those that TFLM lacks."""
-    shared = tuple(name for name in names if name not in (*BEYOND_TFLM, *LOOPS))
+    shared = tuple(
+        name
+        for name in names
+        if name not in (*OPERATORS_MISSING_IN_TFLM, *RECURRENT_LOOP_OPERATORS)
+    )
     return (True, shared), (False, tuple(name for name in names if name not in shared))
 
 

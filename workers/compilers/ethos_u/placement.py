@@ -14,7 +14,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers.arithmetic import UnusableScale, quantize_multiplier, requantize
 from tinymlaas.compiler.layers.scales import ratio
-from tinymlaas.compiler.lower.table import OPERATORS
+from tinymlaas.compiler.lower.table import COMMON_OPERATORS
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.graph import ABSENT, Graph, Operator, Tensor
@@ -306,7 +306,7 @@ def _is_tested(operator: Operator) -> bool:
         return all(x.affine.equals(operator.outputs[0].affine) for x in operator.inputs if x.affine)
     if dtype is DType.UINT8 and name in _TESTED_AS_UINT8:
         return True
-    return name in _TESTED and name in OPERATORS.get(dtype, ())
+    return name in _TESTED and name in COMMON_OPERATORS.get(dtype, ())
 
 
 def _is_padded(pool: Operator) -> bool:

@@ -20,7 +20,7 @@ from tinymlaas.compiler.lower.onnx_operators import (
     USUALLY_DECOMPOSED,
     onnx_operators,
 )
-from tinymlaas.compiler.lower.table import OPERATORS
+from tinymlaas.compiler.lower.table import COMMON_OPERATORS
 from tinymlaas.compiler.supported import exact_tflite_operators, tflite_operators
 from tinymlaas.compiler.switches import OPTIONS, SMALL_KERNELS, compile_task_options, parse
 from tinymlaas.compiler.update_limits import WAY_ON, find_conflicts
@@ -64,7 +64,7 @@ _INTEGERS = (DType.INT8, DType.UINT8, DType.INT16)
 _GENERIC = ConditionalVariant(
     options={"objective": "latency", "specialise": "off"},
     cores=tuple(record.name for record in RECORDS),
-    operators=(*OPERATORS[DType.INT8], *INTEGER_OPERATORS[DType.INT8]),
+    operators=(*COMMON_OPERATORS[DType.INT8], *INTEGER_OPERATORS[DType.INT8]),
     dtypes=_INTEGERS,
 )
 # The fast kernels of these int16 layers take kilobytes, above all for their tables. Where flash is

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tests.support.compiler.operators.running import OPTIMISED, Oracle, assert_equal, compiled
-from tinymlaas.compiler.lower.table import FURTHER
+from tinymlaas.compiler.lower.table import C_KERNEL_ONLY_OPERATORS
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.graph import Graph, Tensor, to_tflite
 from tinymlaas.models.reference import TfliteReference
@@ -36,7 +36,7 @@ class Case:
     def check(self, folder, reference=None, runs=20):
         data, rng = to_tflite.write(self.graph), np.random.default_rng(0)
         for use in summarise(data, ModelFormat.TFLITE).operators:
-            assert use.name in FURTHER[use.dtype]
+            assert use.name in C_KERNEL_ONLY_OPERATORS[use.dtype]
         module = compiled(data, folder, flags=CHECKED)
         run = (reference or litert)(data, len(self.graph.outputs))
         for _ in range(runs):

@@ -25,7 +25,11 @@ from tests.support.compiler.operators.running import Oracle, assert_equal, compi
 from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.project.project import ROOT
 from tests.support.workers.compilers.tvm import harness, tflite_cases
-from tinymlaas.compiler.lower.table import BEYOND_TFLM, MOVES, OPERATORS
+from tinymlaas.compiler.lower.table import (
+    COMMON_OPERATORS,
+    DATA_MOVEMENT_OPERATORS,
+    OPERATORS_MISSING_IN_TFLM,
+)
 from tinymlaas.compiler.supported import tflite_operators
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
@@ -83,7 +87,9 @@ def test_every_computing_operator_has_cases_against_tflm() -> None:
     seen = set().union(*(_used(model.to_bytes()) for model in (_by_chance(), *drawn)))
     for dtype in (DType.INT8, DType.INT16):
         assert {
-            (dtype, name) for name in {*OPERATORS[dtype]} - {*MOVES, *_UNTYPED, *BEYOND_TFLM}
+            (dtype, name)
+            for name in {*COMMON_OPERATORS[dtype]}
+            - {*DATA_MOVEMENT_OPERATORS, *_UNTYPED, *OPERATORS_MISSING_IN_TFLM}
         } <= seen
 
 
@@ -92,7 +98,11 @@ def test_data_movement_operators_match_litert(dtype: DType, tmp_path: Path) -> N
     """The reference is LiteRT, since TFLM moves only a few types."""
     moved, lacking = set(), set()
     for name, _, model in tflite_cases.cases(dtype.value):
-        if name not in MOVES or name in moved or (dtype, name) not in _used(model):
+        if (
+            name not in DATA_MOVEMENT_OPERATORS
+            or name in moved
+            or (dtype, name) not in _used(model)
+        ):
             continue
         try:
             inputs, expected = harness.reference(model, np.random.default_rng(0))
@@ -101,7 +111,7 @@ def test_data_movement_operators_match_litert(dtype: DType, tmp_path: Path) -> N
             continue
         assert_equal(compiled(model, tmp_path / name).run(inputs), expected, name)
         moved.add(name)
-    assert moved | lacking == set(MOVES)
+    assert moved | lacking == set(DATA_MOVEMENT_OPERATORS)
     assert {"CONCATENATION", "RESHAPE", "SLICE", "TRANSPOSE"} <= moved
 
 

@@ -20,7 +20,7 @@ from tests.support.compiler.operators.random_state import (
 from tests.support.compiler.operators.running import ALL_OFF, Oracle, assert_equal, compiled
 from tests.support.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.lower.lowering import lower
-from tinymlaas.compiler.lower.table import OPERATORS
+from tinymlaas.compiler.lower.table import COMMON_OPERATORS
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
@@ -69,7 +69,7 @@ def test_the_service_takes_models_with_variables() -> None:
     summary = summarise(data, ModelFormat.TFLITE)
     used = {use.name: use.dtype for use in summary.operators}
     assert used["READ_VARIABLE"] is used["ASSIGN_VARIABLE"] is summary.dtype is DType.INT8
-    assert all(name in OPERATORS[dtype] for name, dtype in used.items())
+    assert all(name in COMMON_OPERATORS[dtype] for name, dtype in used.items())
 
 
 def test_variables_are_placed_at_the_end_of_the_arena(tmp_path: Path) -> None:
