@@ -64,7 +64,7 @@ WEBHOOKS = "webhooks/"
 POOLS = "pools/"
 TENANTS = "tenants/"
 DELIVERIES = ".deliveries/"
-_OF_TENANTS = (WEBHOOKS, FLEETS, JOBS, TENANTS)  # each is followed by a tenant's name
+_TENANT_FOLDERS = (WEBHOOKS, FLEETS, JOBS, TENANTS)  # each is followed by a tenant's name
 _DIGEST = "[0-9a-f]{64}"
 _NUMBER = "[0-9]{10}"
 # Times and versions are counted down from these, so that the latest key is listed first.
@@ -352,13 +352,13 @@ def tenant_log(tenant: str, digest: str) -> Key:
 
 def tenant_prefixes(tenant: str) -> tuple[str, ...]:
     """Return the prefixes of all keys that have a tenant's name."""
-    folders = (f"{folder}{tenant}/" for folder in _OF_TENANTS)
+    folders = (f"{folder}{tenant}/" for folder in _TENANT_FOLDERS)
     return f"{WEBHOOKS}{tenant}{DELIVERIES}", *folders
 
 
 def tenant_of(key: Key) -> str | None:
     """Return the tenant whose name a key has; None for an object that is shared."""
-    return re.split("[/.]", key.path)[1] if key.path.startswith(_OF_TENANTS) else None
+    return re.split("[/.]", key.path)[1] if key.path.startswith(_TENANT_FOLDERS) else None
 
 
 def job_result(tenant: str, job_id: str) -> Key:

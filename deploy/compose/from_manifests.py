@@ -28,7 +28,7 @@ from deploy.check.model import Object, Overlay, Pod, quantity
 from deploy.compose.state import COMPOSE_FILE, FOLDER, INPUTS_FILE, OWNERS_SERVICE, STORE_SERVICE
 from deploy.prometheus.rule import BlockDumper
 from tinymlaas.contract.errors import Failure
-from tinymlaas.farm.private_servers import DIRECT
+from tinymlaas.farm.private_servers import NO_PROXY_VARIABLES
 
 _HEAD = """\
 # Written by `python -m deploy.generate` from deploy/k8s/overlays/dev and additions.yaml.
@@ -103,7 +103,9 @@ def convert(objects: list[Object]) -> ComposeProject:
     scheduler["entrypoint"] = [*_WITH_DIRECT_STORE, *scheduler["entrypoint"]]
     for service in project.compose["services"].values():
         if service is not scheduler:
-            service["environment"] = dict.fromkeys(DIRECT, "*") | service.get("environment", {})
+            service["environment"] = dict.fromkeys(NO_PROXY_VARIABLES, "*") | service.get(
+                "environment", {}
+            )
         _complete_service(service)
     project.config_maps["prometheus"] = {"prometheus.yml": _prometheus_settings(overlay)}
     return project

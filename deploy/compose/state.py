@@ -22,7 +22,7 @@ import yaml
 from deploy import secrets as farm_secrets
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import env_files
-from tinymlaas.farm.private_servers import DIRECT, strip_aws
+from tinymlaas.farm.private_servers import NO_PROXY_VARIABLES, strip_aws
 from tinymlaas.farm.private_tenants import unknown_tenant_warnings
 from tinymlaas.farm.roles import tenant_role
 from tinymlaas.module.signing import key_folder
@@ -109,7 +109,7 @@ class ComposeState:
         """
         environment = dict(os.environ)
         strip_aws(environment)
-        common = {name: environment[name] for name in DIRECT}
+        common = {name: environment[name] for name in NO_PROXY_VARIABLES}
         common[settings.KEYRING_VARIABLE] = str(keys_folder(self.folder) / KEYRING_NAME)
 
         def write(path: Path, role: str, variables: Mapping[str, str]) -> Path:

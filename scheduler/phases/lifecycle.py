@@ -80,9 +80,9 @@ SEQUENCE = {
     ),
     Phase.FINISHING: Step(SignWinner),
 }
-_FOLLOWING = dict(pairwise(SEQUENCE))
+_NEXT_PHASES = dict(pairwise(SEQUENCE))
 # A job may return to these phases, so their objects are kept.
-_RESUMABLE = (Phase.COMPRESSING, Phase.TIMING_ON_BOARD)
+_RESUMABLE_PHASES = (Phase.COMPRESSING, Phase.TIMING_ON_BOARD)
 _MAX_REPAIRS = 3  # one is enough, unless the job joins a task that has begun before the repair
 
 
@@ -91,9 +91,9 @@ def next_phase(ended: Phase, plan: Plan) -> Phase:
     if ended is Phase.TIMING_ON_BOARD and _runner_as(plan, TimeOnBoard).attempt is not None:
         phase = Phase.COMPRESSING  # a new winner needs its loss measured, and its own time
     else:
-        phase = _FOLLOWING[ended]
+        phase = _NEXT_PHASES[ended]
     while not SEQUENCE[phase].is_needed(plan):
-        phase = _FOLLOWING[phase]
+        phase = _NEXT_PHASES[phase]
     return phase
 
 
@@ -161,7 +161,7 @@ class Lifecycle:
         plan.runner = next(earlier_runners, None)
         if plan.runner is None:
             plan.runner = runner_type(job, self._shared)
-            if phase in _RESUMABLE:
+            if phase in _RESUMABLE_PHASES:
                 plan.resumable_runners += (plan.runner,)
         plan.runner.start()
 

@@ -27,7 +27,7 @@ from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.scheduler.rules.time_margin import narrow_margin_notes, time_limit_notes
 
 # The verdicts with which the model is expected to fit.
-_ABLE = (Verdict.FITS, Verdict.TIGHT)
+_FITTING_VERDICTS = (Verdict.FITS, Verdict.TIGHT)
 _ORDER = {verdict: rank for rank, verdict in enumerate(Verdict)}  # the best first
 # An estimate from a model's summary does not see which routines of the C library its operators
 # link, such as those for sines, or between floats and 64-bit integers.
@@ -79,10 +79,10 @@ def fit(profile: DeviceProfile, candidates: Sequence[CandidateEstimate]) -> Boar
         verdict = Verdict.TIGHT if lacks_estimate else Verdict.NO
         return _bare_fit(profile, verdict, tuple(dict.fromkeys(reasons)))
     verdict = min((capacity.verdict(*pair) for pair in estimated), key=_ORDER.__getitem__)
-    if verdict in _ABLE:
+    if verdict in _FITTING_VERDICTS:
         estimated = [pair for pair in estimated if capacity.verdict(*pair) is verdict]
     best, estimate = min(estimated, key=lambda pair: capacity.used_fraction(pair[1]))
-    if verdict not in _ABLE:
+    if verdict not in _FITTING_VERDICTS:
         uncertain = lacks_estimate or verdict is Verdict.UNLIKELY
         is_far_too_large = capacity.min_used_fraction(estimate) > 1 + ESTIMATE_ERROR
         if not uncertain or is_far_too_large:

@@ -9,7 +9,7 @@ from tinymlaas.contract.results.quantisation import Activations, QuantisationRep
 from tinymlaas.contract.tensors import DType
 from tinymlaas.data.evaluate.limits import check_default_limits
 
-_WITH_MATRICES = ("FULLY_CONNECTED", "CONV_2D", "LOOP")  # the operators with matrices of weights
+_MATRIX_OPERATORS = ("FULLY_CONNECTED", "CONV_2D", "LOOP")  # the operators with matrices of weights
 
 
 def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) -> bool:
@@ -36,7 +36,7 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
     if report.evaluation.with_state:
         return report.mixed or any(map(Code.POSSIBLE_LOSS.matches, report.warnings))
     float_layers = (layer for layer in report.layers or () if layer.dtype is DType.FLOAT32)
-    return any(layer.operator in _WITH_MATRICES for layer in float_layers)
+    return any(layer.operator in _MATRIX_OPERATORS for layer in float_layers)
 
 
 def explain_int8_weights(

@@ -40,12 +40,12 @@ _MAX_WEIGHTS_PER_BYTE = 16  # of flash; pruning and packing have reached about f
 # A *form* is one compressed variant of the model.
 _WON_BY_LOSS = "of the compressed forms that fit, it has the least expected loss"
 _WON_BY_SPEED = "the fastest compressed form whose expected and measured loss are within the limit"
-_USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
+_USABLE_STATUSES = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
 
 
 def fails_only_on_limits(report: CandidateReport, limits: Limits) -> bool:
     """Return whether a candidate would work, but for the board's memory or the job's limits."""
-    if report.status in _USABLE:
+    if report.status in _USABLE_STATUSES:
         return bool(broken_limits(report, limits))
     return report.cause is ReasonCode.TOO_LARGE
 
@@ -101,7 +101,7 @@ def _measure_distance(row: CandidateRow, limits: Limits) -> _Distance:
     report = row.report
     assert report is not None  # noqa: S101 - for the type checker
     loss = report.loss.value if report.loss else inf
-    if report.status not in _USABLE:
+    if report.status not in _USABLE_STATUSES:
         if report.own_memory:
             return _Distance(_Miss.ACCELERATOR_MEMORY, report.own_memory.needed_bytes, loss)
         flash = report.flash_bytes or report.estimated_flash_bytes or inf
@@ -188,9 +188,9 @@ def _explain_no_gain(plan: Plan, too_lossy: CandidateReport | None) -> str:
 
 def _describe_miss(report: CandidateReport, limits: Limits) -> Iterator[str]:
     """Yield lines on what a candidate misses, on its sizes, and on the flags that would pass it."""
-    broken = broken_limits(report, limits) if report.status in _USABLE else report.reasons
+    broken = broken_limits(report, limits) if report.status in _USABLE_STATUSES else report.reasons
     yield Code.NEAREST_MISS(candidate=name_of(report), why="; ".join(broken))
-    if report.status not in _USABLE:
+    if report.status not in _USABLE_STATUSES:
         return
     lost = f"; its loss: {loss_text(report.loss)}" if report.loss else ""
     yield f"it takes {_format_sizes(report)}{lost}"

@@ -37,7 +37,7 @@ from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.targets.speed import with_cpu_load, with_estimated_time
 
 COMPRESS = "compress"  # in place of a compiler, if compression fails
-_USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
+_USABLE_STATUSES = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
 
 OnTaskEnd = Callable[[WorkItem, TaskEnd], None]
 
@@ -159,7 +159,7 @@ class CandidateRow:
             report = self._add_time(report, self.board)
         if self.hops_per_second is not None:
             report = with_cpu_load(report, self.hops_per_second)
-        if self.quality is not None and report.status in _USABLE:
+        if self.quality is not None and report.status in _USABLE_STATUSES:
             quality = self.quality if self.unsampled is None else self.quality.before_samples()
             report = quality.apply_to_report(report, self.evaluation)
         self.report = tag_quantised(report, self.quantisation)

@@ -86,7 +86,7 @@ _COMMANDS = {
     },
 }
 # Commands that run jobs in the sandbox of this machine; a farm's workers log what theirs is.
-_SANDBOXED = frozenset(
+_SANDBOXED_COMMANDS = frozenset(
     [
         "check",
         "compile",
@@ -106,7 +106,7 @@ _SANDBOXED = frozenset(
     ]
 )
 # The commands that are left out here can do part of their work without running any job.
-_ALWAYS_RUN_JOBS = _SANDBOXED - {"compile", "evidence", "run", "train", "verify"}
+_ALWAYS_RUN_JOBS = _SANDBOXED_COMMANDS - {"compile", "evidence", "run", "train", "verify"}
 _HELP = """Start with one of these; 'tinymlaas boards' lists the boards' names:
 
 \b
@@ -219,7 +219,7 @@ def root(
         os.environ[sandbox_choice.VARIABLE] = "1"
     if unsafe_no_sandbox:
         os.environ[UNSAFE_VARIABLE] = "1"
-    if context.invoked_subcommand not in _SANDBOXED:
+    if context.invoked_subcommand not in _SANDBOXED_COMMANDS:
         return
     if context.invoked_subcommand in _ALWAYS_RUN_JOBS and not context.meta[_ASKS_FOR_HELP]:
         require_job_runner()

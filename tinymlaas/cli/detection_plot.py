@@ -9,7 +9,7 @@ from tinymlaas.cli.plot import save_figure
 from tinymlaas.contract.results.detection import DetectionReport, OperatingPoint
 
 # The field and legend of the dashed curve that accompanies a plotted field.
-_DASHED = {
+_DASHED_CURVES = {
     "per_hour": ("per_hour_at_most", "at most (95%)"),
     "delay": ("delay_after_end", "from its end"),
 }
@@ -56,8 +56,8 @@ def _make_figure(report: DetectionReport, name: str) -> Any:
     ):
         across = [row[x] for row in rows]
         axes.plot(across, [row[y] for row in rows], color="C0")
-        if y in _DASHED:
-            field, legend = _DASHED[y]
+        if y in _DASHED_CURVES:
+            field, legend = _DASHED_CURVES[y]
             axes.plot(across, [row[field] for row in rows], "C0--", label=legend)
             axes.legend(fontsize=8)
         axes.plot(in_use[x], in_use[y], "C1*", markersize=14, clip_on=False)

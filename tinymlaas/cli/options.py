@@ -33,7 +33,7 @@ _TYPES = {
     **dict.fromkeys((*REPEATABLE, CLASSES), list[str]),
 }
 # The help shows these first, beside the command's own options.
-_COMMON = ("name", "objective", "calibration", "quantised_only", "data", "classes")
+_COMMON_OPTIONS = ("name", "objective", "calibration", "quantised_only", "data", "classes")
 _OPTION_OF_FLAG = {f"--{option.flag}": name for name, option in OPTIONS.items() if option.flag}
 
 
@@ -118,7 +118,7 @@ def _make_cli_parameter(name: str, *, grouped: bool) -> inspect.Parameter:
         *(spelling for spelling in flags if _OPTION_OF_FLAG.get(spelling, name) == name),
         metavar=option.written or None,
         help=option.help,
-        rich_help_panel=option.group if grouped and name not in _COMMON else None,
+        rich_help_panel=option.group if grouped and name not in _COMMON_OPTIONS else None,
         autocompletion=_COMPLETERS.get(name),
         readable=False,  # we report unreadable files ourselves
     )

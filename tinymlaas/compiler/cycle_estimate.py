@@ -67,7 +67,7 @@ WINOGRAD_SHARE = 0.6
 FLOAT_MAC_FOR_SIZE = 4
 """The extra cycles of a float multiplication in a loop that is not unrolled."""
 
-_SIMILAR = {Family.PLAIN: CortexM3, Family.DSP: CortexM33}  # for a core without prices
+_SIMILAR_CORES = {Family.PLAIN: CortexM3, Family.DSP: CortexM33}  # for a core without prices
 _FLOAT_ON_SMALL_CORES = 4.0  # times the cycles of 32-bit arithmetic
 _INTEGERS_ON_SMALL_CORES = 9.0  # the same; int8 convolutional networks take 7 to 11 on an AVR
 _FEATURES_ON_SMALL_CORES = 8.0  # the same for a front end; measured with motion features on an AVR
@@ -109,7 +109,7 @@ _WINOGRAD_GROWTH = 32 / 9  # of the weights: nine of int8 become sixteen of int1
 _UNPACKING = 13  # cycles for each packed weight
 _UNPACKING_ON_SMALL_CORES = 70
 _CONVOLUTIONS = (layers.Convolution, layers.ConvolutionS16)
-_DEPTHWISE = (layers.DepthwiseLayer, layers.DepthwiseS16Layer)
+_DEPTHWISE_LAYERS = (layers.DepthwiseLayer, layers.DepthwiseS16Layer)
 
 
 class LayerCounts(NamedTuple):
@@ -331,7 +331,7 @@ def _describe_layer(
         weights = layer.macs // (layer.steps * layer.batch)
     elif isinstance(layer, layers.DenseLayer):
         kind += "/rows" if layer.batch > 1 else ""
-    elif isinstance(layer, _DEPTHWISE):
+    elif isinstance(layer, _DEPTHWISE_LAYERS):
         kind += "/3x3" if layer.weights.shape[1:3] == (3, 3) else ""
     elif isinstance(layer, _CONVOLUTIONS):
         pixels = prod(layer.output_shape[:3])
@@ -367,7 +367,7 @@ def find_prices(
     if core.small or target.core.hosted:
         return None
     # A core without prices of its own takes those of a pipeline that its class derives from.
-    pipelines = (*core.pipeline.__mro__, _SIMILAR.get(family, object))
+    pipelines = (*core.pipeline.__mro__, _SIMILAR_CORES.get(family, object))
     cores = (name_core_kind(target), *(f"{pipeline.__name__}/{family}" for pipeline in pipelines))
     keys = ((core_kind, kind, tier.value) for core_kind in cores)
     return next(filter(None, map(_read_prices().get, keys)), None)

@@ -68,7 +68,7 @@ _WORDS = """
 # A header of our own test firmware, which a module of this name would hide. Do not add names that
 # link today: users' firmware calls its modules by them.
 _OURS = "module_table"
-TAKEN = frozenset(" ".join((_HEADERS, _PLATFORM, _OURS, _LIBRARIES, _WORDS)).split())
+RESERVED_NAMES = frozenset(" ".join((_HEADERS, _PLATFORM, _OURS, _LIBRARIES, _WORDS)).split())
 """Names that a platform uses: a module's header, library and macros must avoid them."""
 
 
@@ -103,7 +103,7 @@ def symbol_prefix(name: str) -> str:
 
     It is `name`, with ``_model`` appended if the platform already uses that name.
     """
-    return f"{name}_model" if name in TAKEN else name
+    return f"{name}_model" if name in RESERVED_NAMES else name
 
 
 def _to_snake_case(text: str) -> str:

@@ -34,7 +34,7 @@ _MAX_CONTROL_DEVICES = 200
 _FRESH_SHARE = 1 / 8  # counters are recent if their age is at most this share of the soak time
 _NEW = DeviceProgress()
 # The fields of `DeviceProgress` that are carried over when a device moves to another step.
-_KEPT = (
+_CARRIED_FIELDS = (
     "former",
     "tries",
     "former_firmware",
@@ -520,9 +520,9 @@ class Membership:
         self._observe(step)
 
     def _set_step(self, name: str, step: Step, now: float, reason: str = "", **fields: Any) -> None:
-        """Move a device to `step`, and reset all its progress except `_KEPT` and `fields`."""
+        """Move a device to `step`, and reset its progress except `_CARRIED_FIELDS` and `fields`."""
         before = vars(self.progress.get(name) or _NEW)
-        carried_fields = {field_name: before[field_name] for field_name in _KEPT}
+        carried_fields = {field_name: before[field_name] for field_name in _CARRIED_FIELDS}
         self.roster.put(
             name, DeviceProgress(step=step, since=now, reason=reason, **carried_fields | fields)
         )

@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Mapping
 from pathlib import Path
 
-from tinymlaas.farm.private_servers import DIRECT
+from tinymlaas.farm.private_servers import NO_PROXY_VARIABLES
 from tinymlaas.storage import s3_options
 from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
 from tinymlaas.system import files, settings, tls
@@ -30,7 +30,7 @@ _CLIENT_VARIABLES = (
     "AWS_SECRET_ACCESS_KEY",
     "AWS_SESSION_TOKEN",
     "AWS_DEFAULT_REGION",
-    *DIRECT,
+    *NO_PROXY_VARIABLES,
     # Present only if the user has set them, and then empty, so that the values above count.
     *(name + FILE_SUFFIX for name in (settings.AMQP_VARIABLE, *AWS_SECRETS, *STORE_SECRETS)),
     tls.CA_VARIABLE,

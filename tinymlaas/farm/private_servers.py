@@ -18,9 +18,17 @@ from tinymlaas.storage.s3_options import REGION_VARIABLE
 from tinymlaas.system.secret_variables import FILE_SUFFIX, STORE_SECRETS
 
 # Variables of the user that would point to other servers than the private ones.
-_FOREIGN = ("AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_SESSION_TOKEN_FILE")
+_OTHER_SERVER_VARIABLES = (
+    "AWS_PROFILE",
+    "AWS_ENDPOINT_URL",
+    "AWS_ENDPOINT_URL_S3",
+    "AWS_SESSION_TOKEN_FILE",
+)
 
-DIRECT = ("no_proxy", "NO_PROXY")  # the variables with the hosts that are reached without a proxy
+NO_PROXY_VARIABLES = (
+    "no_proxy",
+    "NO_PROXY",
+)  # the variables with the hosts that are reached without a proxy
 
 
 @dataclass
@@ -99,9 +107,11 @@ def strip_aws(environment: MutableMapping[str, str] = os.environ) -> None:
     127.0.0.1 too.
     """
     of_other_store = (*STORE_SECRETS, *(x + FILE_SUFFIX for x in STORE_SECRETS), REGION_VARIABLE)
-    for name in (*_FOREIGN, *of_other_store):
+    for name in (*_OTHER_SERVER_VARIABLES, *of_other_store):
         environment.pop(name, None)
     environment["AWS_SESSION_TOKEN"] = ""
-    direct_hosts = next((environment[name] for name in DIRECT if environment.get(name)), "")
-    for name in DIRECT:
+    direct_hosts = next(
+        (environment[name] for name in NO_PROXY_VARIABLES if environment.get(name)), ""
+    )
+    for name in NO_PROXY_VARIABLES:
         environment[name] = ",".join(filter(None, (direct_hosts, "127.0.0.1")))

@@ -28,14 +28,14 @@ _STORE_SECONDS = 120.0
 _ROOM_BYTES = 1024
 _RECHECK_SECONDS = 10.0  # at most, between two checks while there is a fault
 # A farm whose role lacks these folders, as those of earlier versions do, still finishes jobs.
-_NOT_FOR_JOBS = (".probe/", "races/", "fleets/", "webhooks/")
+_OPTIONAL_FOLDERS = (".probe/", "races/", "fleets/", "webhooks/")
 _log = get_logger(__name__)
 
 
 def list_job_folders(rights: Rights) -> list[str]:
     """Return the folders that a role must be able to write, or its jobs wait."""
     folders = (pattern.removesuffix("*") for pattern in rights.write)
-    return [folder for folder in folders if folder not in _NOT_FOR_JOBS]
+    return [folder for folder in folders if folder not in _OPTIONAL_FOLDERS]
 
 
 def check_store_writable(store: S3Store, rights: Rights, key: Key, size: int) -> None:

@@ -11,7 +11,7 @@ FLOAT_MAX = float(np.finfo(np.float32).max)
 HUGE = 2.0**100
 """From this magnitude on, a float is taken to come from an overflow or a division by zero."""
 
-_SINGULAR = {
+_SINGULAR_OPERATORS = {
     *("DIV", "EXP", "FLOOR_DIV", "LOG", "POW", "RSQRT", "SQRT"),
     *("Div", "Exp", "Log", "Pow", "Reciprocal", "ReduceLogSum", "Sqrt"),
 }
@@ -24,4 +24,4 @@ def has_huge_values(values: Array) -> bool:
 
 def has_singular_operators(summary: ModelSummary) -> bool:
     """Return whether a model has operators that can make NaN or infinity of ordinary numbers."""
-    return any(use.name in _SINGULAR for use in summary.operators)
+    return any(use.name in _SINGULAR_OPERATORS for use in summary.operators)

@@ -9,7 +9,7 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 
 _QUANTISERS = ("QuantizeLinear", "QUANTIZE")
-_ONLY_MOVING = frozenset(
+_DATA_MOVEMENT_OPERATORS = frozenset(
     ("Identity", "Reshape", "Flatten", "Squeeze", "Unsqueeze", "Transpose",
      "RESHAPE", "SQUEEZE", "EXPAND_DIMS", "TRANSPOSE")
 )  # fmt: skip
@@ -43,7 +43,7 @@ def _find_quantiser(tensor: object, operators: Iterable[_Operator]) -> int | Non
     """Return the index of the first operator that computes with `tensor`, if it quantises it."""
     for index, operator in enumerate(operators):
         if tensor in operator.inputs:
-            if operator.name not in _ONLY_MOVING:
+            if operator.name not in _DATA_MOVEMENT_OPERATORS:
                 return index if operator.name in _QUANTISERS else None
             tensor = operator.outputs[0]
     return None

@@ -31,7 +31,7 @@ _WEIGHT_INPUTS = {
     "QLinearMatMul": ((0, 3), (3, 0)),
 }
 # Operators that keep at least all bytes of a constant, so that it can be recognised.
-_PASSING = frozenset(
+_PASS_THROUGH_OPERATORS = frozenset(
     (
         *("DEQUANTIZE", "RESHAPE", "TRANSPOSE"),
         *("DequantizeLinear", "Flatten", "Identity", "Reshape", "Squeeze", "Transpose"),
@@ -64,7 +64,7 @@ def needed_weight_bytes(
     for use in uses:
         if from_inputs.intersection(use.reads):
             from_inputs.update(use.writes)
-        elif use.name in _PASSING and use.reads[0] in constants:
+        elif use.name in _PASS_THROUGH_OPERATORS and use.reads[0] in constants:
             constants[use.writes[0]] = constants[use.reads[0]]
     needed = set(outputs)
     sizes: dict[tuple[int, bytes], int] = {}

@@ -25,7 +25,7 @@ _PICKLE = "a Python pickle of no known library: export the model to ONNX"
 _ZLIB = "zlib-compressed data, such as a joblib file that holds no model"
 _GIVE_SAMPLES = f"{GIVE_MODEL}, and your samples as --data"
 # Files from which no model can be had.
-_UNRELATED: tuple[tuple[bytes, str], ...] = (
+_UNRELATED_FILES: tuple[tuple[bytes, str], ...] = (
     (_HDF5, "an HDF5 file"),
     (b"\x89PNG", "a PNG image"),
     (b"\xff\xd8\xff", "a JPEG image"),
@@ -47,7 +47,7 @@ _UNRELATED: tuple[tuple[bytes, str], ...] = (
     (b"PK\x05\x06", "an empty ZIP archive"),
 )
 _PREFIXES: tuple[tuple[bytes, str], ...] = (
-    *((prefix, f"{kind}: {GIVE_MODEL}") for prefix, kind in _UNRELATED),
+    *((prefix, f"{kind}: {GIVE_MODEL}") for prefix, kind in _UNRELATED_FILES),
     (b"\x1f\x8b", "a gzip archive: unpack it first"),
     (b"BZh", "a bzip2 archive: unpack it first"),
     (b"\xfd7zXZ", "an xz archive: unpack it first"),
@@ -61,7 +61,7 @@ _PREFIXES: tuple[tuple[bytes, str], ...] = (
 )
 _ZIP = b"PK\x03\x04"
 # Members of the archives of torch.export.save, since PyTorch 2.8 and before.
-_OF_EXPORTED_PROGRAM = (b"/archive_format", b"serialized_exported_program.json")
+_EXPORTED_PROGRAM_MEMBERS = (b"/archive_format", b"serialized_exported_program.json")
 _EXPORTED_PROGRAM = (
     "a PyTorch exported program, which a farm does not load since that can run code: send the "
     "files that torch.onnx.export writes, or give it to the tinymlaas command, which converts it "
@@ -83,14 +83,14 @@ _ARCHIVES: tuple[tuple[tuple[bytes, ...], str], ...] = (
 )
 # The identifiers of ExecuTorch's flatbuffers, after the offset of the root table.
 _EXECUTORCH = re.compile(rb"(?s).{4}(ET|FT)[0-9]{2}")
-_OF_TENSORFLOW = (b"model.weights.h5", b"saved_model.pb")
+_TENSORFLOW_MEMBERS = (b"model.weights.h5", b"saved_model.pb")
 _TAR_MAGIC_AT = 257
 EON_EXPORT = (
     "an export of Edge Impulse's EON Compiler, which is C++ code without a model file: download "
     "the TensorFlow Lite model from your project's dashboard, and give that"
 )
 # Both the source and the header that EON writes have these.
-_OF_EON_SOURCE = (b'"edge-impulse-sdk/tensorflow/lite/c/common.h"', b"_invoke()")
+_EON_SOURCE_MARKS = (b'"edge-impulse-sdk/tensorflow/lite/c/common.h"', b"_invoke()")
 # The number of bytes at the start of a file from which it is judged to be text.
 _TEXT_PROBE = 256
 _CONTROL_BYTE = re.compile(rb"[\x01-\x08]")
@@ -99,13 +99,13 @@ _MIN_TEXT_BYTES = 8
 
 def is_tensorflow_model(data: bytes) -> bool:
     """Return whether `data` looks like a model of Keras or a packed SavedModel."""
-    packed = data.startswith(_ZIP) and any(member in data for member in _OF_TENSORFLOW)
+    packed = data.startswith(_ZIP) and any(member in data for member in _TENSORFLOW_MEMBERS)
     return packed or data.startswith(_HDF5)
 
 
 def is_exported_program(data: bytes) -> bool:
     """Return whether `data` looks like a ``.pt2`` file, as `torch.export.save` writes them."""
-    return data.startswith(_ZIP) and any(member in data for member in _OF_EXPORTED_PROGRAM)
+    return data.startswith(_ZIP) and any(member in data for member in _EXPORTED_PROGRAM_MEMBERS)
 
 
 def guess_file_kind(data: bytes) -> str | None:
@@ -128,7 +128,7 @@ def guess_file_kind(data: bytes) -> str | None:
 
 
 def _describe_text(data: bytes) -> str:
-    is_eon = all(mark in data for mark in _OF_EON_SOURCE)
+    is_eon = all(mark in data for mark in _EON_SOURCE_MARKS)
     return EON_EXPORT if is_eon else f"a text file: {GIVE_MODEL}"
 
 

@@ -17,7 +17,7 @@ from tinymlaas.module.sbom import SBOM_PATH
 UNKNOWN = "unknown"
 _ANY_TREE = re.compile(r"7\.0\+tree\.\w+")  # what every tree of CMSIS-NN used to be called
 # Our compiler plans the memory of their modules, and may supply kernels.
-_WITH_OURS = ("cmsis-nn", "ethos-u", "gpu", "tvm")
+_COMPILERS_BUILT_ON_OURS = ("cmsis-nn", "ethos-u", "gpu", "tvm")
 # Matches the C function of a layer that TVM has generated.
 _TVM_LAYER = re.compile(rb"void k\d+_\w*\(")
 
@@ -59,7 +59,7 @@ def list_build_components(archive: Archive) -> tuple[tuple[Maker, ...], str]:
         makers.append(Maker(name=kernels, version=version))
     if used.name == "gpu" and used.version != native_maker.version:  # before 0.9.0 it was TVM's
         makers.append(Maker(name="tvm", version=version_in_sbom(archive, "apache-tvm")))
-    if used.name in _WITH_OURS:
+    if used.name in _COMPILERS_BUILT_ON_OURS:
         makers.append(native_maker)
     return tuple(makers), ""
 

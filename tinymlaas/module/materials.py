@@ -13,11 +13,11 @@ from tinymlaas.module.source_digest import service_sources_digest
 
 _ALWAYS = ("tinymlaas", "numpy", "pydantic", "pyelftools")
 # The packages that read a model and compute its reference, by format.
-_BY_FORMAT = {
+_PACKAGES_BY_FORMAT = {
     "onnx": ("onnx", "onnxruntime"),
     "tflite": ("ai-edge-litert", "tflite-micro"),
 }
-_BY_COMPILER = {
+_PACKAGES_BY_COMPILER = {
     "tflm": ("tflite-micro",),
     "tvm": ("apache-tvm",),
     "emx": ("emx-onnx-cgen",),
@@ -43,12 +43,12 @@ def make_bill_of_materials(
     """
     names = {
         *_ALWAYS,
-        *_BY_FORMAT.get(model_format, ()),
-        *_BY_COMPILER.get(manifest.compiler.name, ()),
-        *_BY_COMPILER.get(manifest.compiler.kernels.partition(" ")[0], ()),
+        *_PACKAGES_BY_FORMAT.get(model_format, ()),
+        *_PACKAGES_BY_COMPILER.get(manifest.compiler.name, ()),
+        *_PACKAGES_BY_COMPILER.get(manifest.compiler.kernels.partition(" ")[0], ()),
     }
     if converted:
-        names.update(*_BY_FORMAT.values())
+        names.update(*_PACKAGES_BY_FORMAT.values())
     if (manifest.compiler.name, model_format) == ("iree", "tflite"):
         names.add("tosa-converter-for-tflite")
     if model_format == "tflite" and "apache-tvm" in names:
@@ -74,4 +74,6 @@ def _package_version(name: str) -> str:
 
 def build_package_versions() -> dict[str, str]:
     """Return the installed versions of all packages that a build may use."""
-    return installed_versions(set(_ALWAYS).union(*_BY_FORMAT.values(), *_BY_COMPILER.values()))
+    return installed_versions(
+        set(_ALWAYS).union(*_PACKAGES_BY_FORMAT.values(), *_PACKAGES_BY_COMPILER.values())
+    )

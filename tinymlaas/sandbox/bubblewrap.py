@@ -24,7 +24,7 @@ _IMPORT_BYTES = str(64 << 20)
 JOB = "/job"  # mount point of each job's own tmpfs; not /tmp, which may contain our environment
 SHM = "/dev/shm"  # noqa: S108 - the job's own
 SHM_BYTES = 64 << 20
-_FOR_A_ZYGOTE = (
+_ZYGOTE_ARGUMENTS = (
     # Not --proc: as root that covers parts of it, and then no job could mount its own. Only the
     # zygote sees this one, and it never gets any input.
     *("--bind", "/proc", "/proc"),
@@ -60,7 +60,7 @@ def command(
         # Mapping /dev/zero could give anonymous shared memory, which `seccomp` otherwise forbids.
         *("--dev-bind", "/dev/null", "/dev/zero"),  # not /dev/shm, which has no limit
         *("--tmpfs", "/tmp"),  # noqa: S108 - inside, and read-only in the end
-        *(_FOR_A_ZYGOTE if one_job is None else _standalone_job_options(one_job)),
+        *(_ZYGOTE_ARGUMENTS if one_job is None else _standalone_job_options(one_job)),
         *_bind_options({*python_paths.paths_to_mount(), *tool_paths.user_toolchain_folders()}),
         *(part for path in readable for part in ("--ro-bind", str(path), str(path))),
         *("--remount-ro", "/dev"),

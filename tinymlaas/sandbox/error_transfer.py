@@ -21,7 +21,7 @@ _LACKING = "lacking"
 _BROKEN = "broken-import"
 # A job may report that an input is bad or that a step failed, and nothing else: by these classes,
 # and by those that set `leaves_sandbox` themselves.
-_COMMON = (
+_COMMON_ERRORS = (
     *(errors.UsageError, errors.InvalidModel, errors.UnsupportedModel, errors.TooBigToAddress),
     *(errors.VerificationError, errors.Failure, errors.CompilerCrashed, errors.ToolchainError),
     errors.ToolNotInstalled,
@@ -39,7 +39,7 @@ class JobOutOfMemory(CompilerCrashed):
 def _allowed_errors(kind: type[TinymlaasError] = TinymlaasError) -> dict[str, type[TinymlaasError]]:
     """Return, by name, the imported error classes that a sandbox job may report to its caller."""
     classes_by_name = (
-        {kind.__name__: kind} if kind in _COMMON or vars(kind).get("leaves_sandbox") else {}
+        {kind.__name__: kind} if kind in _COMMON_ERRORS or vars(kind).get("leaves_sandbox") else {}
     )
     for child in kind.__subclasses__():
         classes_by_name |= _allowed_errors(child)
@@ -56,7 +56,7 @@ def encode(error: TinymlaasError) -> str:
     allowed = _allowed_errors().values()
     # The error's nearest class among all allowed ones, and its nearest among the common ones.
     name, common = (
-        next(k.__name__ for k in kinds if k in classes) for classes in (allowed, _COMMON)
+        next(k.__name__ for k in kinds if k in classes) for classes in (allowed, _COMMON_ERRORS)
     )
     reasons = error.reasons[:_MAX_REASONS]
     # The caller's class gives its code to the other reasons.

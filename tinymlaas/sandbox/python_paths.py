@@ -11,7 +11,7 @@ from pathlib import Path
 from tinymlaas.system import tool_paths
 
 # Our packages that jobs import. In a source tree these are links to folders beside `tinymlaas/`.
-_LINKED = ("storage", "workers")
+_LINKED_PACKAGES = ("storage", "workers")
 _RECORDS = (".dist-info", ".egg-info")
 
 
@@ -25,7 +25,7 @@ def paths_to_mount() -> set[Path]:
     paths = tool_paths.python_folders()
     for root in _package_roots():
         paths.add(root / "tinymlaas")
-        for link in (root / "tinymlaas" / name for name in _LINKED):
+        for link in (root / "tinymlaas" / name for name in _LINKED_PACKAGES):
             # Git for Windows checks a link out as a text file, and WSL may use its clone.
             paths.add(root / link.name if link.is_file() else link.resolve())
     for folder in _other_installations():

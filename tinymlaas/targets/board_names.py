@@ -1,7 +1,7 @@
 """Lists alternative names of boards, and reads part numbers out of boards' names.
 
-If a new board's name begins like an existing board's, add it to `LATER`, so that abbreviations
-still mean the older board.
+If a new board's name begins like an existing board's, add it to `LATER_BOARD_PREFIXES`, so that
+abbreviations still mean the older board.
 """
 
 import re
@@ -28,12 +28,12 @@ _ALIASES = {
 ALIASES = {alias: name for name, aliases in _ALIASES.items() for alias in aliases.split()}
 MAKERS = ("seeedstudio", "seeed", "weactstudio", "weact", "arduino", "espressif", "nordic")
 """Vendor names that may precede a board's name, as in PlatformIO's and Zephyr's board IDs."""
-LATER = (
+LATER_BOARD_PREFIXES = (
     *("blackpill-", "ch32v", "esp32-devkitc", "esp32-s3-", "nicla-", "nrf54l15", "xiao-"),
     *("nucleo-f401re", "nucleo-f411re"),
 )
 """Name prefixes of boards added later. An abbreviation that matches one other board keeps it."""
-YIELDING = ("nicla-voice", "xiao-")
+LOW_PRIORITY_PREFIXES = ("nicla-voice", "xiao-")
 """Name prefixes of the boards with the lowest priority when several have the requested MCU."""
 FAMILIES = ("esp32",)
 """MCU names that are prefixes of different chips: an ESP32-S2 is not a package of the ESP32."""
@@ -59,7 +59,7 @@ PLATFORMIO = {
     "lpcxpresso55s69": "lpc55s69-evk",
 }
 """Maps PlatformIO's and Zephyr's board IDs to our board names, where they differ."""
-USUAL = {
+USUAL_BOARD_IDS = {
     "arduinonano": "nanoatmega328",
     "arduinopromicro": "sparkfun_promicro16",
     "arduinopromini": "pro16MHzatmega328",
@@ -75,7 +75,7 @@ _CHIP_MAKERS = ("infineon", "labs", "nxp", "silabs", "silicon", "st", "ti")
 _FILLERS = frozenset(("board", "dev", "development", "kit", "the", *_CHIP_MAKERS))
 
 # The part numbers within the names of boards such as nucleo_g474re, or genericCH32V203C8T6.
-_IN_BOARD_ID = (
+_PART_NUMBER_PATTERNS = (
     (re.compile(r"(?:st_)?nucleo_?(wba\d\d[a-z]{2}|[cfghluw][0-9bl]\w\w[a-wz][0-9a-z])"), "stm32"),
     (re.compile(r"(?:disco|b[a-z]+pill|black)_([cfghluw][0-9bl]\w\w[a-z][0-9a-z])"), "stm32"),
     (re.compile(r"(?:generic)?((?:stm32|ch32|at(?:mega|tiny|90))[0-9a-z]+)$"), ""),
@@ -90,7 +90,9 @@ def normalise(text: str) -> str:
 
 def find_part_numbers(board_id: str) -> list[str]:
     """Return what may be part numbers in a board's ID, such as stm32g474re in nucleo_g474re."""
-    matches = ((pattern.match(board_id.lower()), prefix) for pattern, prefix in _IN_BOARD_ID)
+    matches = (
+        (pattern.match(board_id.lower()), prefix) for pattern, prefix in _PART_NUMBER_PATTERNS
+    )
     return [prefix + match[1] for match, prefix in matches if match]
 
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.targets import boot_loaders, derived_profiles, families, overrides
-from tinymlaas.targets.board_names import USUAL, normalise, split_words
+from tinymlaas.targets.board_names import USUAL_BOARD_IDS, normalise, split_words
 from tinymlaas.targets.derived_profiles import Derived
 from tinymlaas.targets.overrides import Overrides
 
@@ -89,7 +89,7 @@ def find_boards(text: str) -> list[ListedBoard]:
     """Return the boards that are called `text`. A part number names a chip, and so none of them."""
     query = normalise(text)
     (exact, loose, _) = _index()
-    meant_id = USUAL.get(query) or USUAL.get("".join(split_words(text)))
+    meant_id = USUAL_BOARD_IDS.get(query) or USUAL_BOARD_IDS.get("".join(split_words(text)))
     boards = exact.get(normalise(meant_id or query)) or loose.get(query, [])
     # Some boards are named after their chip. Atmel's chips may be written without "at".
     if len(text.split()) == 1 and families.find_supported(text):

@@ -27,7 +27,7 @@ def _linux_gcc(triple: str, debian: str, machine: str) -> CrossTools:
 _ON_X86 = platform.machine() == "x86_64"
 _GCC = CrossTools("", "gcc libc6-dev binutils", "libc.so", ("EM_X86_64", "EM_AARCH64"))
 # The flags that all Linux cores except `host` have in common.
-_SHARED = ("-fPIC", "-U_FORTIFY_SOURCE")
+_LINUX_FLAGS = ("-fPIC", "-U_FORTIFY_SOURCE")
 # The `tiles`, as (pixels, channels), for a core with sixteen vector registers.
 _SIXTEEN_REGISTERS = ((4, 8), (1, 16))
 
@@ -253,7 +253,7 @@ _AARCH64 = CoreRecord(
     "aarch64",
     CoreFamily.LINUX,
     _linux_gcc("aarch64-linux-gnu", "arm64", "EM_AARCH64"),
-    flags=("-march=armv8-a", *_SHARED),
+    flags=("-march=armv8-a", *_LINUX_FLAGS),
     vectors="neon",
     dots="sdot",
     tiles=((4, 16), (8, 8), (1, 32)),
@@ -265,7 +265,7 @@ _ARMV7 = CoreRecord(
     "armv7",
     CoreFamily.LINUX,
     _linux_gcc("arm-linux-gnueabihf", "armhf", "EM_ARM"),
-    flags=("-march=armv7-a", "-mfpu=neon", "-mfloat-abi=hard", *_SHARED),
+    flags=("-march=armv7-a", "-mfpu=neon", "-mfloat-abi=hard", *_LINUX_FLAGS),
     vectors="neon",
     tiles=_SIXTEEN_REGISTERS,
     simulators=("qemu-arm",),
@@ -276,7 +276,7 @@ _RV64GC = CoreRecord(
     "rv64gc",
     CoreFamily.LINUX,
     _linux_gcc("riscv64-linux-gnu", "riscv64", "EM_RISCV"),
-    flags=("-march=rv64gc", "-mabi=lp64d", *_SHARED),
+    flags=("-march=rv64gc", "-mabi=lp64d", *_LINUX_FLAGS),
     loop_registers=24,
     simulators=("qemu-riscv64",),
     runner="qemu-riscv64",
@@ -285,7 +285,7 @@ _RV64GC = CoreRecord(
 _RV64GCV = replace(
     _RV64GC,
     name="rv64gcv",
-    flags=("-march=rv64gcv", "-mabi=lp64d", *_SHARED),
+    flags=("-march=rv64gcv", "-mabi=lp64d", *_LINUX_FLAGS),
     vectors="rvv",
     tiles=((4, 16), (1, 16)),
     runner_cpu="rv64,v=true,vlen=128,vext_spec=v1.0",
@@ -294,7 +294,7 @@ _X86_64 = CoreRecord(
     "x86-64",
     CoreFamily.LINUX,
     _GCC if _ON_X86 else _linux_gcc("x86_64-linux-gnu", "amd64", "EM_X86_64"),
-    flags=("-march=x86-64", *_SHARED),
+    flags=("-march=x86-64", *_LINUX_FLAGS),
     vectors="avx2",
     dots="vnni",
     tiles=((6, 16), (8, 8), (1, 32)),
@@ -349,17 +349,17 @@ RECORDS = (
     *(_HOST, _AARCH64, _ARMV7, _RV64GC, _RV64GCV, _X86_64, _WASM32, _CUSTOM),
     *(_XTENSA_LX6, _XTENSA_LX7, _RV32IMAFC),
 )
-_BY_NAME = {record.name: record for record in RECORDS}
+_RECORDS_BY_NAME = {record.name: record for record in RECORDS}
 
 
 def record_of(core: Core) -> CoreRecord:
     """Return the description of a CPU core: its toolchain, features and simulators."""
-    return _BY_NAME[core]
+    return _RECORDS_BY_NAME[core]
 
 
 def family_of(core: Core) -> CoreFamily:
     """Return the family of a CPU core, such as Cortex-M, RV32 or AVR."""
-    return _BY_NAME[core].family
+    return _RECORDS_BY_NAME[core].family
 
 
 def non_custom_cores() -> tuple[Core, ...]:

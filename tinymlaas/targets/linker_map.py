@@ -13,7 +13,7 @@ _HEX = "0x([0-9a-fA-F]{1,16})"
 _REGION = re.compile(rf"^(\w+) +{_HEX} +{_HEX} *(\S*)", re.MULTILINE)
 # A long section name has a line of its own.
 _SECTION = re.compile(rf"^(\S+)\r?\n? +{_HEX} +{_HEX}(?: load address {_HEX})?", re.MULTILINE)
-_NOT_LOADED = (".debug", ".comment", ".stab", ".ARM.attributes", ".riscv.attributes", ".xt")
+_UNLOADED_SECTIONS = (".debug", ".comment", ".stab", ".ARM.attributes", ".riscv.attributes", ".xt")
 # ld prints a load address for these too, although nothing is stored for them.
 _UNINITIALISED = re.compile("bss|noinit|heap|stack|dummy|uninit", re.IGNORECASE)
 
@@ -54,7 +54,7 @@ def parse_map(text: str) -> LinkerMap | None:
     bss = None
     for name, address, size, load in _SECTION.findall(body.partition(_END)[0]):
         span = _span(address, size)
-        if not span or name.startswith(_NOT_LOADED):
+        if not span or name.startswith(_UNLOADED_SECTIONS):
             continue
         if name == ".heap" and span.stop in ends:  # as the Pico SDK's, it gets all that is left
             continue

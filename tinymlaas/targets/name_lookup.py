@@ -334,7 +334,7 @@ def _resolve_inexact(text: str, user_boards: UserBoards) -> Board:
         ]:
             return by_file[0]
         bare = (query.removeprefix(maker) for maker in ("", *board_names.MAKERS))
-        # Older boards are tried first, so that an abbreviation keeps its meaning; see `LATER`.
+        # `LATER_BOARD_PREFIXES` are tried last, so that an abbreviation keeps its meaning.
         earlier = (b for b in boards if not (b.shipped and _is_recently_added(b.profile)))
         if len(matches := _match_mcu_or_title(query, list(earlier))) != 1:
             matches = next(filter(None, (_find_matches(name, boards) for name in bare if name)), [])
@@ -390,9 +390,11 @@ def _find_matches(query: str, boards: list[Board]) -> list[Board]:
     if by_name := [board for board in boards if normalise(board.profile.name) in names]:
         return by_name[:1]
     matches = _match_mcu_or_title(query, boards)
-    # A board in `YIELDING` loses to other matches, unless `query` begins its name or title.
+    # `LOW_PRIORITY_PREFIXES` lose to other matches, unless `query` begins the name or title.
     preferred = [
-        board for board in matches if not board.profile.name.startswith(board_names.YIELDING)
+        board
+        for board in matches
+        if not board.profile.name.startswith(board_names.LOW_PRIORITY_PREFIXES)
     ]
     yielding_profiles = (b.profile for b in matches if b not in preferred)
     has_name_match = any(
@@ -412,7 +414,7 @@ def _match_mcu_or_title(query: str, boards: list[Board]) -> list[Board]:
 
 
 def _is_recently_added(board: DeviceProfile) -> bool:
-    return board.name.startswith(board_names.LATER)
+    return board.name.startswith(board_names.LATER_BOARD_PREFIXES)
 
 
 def _matches_prefix(board: DeviceProfile, query: str) -> bool:
@@ -451,7 +453,7 @@ def _suggest_board_names(query: str, boards: Iterable[Board]) -> list[str]:
     """Suggest up to three board names that contain `query` or have a similar name or title."""
     # Where two boards have the same key below, the later one wins.
     preferred_last = sorted(
-        boards, key=lambda b: not b.profile.name.startswith(board_names.YIELDING)
+        boards, key=lambda b: not b.profile.name.startswith(board_names.LOW_PRIORITY_PREFIXES)
     )
     by_name_or_mcu = {
         normalise(n): b.profile.name

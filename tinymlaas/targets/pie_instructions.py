@@ -63,12 +63,12 @@ _ZERO = _Operand(())
 _BY_4, _BY_16 = (_Operand((*range(8, 15), 22), step=step) for step in (4, 16))
 # The operands of a multiply-accumulate that also loads a vector: the loaded register, the address,
 # its increment, and the two factors.
-_FUSED = (
+_FUSED_OPERANDS = (
     *(_q(19, 24, 25), _AS, _Operand((8, 9, 10, 11, 26, 27), step=16)),
     *(_q(14, 15, 0), _q(23, 12, 13)),
 )
 # The operands of a load of one lane by index: two vectors, the base address, and two lane numbers.
-_INDEXED = (
+_INDEXED_OPERANDS = (
     *(_q(16, 17, 18), _q(14, 15, 0), _AS),
     *(_Operand((19, 24), lane=True), _Operand((23, 12, 13), lane=True)),
 )
@@ -99,7 +99,7 @@ _FORMS = {
     "vld.128.xp": _Form(0x8D2004, _LOAD, (_QU, _AS, _AD), "wrr"),
     "vld.h.64.xp": _Form(0x8D6004, _LOAD, (_QU, _AS, _AD), "wrr"),
     "ld.128.usar.xp": _Form(0x8D0004, _LOAD, (_QU, _AS, _AD), "wrr"),
-    "ldxq.32": _Form(0xE0700D0E, _LOAD, _INDEXED, "brrrr"),
+    "ldxq.32": _Form(0xE0700D0E, _LOAD, _INDEXED_OPERANDS, "brrrr"),
     "vst.128.ip": _Form(0x8A0004, _NO_LATENCY, (_QU, _AS, _BY_16), "rrr"),
     "vst.128.xp": _Form(0x8D7004, _NO_LATENCY, (_QU, _AS, _AD), "rrr"),
     "vst.l.64.xp": _Form(0xCD4004, _NO_LATENCY, (_QU, _AS, _AD), "rrr"),
@@ -110,9 +110,9 @@ _FORMS = {
     "srs.accx": _Form(0x7E1004, _NO_LATENCY, (_AD, _AS, _ZERO), "wrr", "b"),
     "srcmb.s16.qacc": _Form(0xCD7204, _NO_LATENCY, (_QU, _AS, _ZERO), "wrr", "b"),
     "vmulas.s16.qacc": _Form(0x1A2084, _MAC, (_QX, _QY), "rr", "w"),
-    "vmulas.s16.qacc.ld.ip": _Form(0xF001000E, _MAC, _FUSED, "wrrrr", "w"),
-    "vmulas.s16.accx.ld.ip": _Form(0xF000000E, _MAC, _FUSED, "wrrrr", "w"),
-    "vmulas.s8.accx.ld.ip": _Form(0xF002000E, _MAC, _FUSED, "wrrrr", "w"),
+    "vmulas.s16.qacc.ld.ip": _Form(0xF001000E, _MAC, _FUSED_OPERANDS, "wrrrr", "w"),
+    "vmulas.s16.accx.ld.ip": _Form(0xF000000E, _MAC, _FUSED_OPERANDS, "wrrrr", "w"),
+    "vmulas.s8.accx.ld.ip": _Form(0xF002000E, _MAC, _FUSED_OPERANDS, "wrrrr", "w"),
     **{name: _Form(word, _NO_LATENCY, (_QU, _QX, _QY), "wrr") for name, word in _LANEWISE.items()},
     **{
         name: _Form(word, _NO_LATENCY, (_QU, _q(4, 6, 7), _q(5, 10, 11)), "wrr")

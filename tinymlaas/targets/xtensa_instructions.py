@@ -19,7 +19,7 @@ _BINARY: _Form = (Kind.ALU, "r", "st")
 _NOTHING: _Form = (Kind.ALU, "", "")
 _LOAD: _Form = (Kind.LOAD, "t", "s")
 _STORE: _Form = (Kind.STORE, "", "st")
-_BY_OP0: dict[int, _Form] = {
+_FORMS_BY_OP0: dict[int, _Form] = {
     1: (Kind.LOAD, "t", ""),  # L32R
     5: (Kind.BRANCH, "", ""),  # CALL0
     7: (Kind.BRANCH, "", "st"),  # conditional branches, such as BEQ
@@ -43,7 +43,7 @@ def decode_xtensa(code: bytes) -> Instruction:
         return vector
     word = int.from_bytes(code[:3], "little")
     op0, t, s, r, op1, op2 = (word >> shift & 15 for shift in range(0, 24, 4))
-    kind, writes, reads = _BY_OP0.get(op0) or (
+    kind, writes, reads = _FORMS_BY_OP0.get(op0) or (
         _classify_registers_only(op1, op2, t, r) if op0 == 0 else _classify_others(op0, op2, t, r)
     )
     # MAC16 has the registers m0 to m3. w is the one that is loaded, and x and y are the factors.

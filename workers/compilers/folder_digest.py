@@ -13,7 +13,7 @@ from pathlib import Path
 from tinymlaas.system import files, settings
 
 # What appears beside a compiler while its author works, and changes no module.
-_IGNORED = (".git", "__pycache__", ".*_cache", "*.log", "*.intoto.jsonl", "*~", ".*.swp")
+_IGNORED_PATTERNS = (".git", "__pycache__", ".*_cache", "*.log", "*.intoto.jsonl", "*~", ".*.swp")
 # A smaller folder is hashed anew every time.
 _MIN_CACHED_FOLDER_BYTES = 8 << 20
 
@@ -30,7 +30,7 @@ def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
     skipped = {
         os.path.realpath(skipped_folder) for skipped_folder in tinymlaas_folders if skipped_folder
     }
-    entries = list(_walk_files(str(folder), "", (*_IGNORED, *ignored), skipped))
+    entries = list(_walk_files(str(folder), "", (*_IGNORED_PATTERNS, *ignored), skipped))
     if cache is None or sum(status.st_size for _, status in entries) < _MIN_CACHED_FOLDER_BYTES:
         return _hash_file_contents(folder, entries)
     # The cache file holds a digest of all names, sizes and times, and then that of the contents.

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from tests.fuzz.graphs import cases
 from tests.support.cli.runner import Cli
-from tinymlaas.contract.names import MAX_NAME_CHARS, TAKEN
+from tinymlaas.contract.names import MAX_NAME_CHARS, RESERVED_NAMES
 from tinymlaas.module.exports.systems import EXPORT_FORMATS
 from tinymlaas.targets import catalog
 
@@ -32,7 +32,7 @@ def draw_name(seed: int) -> tuple[str, tuple[str, ...]]:
     words = generator.choices(_WORDS, k=generator.choice((1, 3, 8, 30)))
     stem = generator.choice(" _-.").join(words).encode()[:_MAX_STEM_BYTES].decode(errors="ignore")
     if seed % 8 == 7:
-        stem = generator.choice(sorted(TAKEN))
+        stem = generator.choice(sorted(RESERVED_NAMES))
     return stem, ("--name", "n" * MAX_NAME_CHARS) if seed % 4 == 0 else ()
 
 

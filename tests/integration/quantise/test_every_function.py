@@ -14,7 +14,7 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.graph.convert import convert_and_check
-from tinymlaas.models.graph.from_onnx.table import NOT_IN_TFLITE
+from tinymlaas.models.graph.from_onnx.table import FUNCTIONS_MISSING_IN_TFLITE
 from tinymlaas.models.graph.operators import OPERATORS
 from tinymlaas.models.reference import OnnxReference, TfliteReference
 from tinymlaas.models.summary import inspect
@@ -24,7 +24,7 @@ from tinymlaas.workers.compilers.native.compile_model import build
 FUNCTIONS = [
     each.onnx
     for each in OPERATORS.values()
-    if each.function and each.onnx and each.onnx not in NOT_IN_TFLITE
+    if each.function and each.onnx and each.onnx not in FUNCTIONS_MISSING_IN_TFLITE
 ]
 STEPS, HOP = 32, 2
 

@@ -16,7 +16,7 @@ import pytest
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import KERNELS
-from tinymlaas.compiler.layers.extents import EXTENT_RULES, UNCHECKED, access_extents
+from tinymlaas.compiler.layers.extents import EXTENT_RULES, UNCHECKED_LAYERS, access_extents
 from tinymlaas.compiler.layers.trained import TRAINED_FIELDS
 from tinymlaas.compiler.stream.rules import STREAM_RULES
 
@@ -125,8 +125,10 @@ def test_each_layer_has_a_rule_or_an_exemption(
 
 
 def test_each_layer_has_a_rule_for_its_sizes_or_an_exemption() -> None:
-    assert not EXTENT_RULES.keys() & UNCHECKED.keys()
-    assert list_layer_classes() == {*EXTENT_RULES, *UNCHECKED}, "add a row to layers/extents.py"
+    assert not EXTENT_RULES.keys() & UNCHECKED_LAYERS.keys()
+    assert list_layer_classes() == {*EXTENT_RULES, *UNCHECKED_LAYERS}, (
+        "add a row to layers/extents.py"
+    )
 
 
 def test_the_check_of_sizes_does_not_skip_an_unknown_layer() -> None:

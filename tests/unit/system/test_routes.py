@@ -50,7 +50,7 @@ def s3(url: str) -> str:
 def sign_in_keys(url: str) -> str:
     try:
         oidc._fetch_json(url, OidcRule.model_construct())
-    except oidc._UNREADABLE as error:
+    except oidc._READ_ERRORS as error:
         return str(error)
     return ""
 

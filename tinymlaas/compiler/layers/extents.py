@@ -34,7 +34,7 @@ def access_extents(layer: layers.Layer) -> Extents:
         LookupError: its class has neither a rule nor an exemption.
     """
     kind = type(layer)
-    if kind in UNCHECKED:
+    if kind in UNCHECKED_LAYERS:
         return (), ()
     if kind not in EXTENT_RULES:
         raise LookupError(f"{kind.__name__} has no row in the table EXTENT_RULES")
@@ -233,7 +233,7 @@ EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
     UnquantisedLayer: _broadcast,
 }
 _NO_RULE_YET = "it has no rule yet"
-UNCHECKED: dict[type, str] = {
+UNCHECKED_LAYERS: dict[type, str] = {
     layers.DelegatedLayer: "another compiler replaces it",
     layers.ExternalCallLayer: "it is another compiler's function",
     StripsLayer: "it is made of steps that were checked before",

@@ -34,7 +34,7 @@ PER_ELEMENT = (
 """These compute each of their `size` elements from the same element of each input."""
 VIEWS = (layers.ReshapeLayer, layers.MoveLayer)
 """In strips these need no code: their readers read their input."""
-_STRIDED = (layers.ElementwiseLayer, f32.BinaryF32Layer, ElementChainLayer)
+_STRIDED_LAYERS = (layers.ElementwiseLayer, f32.BinaryF32Layer, ElementChainLayer)
 _POOLS = (layers.PoolLayer, f32.PoolF32Layer)
 _CONVOLUTIONS = (
     layers.ConvLayer,
@@ -173,7 +173,7 @@ def _pad_row_window(layer: layers.MoveLayer, source: Value, result: Value) -> tu
 
 def _is_row_wise(layer: layers.Layer, rows: int) -> bool:
     """Return whether each row of the result depends only on the same row of each input."""
-    if isinstance(layer, _STRIDED):
+    if isinstance(layer, _STRIDED_LAYERS):
         return set(merge(layer.shape, *layer.strides)[1]) == {(1,)}
     if type(layer) is layers.DenseLayer:
         return layer.batch % rows == 0
@@ -234,7 +234,7 @@ def to_strip(layer: Any, rows: int, of: int) -> layers.Layer:
     if isinstance(layer, layers.PoolS16Layer):
         return replace(layer, pool=to_strip(layer.pool, rows, of))  # type: ignore[arg-type]
     changes: dict[str, object]
-    if isinstance(layer, _STRIDED):
+    if isinstance(layer, _STRIDED_LAYERS):
         shape = (prod(layer.shape) // of * rows,)
         changes = {"shape": shape, "strides": ((1,),) * len(layer.strides)}
     elif isinstance(layer, layers.DenseLayer):

@@ -27,13 +27,13 @@ from tinymlaas.contract.tensors import DType
 
 ANY_SHAPE = "[]"
 """Ends the path of an array whose shape may change too, within the room that its packer has."""
-_CLAMP = ("activation_min", "activation_max")
+_CLAMP_FIELDS = ("activation_min", "activation_max")
 _POOL_CLAMP = ("pool.activation_min", "pool.activation_max")
-_FACTOR = ("multiplier", "shift")
+_FACTOR_FIELDS = ("multiplier", "shift")
 _ZERO_POINTS = ("input_zero_point", "output_zero_point")
-_WEIGHTED = ("weights", "bias", "quant")
-_TWO_OPERANDS = ("input_zero_points", "output_zero_point", "multipliers", "shifts", *_CLAMP)
-_SCALING = ("bias", "multipliers", "shifts", *_CLAMP)
+_WEIGHT_FIELDS = ("weights", "bias", "quant")
+_TWO_OPERANDS = ("input_zero_points", "output_zero_point", "multipliers", "shifts", *_CLAMP_FIELDS)
+_SCALING_FIELDS = ("bias", "multipliers", "shifts", *_CLAMP_FIELDS)
 _LSTM_FACTORS = ("forget_factor", "update_factor", "output_factor")
 _DETECTOR_SCALES = [f"operands.{n}.{name}" for n in range(3) for name in ("scale", "zero_point")]
 # The path to a front end's settings. `_FEEDS` describe the network input that it fills.
@@ -42,30 +42,30 @@ _SIGNAL_SCALING = ("scale", "offset", "clip", "mean", "std")
 _FEEDS = ("front_end.feeds.name", "front_end.feeds.quantization")
 _SUPPORT_VECTORS = (f"vectors{ANY_SHAPE}", f"coefficients{ANY_SHAPE}", "ends")
 TRAINED_FIELDS: dict[type, tuple[str, ...]] = {
-    layers.Convolution: _WEIGHTED,
-    layers.DenseLayer: _WEIGHTED,
-    layers.TransposeConvLayer: _WEIGHTED,
-    layers.PoolLayer: _CLAMP,
+    layers.Convolution: _WEIGHT_FIELDS,
+    layers.DenseLayer: _WEIGHT_FIELDS,
+    layers.TransposeConvLayer: _WEIGHT_FIELDS,
+    layers.PoolLayer: _CLAMP_FIELDS,
     layers.AddLayer: _TWO_OPERANDS,
     layers.ElementwiseLayer: _TWO_OPERANDS,
-    layers.SoftmaxLayer: (*_FACTOR, "diff_min"),
+    layers.SoftmaxLayer: (*_FACTOR_FIELDS, "diff_min"),
     layers.LutLayer: ("table",),
-    layers.ReduceLayer: (*_ZERO_POINTS, *_FACTOR),
+    layers.ReduceLayer: (*_ZERO_POINTS, *_FACTOR_FIELDS),
     layers.QuantizeLayer: ("scale", "zero_point"),
     layers.DequantizeLayer: ("scale", "zero_point"),
-    layers.RequantizeLayer: (*_ZERO_POINTS, *_FACTOR),
+    layers.RequantizeLayer: (*_ZERO_POINTS, *_FACTOR_FIELDS),
     layers.SvdfLayer: ("features", "times", "bias", "zero_points", "feature_factor", "time_factor"),
     layers.LstmLayer: ("gates", *_LSTM_FACTORS, "output_zero_point", "cell_power", "clip"),
-    layers.ConvolutionS16: ("weights", *(f"scaling.{name}" for name in _SCALING)),
+    layers.ConvolutionS16: ("weights", *(f"scaling.{name}" for name in _SCALING_FIELDS)),
     layers.PoolS16Layer: _POOL_CLAMP,
     layers.ReluS16Layer: ("positive", "negative", "low", "high"),
-    layers.SigmoidS16Layer: _FACTOR,
-    layers.SoftmaxS16Layer: _FACTOR,
+    layers.SigmoidS16Layer: _FACTOR_FIELDS,
+    layers.SoftmaxS16Layer: _FACTOR_FIELDS,
     MatMulLayer: ("zero_points", "factor"),
     MatMulF32Layer: (),
-    BiasedMatMulLayer: ("zero_points", "factor", *_CLAMP),
+    BiasedMatMulLayer: ("zero_points", "factor", *_CLAMP_FIELDS),
     unsigned.UnsignedAverageLayer: _POOL_CLAMP,
-    unsigned.NineBitWeightsLayer: (*_WEIGHTED, "channels", "offset"),
+    unsigned.NineBitWeightsLayer: (*_WEIGHT_FIELDS, "channels", "offset"),
     normalisation.LogSoftmaxLayer: ("forward", "backward", "diff_min"),
     normalisation.L2NormalisationLayer: ("zero_point",),
     selection.DetectionLayer: (*_DETECTOR_SCALES, "overlap", "threshold"),

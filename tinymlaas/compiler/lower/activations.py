@@ -33,7 +33,7 @@ _INTEGERS = (DType.INT8, DType.INT16, DType.UINT8)
 _BYTES = (DType.INT8, DType.UINT8)
 # The types that QUANTIZE converts, in TFLM (quantize_common.cc) or else in LiteRT (quantize.cc).
 # For other pairs of types no result is defined.
-_QUANTISED = {
+_QUANTIZE_OUTPUT_TYPES = {
     DType.FLOAT32: _INTEGERS,
     DType.INT8: (*_INTEGERS, DType.INT32),
     DType.INT16: (DType.INT8, DType.INT16, DType.INT32),
@@ -135,8 +135,8 @@ def quantize(context: Context) -> None:
     size = checked_element_count(context)
     kind = require_type(context.output(), *RANGES)
     target = require_affine(context.output(), kind)
-    input_type = require_type(context.input(), *_QUANTISED)
-    if kind not in _QUANTISED[input_type]:
+    input_type = require_type(context.input(), *_QUANTIZE_OUTPUT_TYPES)
+    if kind not in _QUANTIZE_OUTPUT_TYPES[input_type]:
         raise CannotLower(f"TFLite has no kernel that turns {input_type} into {kind}")
     if input_type is DType.FLOAT32:
         even = bool(context.options.halves_to_even)

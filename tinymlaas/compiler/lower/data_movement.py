@@ -21,7 +21,7 @@ from tinymlaas.compiler.strides import Shape, contiguous, permute_axes, slice_la
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.graph import Tensor
 
-_QUANTISED = (DType.INT8, DType.UINT8, DType.INT16)
+_QUANTISED_TYPES = (DType.INT8, DType.UINT8, DType.INT16)
 
 
 def common_itemsize(first: Tensor, *other_tensors: Tensor) -> int:
@@ -31,7 +31,7 @@ def common_itemsize(first: Tensor, *other_tensors: Tensor) -> int:
             raise CannotLower(
                 f"its tensors are {first.type_name} and {tensor.type_name}, not of one type"
             )
-        quantised = tensor.element_type in _QUANTISED and tensor.affine is not None
+        quantised = tensor.element_type in _QUANTISED_TYPES and tensor.affine is not None
         if quantised and not require_affine(first, tensor.element_type).equals(
             require_affine(tensor, tensor.element_type)
         ):
@@ -181,7 +181,9 @@ def _pad_value(context: Context, itemsize: int) -> int:
         if data.size != 1 or context.input(2).element_type != target.element_type:
             raise CannotLower("its padding value must be one element of the output's type")
         return int.from_bytes(data.tobytes(), "little")
-    value = target.affine.zero_point if target.affine and target.element_type in _QUANTISED else 0
+    value = (
+        target.affine.zero_point if target.affine and target.element_type in _QUANTISED_TYPES else 0
+    )
     return value % (1 << (8 * itemsize))
 
 

@@ -146,5 +146,5 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
     **dict.fromkeys(("AVERAGE_POOL_2D", "MAX_POOL_2D"), _pool),
     **dict.fromkeys(("ADD", "DIV", "MAXIMUM", "MINIMUM", "MUL", "PRELU", "SUB"), _binary),
     **dict.fromkeys(("MEAN", "SUM"), _reduce),
-    **dict.fromkeys(functions.OF_FLOATS, functions.lower_float_function),
+    **dict.fromkeys(functions.FLOAT_FUNCTIONS, functions.lower_float_function),
 }

@@ -15,9 +15,9 @@ from tinymlaas.compiler.lower.tensor_checks import require_affine
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.graph.operators import CLAMPS, OPERATORS
 
-_IN_INTEGERS = {"ABS": lookup_tables.abs_table, "RSQRT": lookup_tables.rsqrt_table}
-OF_INT8 = (*_IN_INTEGERS, "ELU", "EXP", "GELU", "LOG")
-OF_FLOATS = (
+_INTEGER_TABLE_MAKERS = {"ABS": lookup_tables.abs_table, "RSQRT": lookup_tables.rsqrt_table}
+INT8_FUNCTIONS = (*_INTEGER_TABLE_MAKERS, "ELU", "EXP", "GELU", "LOG")
+FLOAT_FUNCTIONS = (
     *(name for name, definition in OPERATORS.items() if definition.function),
     *("CEIL", "FLOOR", "GELU", "LEAKY_RELU", "ROUND"),
 )
@@ -34,8 +34,8 @@ def lower_int8_function(context: Context) -> None:
     name = context.operator.name
     source = require_affine(context.input(), DType.INT8)
     target = require_affine(context.output(), DType.INT8)
-    if name in _IN_INTEGERS:
-        table = _IN_INTEGERS[name](source, target)
+    if name in _INTEGER_TABLE_MAKERS:
+        table = _INTEGER_TABLE_MAKERS[name](source, target)
     else:
         reals = source.scale * (lookup_tables.EVERY_INT8 - source.zero_point).astype(np.float32)
         results = apply_activation(layer, reals)

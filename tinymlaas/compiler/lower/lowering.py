@@ -15,7 +15,7 @@ from tinymlaas.compiler.lower import loops, own_operators, unsigned
 from tinymlaas.compiler.lower.context import LAYER, Context
 from tinymlaas.compiler.lower.numbering import TensorNumbering
 from tinymlaas.compiler.lower.table import LOWERINGS, LOWERINGS_BY_TYPE, Lowering
-from tinymlaas.compiler.lower.tensor_checks import MALFORMED, CannotLower
+from tinymlaas.compiler.lower.tensor_checks import MALFORMED_OPERATOR_ERRORS, CannotLower
 from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.graph import ABSENT, Graph, Origin
@@ -114,7 +114,7 @@ def _lower_operator(context: Context, extra_lowerings: Mapping[str, Lowering]) -
         lowering(context)
     except (CannotLower, NotExpandable, UnusableScale) as refusal:
         return str(refusal)
-    except MALFORMED as error:
+    except MALFORMED_OPERATOR_ERRORS as error:
         return f"malformed ({type(error).__name__}: {error})"
     return None
 

@@ -13,10 +13,10 @@ from tinymlaas.compiler.lower.table import (
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.graph.from_onnx.decompositions.table import (
     DECOMPOSITIONS,
-    FOR_KERNELS,
+    KERNEL_DECOMPOSITIONS,
     QLINEAR,
 )
-from tinymlaas.models.graph.from_onnx.table import FOLDED, READERS, TABULATED
+from tinymlaas.models.graph.from_onnx.table import FOLDED_OPERATORS, READERS, TABULATED_OPERATORS
 
 
 def onnx_names_for(operators: Collection[str]) -> set[str]:
@@ -25,15 +25,15 @@ def onnx_names_for(operators: Collection[str]) -> set[str]:
 
 
 # The operators that only move data, and those that the reader folds away.
-_MOVES = {*FOLDED, *onnx_names_for(DATA_MOVEMENT_OPERATORS)}
+_MOVES = {*FOLDED_OPERATORS, *onnx_names_for(DATA_MOVEMENT_OPERATORS)}
 # The operators on 8 bits also include those that become lookup tables, and ONNX's QLinear ones.
-_QUANTISED = {
-    *(*FOLDED, *TABULATED, *QLINEAR),
+_QUANTISED_OPERATORS = {
+    *(*FOLDED_OPERATORS, *TABULATED_OPERATORS, *QLINEAR),
     *onnx_names_for((*COMMON_OPERATORS[DType.INT8], *own_operators.INT8_OPERATORS)),
 }
 
 INTEGER_OPERATORS: dict[DType, tuple[str, ...]] = {
-    **dict.fromkeys((DType.INT8, DType.UINT8), tuple(sorted(_QUANTISED))),
+    **dict.fromkeys((DType.INT8, DType.UINT8), tuple(sorted(_QUANTISED_OPERATORS))),
     DType.INT32: tuple(sorted((*_MOVES, "DequantizeLinear"))),
     DType.INT64: tuple(sorted(_MOVES)),
     DType.FLOAT32: tuple(sorted((*_MOVES, "DequantizeLinear", "QuantizeLinear"))),
@@ -47,13 +47,13 @@ FLOAT_OPERATORS = tuple(
 )
 """The ONNX operators that compute floats."""
 # Folded, since a model with static shapes can have them only on constants or shapes.
-_OF_CONSTANTS = (
+_CONSTANT_ONLY_OPERATORS = (
     *("BlackmanWindow", "HammingWindow", "HannWindow", "MelWeightMatrix", "NonZero", "Range"),
     "Size",
 )
 USUALLY_DECOMPOSED = frozenset(
     (
-        *DECOMPOSITIONS.keys() - READERS.keys() - FOR_KERNELS.keys(),
+        *DECOMPOSITIONS.keys() - READERS.keys() - KERNEL_DECOMPOSITIONS.keys(),
         "LogSoftmax",
         "LpNormalization",
         "Resize",
@@ -66,7 +66,7 @@ def onnx_operators(dtype: DType) -> set[str]:
     """Return all ONNX operators that we compute on `dtype`, by kernels or by decompositions."""
     if dtype is DType.FLOAT16:
         return set()
-    supported_names = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, *_OF_CONSTANTS}
+    supported_names = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, *_CONSTANT_ONLY_OPERATORS}
     supported_names |= onnx_names_for(
         (*C_KERNEL_ONLY_OPERATORS[dtype], *own_operators.ANY_TYPE_OPERATORS)
     )

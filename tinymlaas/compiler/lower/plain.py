@@ -19,11 +19,11 @@ from tinymlaas.compiler.strides import Shape, broadcast_strides
 from tinymlaas.contract.tensors import DType
 
 # The integer types that are not quantised.
-WHOLE = (DType.INT32, DType.INT64)
-ARITHMETIC = ("ADD", "DIV", "FLOOR_DIV", "FLOOR_MOD", "MAXIMUM", "MINIMUM", "MUL", "SUB")
+PLAIN_INTEGER_TYPES = (DType.INT32, DType.INT64)
+ARITHMETIC_OPERATORS = ("ADD", "DIV", "FLOOR_DIV", "FLOOR_MOD", "MAXIMUM", "MINIMUM", "MUL", "SUB")
 COMPARISONS = ("EQUAL", "GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL", "NOT_EQUAL")
-LOGIC = ("LOGICAL_AND", "LOGICAL_NOT", "LOGICAL_OR")
-CHOICES = ("SELECT", "SELECT_V2")
+LOGICAL_OPERATORS = ("LOGICAL_AND", "LOGICAL_NOT", "LOGICAL_OR")
+SELECT_OPERATORS = ("SELECT", "SELECT_V2")
 CAST_TYPES = (*INTEGERS, DType.BOOL, DType.FLOAT32)
 
 
@@ -40,7 +40,7 @@ def arithmetic(context: Context) -> None:
     context.check_arity(2)
     if context.options.fused_activation_function:
         raise CannotLower("a fused activation is not supported")
-    _require_input_types(context, require_type(context.output(), *WHOLE))
+    _require_input_types(context, require_type(context.output(), *PLAIN_INTEGER_TYPES))
     _add_elementwise_layer(context, context.operator.name.lower())
 
 
@@ -54,7 +54,9 @@ def logic(context: Context) -> None:
 def comparison(context: Context) -> None:
     """Lower a comparison such as LESS; quantised int8 operands are first brought to one scale."""
     context.check_arity(2)
-    dtype = require_type(context.input(), DType.INT8, *WHOLE, DType.BOOL, DType.FLOAT32)
+    dtype = require_type(
+        context.input(), DType.INT8, *PLAIN_INTEGER_TYPES, DType.BOOL, DType.FLOAT32
+    )
     _require_input_types(context, dtype)
     require_type(context.output(), DType.BOOL)
     # Each quantised operand's zero point, and its scale as (multiplier, shift).

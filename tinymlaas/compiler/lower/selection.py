@@ -10,7 +10,7 @@ from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_affine, 
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.graph import Tensor
 
-ORDERED = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16, DType.INT32, DType.INT64)
+ORDERED_TYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16, DType.INT32, DType.INT64)
 _PER_CLASS = 100  # TFLite's default
 
 
@@ -22,7 +22,7 @@ def top_k(context: Context) -> None:
     *rows, length = source.shape
     shapes = {context.output(n).shape for n in (0, 1)}
     context.check_shapes(0 < top_count <= length and shapes == {(*rows, top_count)})
-    dtype = require_type(context.output(), require_type(source, *ORDERED))
+    dtype = require_type(context.output(), require_type(source, *ORDERED_TYPES))
     index = require_type(context.output(1), DType.INT32, DType.INT16)
     # True selects the largest elements.
     context.add(TopKLayer(prod(rows), length, top_count, True, dtype, index))

@@ -72,7 +72,7 @@ _COMMON_LOWERINGS: dict[str, Lowering] = {
     **dict.fromkeys(("CONV_2D", "DEPTHWISE_CONV_2D"), convolution_and_dense.conv),
     **dict.fromkeys(("EXPAND_DIMS", "RESHAPE", "SQUEEZE"), data_movement.reshape),
     **dict.fromkeys(("LEAKY_RELU", "RELU", "RELU6"), activations.relu),
-    **dict.fromkeys(functions.OF_INT8, functions.lower_int8_function),
+    **dict.fromkeys(functions.INT8_FUNCTIONS, functions.lower_int8_function),
     **dict.fromkeys(("LOGISTIC", "TANH"), activations.logistic_or_tanh),
     **dict.fromkeys(("MEAN", "SUM"), reductions.reduce),
     **dict.fromkeys(("PAD", "PADV2"), data_movement.pad),
@@ -100,24 +100,32 @@ _C_KERNEL_ONLY_LOWERINGS: dict[str, Lowering] = {
     **dict.fromkeys(_SPACE_DEPTH_OPERATORS, rearranging.lower_space_depth_operator),
     **dict.fromkeys(indexing.EXTREMES, indexing.lower_min_max_reduction),
     **dict.fromkeys(indexing.LOGICAL_REDUCTIONS, indexing.lower_logical_reduction),
-    **dict.fromkeys(plain.CHOICES, plain.lower_select),
+    **dict.fromkeys(plain.SELECT_OPERATORS, plain.lower_select),
     **dict.fromkeys(plain.COMPARISONS, plain.comparison),
-    **dict.fromkeys(plain.LOGIC, plain.logic),
+    **dict.fromkeys(plain.LOGICAL_OPERATORS, plain.logic),
 }
 LOWERINGS = _COMMON_LOWERINGS | _C_KERNEL_ONLY_LOWERINGS
 LOWERINGS_BY_TYPE: dict[DType, Mapping[str, Lowering]] = {
     DType.FLOAT32: float32.LOWERINGS,
     DType.INT16: {"ABS": functions.lower_int16_abs},
-    **{dtype: dict.fromkeys(plain.ARITHMETIC, plain.arithmetic) for dtype in plain.WHOLE},
+    **{
+        dtype: dict.fromkeys(plain.ARITHMETIC_OPERATORS, plain.arithmetic)
+        for dtype in plain.PLAIN_INTEGER_TYPES
+    },
 }
 """What takes the place of `LOWERINGS` where an operator computes this type from this type."""
 
 # The parts of `C_KERNEL_ONLY_OPERATORS`, by the types that they take.
 _ANY_TYPE_OPERATORS = ("BROADCAST_TO", "CAST", "FILL", "GATHER_ND")
 _NUMERIC_OPERATORS = (*_ANY_TYPE_OPERATORS, *SPACE_BATCH_OPERATORS, "MIRROR_PAD", "TOPK_V2")
-_INTEGER_OPERATORS = (*_NUMERIC_OPERATORS, *_SPACE_DEPTH_OPERATORS, "GATHER", *plain.CHOICES)
+_INTEGER_OPERATORS = (
+    *_NUMERIC_OPERATORS,
+    *_SPACE_DEPTH_OPERATORS,
+    "GATHER",
+    *plain.SELECT_OPERATORS,
+)
 _SIGNED_INTEGER_OPERATORS = (*_INTEGER_OPERATORS, *indexing.EXTREMES)
-_COMPARING_OPERATORS = (*indexing.EXTREMES, *plain.CHOICES, *plain.COMPARISONS)
+_COMPARING_OPERATORS = (*indexing.EXTREMES, *plain.SELECT_OPERATORS, *plain.COMPARISONS)
 _SPECTRUM_OPERATORS = (TRANSFORM, *PARTS)  # see `graph.spectra`
 C_KERNEL_ONLY_OPERATORS: dict[DType, tuple[str, ...]] = {
     DType.FLOAT32: (
@@ -142,15 +150,16 @@ C_KERNEL_ONLY_OPERATORS: dict[DType, tuple[str, ...]] = {
     DType.UINT8: (*_INTEGER_OPERATORS, DETECTION, *unsigned.OPERATORS),
     DType.INT16: _SIGNED_INTEGER_OPERATORS,
     **dict.fromkeys(
-        plain.WHOLE, (*_SIGNED_INTEGER_OPERATORS, *plain.COMPARISONS, *plain.ARITHMETIC)
+        plain.PLAIN_INTEGER_TYPES,
+        (*_SIGNED_INTEGER_OPERATORS, *plain.COMPARISONS, *plain.ARITHMETIC_OPERATORS),
     ),
     DType.BOOL: (
         *_ANY_TYPE_OPERATORS,
         "EQUAL",
         "GATHER",
         "NOT_EQUAL",
-        *plain.CHOICES,
-        *plain.LOGIC,
+        *plain.SELECT_OPERATORS,
+        *plain.LOGICAL_OPERATORS,
         *indexing.LOGICAL_REDUCTIONS,
     ),
 }
@@ -158,7 +167,7 @@ C_KERNEL_ONLY_OPERATORS: dict[DType, tuple[str, ...]] = {
 DATA_MOVEMENT_OPERATORS = tuple(sorted(name for name in _COMMON_LOWERINGS if traits(name).moves))
 _CONVERSIONS = ("DEQUANTIZE", "QUANTIZE")
 # But for ABS and RSQRT, TFLM has no int16 kernel for these either.
-_OPERATORS_WITHOUT_INT16 = ("HARD_SWISH", "RESIZE_BILINEAR", "SVDF", *functions.OF_INT8)
+_OPERATORS_WITHOUT_INT16 = ("HARD_SWISH", "RESIZE_BILINEAR", "SVDF", *functions.INT8_FUNCTIONS)
 _VARIABLE_OPERATORS = ("ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE")
 
 OPERATORS_MISSING_IN_TFLM = ("EXP", "GELU", "LOG", "TILE")

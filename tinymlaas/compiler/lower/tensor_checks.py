@@ -9,7 +9,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.graph import Affine, Tensor
 
 # Errors that a malformed operator may cause where no check finds it first.
-MALFORMED = (ValueError, LookupError, TypeError, ArithmeticError, AttributeError)
+MALFORMED_OPERATOR_ERRORS = (ValueError, LookupError, TypeError, ArithmeticError, AttributeError)
 
 
 class CannotLower(Exception):

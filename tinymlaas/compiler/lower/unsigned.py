@@ -39,17 +39,25 @@ WIDE = "WIDE_WEIGHTS"
 It is the operator that its option ``operator`` names, with one more input: the true weights.
 """
 AVERAGE = "UNSIGNED_AVERAGE"
-_WEIGHTED = ("CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED")
+_WEIGHTED_OPERATORS = ("CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED")
 _FUNCTIONS: dict[str, Callable[[Array], Array]] = {
     "LOGISTIC": lambda x: 1 / (1 + np.exp(-x)),
     "TANH": np.tanh,
 }
 OPERATORS = (
-    *(*_WEIGHTED, *_FUNCTIONS, "ADD", "AVERAGE_POOL_2D", "HARD_SWISH", "LEAKY_RELU", "MAXIMUM"),
+    *(
+        *_WEIGHTED_OPERATORS,
+        *_FUNCTIONS,
+        "ADD",
+        "AVERAGE_POOL_2D",
+        "HARD_SWISH",
+        "LEAKY_RELU",
+        "MAXIMUM",
+    ),
     *("MAX_POOL_2D", "MEAN", "MINIMUM", "MUL", "RELU", "RELU6", "RESIZE_NEAREST_NEIGHBOR"),
     *("SOFTMAX", "SUB"),
 )
-_OF_INT8 = {
+_INT8_LOWERINGS = {
     "AVERAGE_POOL_2D": pooling.pool,
     "CONV_2D": convolution_and_dense.conv,
     "DEPTHWISE_CONV_2D": convolution_and_dense.conv,
@@ -76,7 +84,10 @@ def convert_uint8_to_int8(graph: Graph) -> Graph:
 
 def has_uint8_weights(graph: Graph) -> bool:
     """Return whether `graph` has a convolution or a dense layer that computes uint8."""
-    return any(operator.name in _WEIGHTED and _uses_uint8(operator) for operator in graph.operators)
+    return any(
+        operator.name in _WEIGHTED_OPERATORS and _uses_uint8(operator)
+        for operator in graph.operators
+    )
 
 
 def _is_quantised_uint8(x: Tensor) -> bool:
@@ -125,7 +136,7 @@ class _Int8GraphBuilder:
         inputs = [self._int8_input(operator, x) for x in operator.inputs]
         outputs = [self._create_int8_twin(x) for x in operator.outputs]
         new = replace(operator, inputs=inputs, outputs=outputs)
-        if operator.name in _WEIGHTED:
+        if operator.name in _WEIGHTED_OPERATORS:
             new = self._with_int8_weights(new, operator)
         elif operator.name == "AVERAGE_POOL_2D":
             new = replace(new, name=AVERAGE)
@@ -210,7 +221,7 @@ class _Int8GraphBuilder:
 def _lower_as_int8(context: Context, name: str, inputs: list[Tensor]) -> Layer:
     """Lower the current uint8 operator as if it were the int8 operator `name`; return its layer."""
     inner = replace(context, operator=replace(context.operator, name=name, inputs=inputs), steps=[])
-    _OF_INT8[name](inner)
+    _INT8_LOWERINGS[name](inner)
     return inner.steps[0].layer
 
 

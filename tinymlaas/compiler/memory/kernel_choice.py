@@ -55,7 +55,7 @@ _MAX_LONG_TILE_GROWTH = 64 << 10
 _FAIR_TILE_BYTES_PER_TAP = 40
 _WORTH_GROWTH = 3
 # A kernel of these families replaces the chosen one, whatever its scratch.
-_OVERRIDING = (
+_OVERRIDING_FAMILIES = (
     KernelFamily.SMALL_CORE,
     KernelFamily.ESP_NN,
     KernelFamily.SOFT_FLOAT,
@@ -281,7 +281,9 @@ def with_overriding_kernels(
     layers = [step.layer for step in program.steps]
     switches = context.switches
     families = [
-        family for family in _OVERRIDING if family.runs_on(context) and family.is_wanted(switches)
+        family
+        for family in _OVERRIDING_FAMILIES
+        if family.runs_on(context) and family.is_wanted(switches)
     ]
     if KernelFamily.SOFT_FLOAT in families and not is_worth_soft_float(layers, context):
         families.remove(KernelFamily.SOFT_FLOAT)

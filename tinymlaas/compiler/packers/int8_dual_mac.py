@@ -25,7 +25,7 @@ DENSE_BLOCK = 8
 _TWICE_G = np.array([[2, 0, 0], [1, 1, 1], [1, -1, 1], [0, 0, 2]])
 # The order of a 3×3 filter's taps, two to a register: the first two of each row, and then the last
 # column. The last tap is repeated to fill its register.
-_IN_REGISTERS = [0, 1, 3, 4, 6, 7, 2, 5, 8, 8]
+_REGISTER_TAP_ORDER = [0, 1, 3, 4, 6, 7, 2, 5, 8, 8]
 
 
 def order_taps(weights: Int8, run: int) -> Int8:
@@ -62,7 +62,9 @@ def lay_out_depthwise(weights: Int8, bias: Array, numbers: Array, bits: int = 2)
     The bias and the weights are multiplied by 2^`bits`, and the weights are stored as int16.
     """
     params = as_words(np.column_stack([bias << bits, numbers]))
-    return np.hstack([params, as_words(weights.astype(np.int64)[:, _IN_REGISTERS] << bits, "<i2")])
+    return np.hstack(
+        [params, as_words(weights.astype(np.int64)[:, _REGISTER_TAP_ORDER] << bits, "<i2")]
+    )
 
 
 def lay_out_winograd(weights: Int8, bias: Array, numbers: Array) -> Words:

@@ -27,7 +27,7 @@ PRODUCT = (
 )
 """The numbers of `pack_product`. The last six scale the inputs of a squared difference."""
 # What the search adds to each rounded factor, in the order in which it tries them.
-_NEAR = (0, -1, 1, -2, 2)
+_FACTOR_OFFSETS = (0, -1, 1, -2, 2)
 _INT8 = np.arange(-128, 128, dtype=np.int64)
 _INT32 = 1 << 31
 
@@ -123,7 +123,7 @@ def _search_exact_factors(layer: ElementwiseLayer) -> dict[str, int] | None:
     shift = int(np.log2(_INT32 / (128 * np.abs(slopes).sum() + abs(centre) + 2)))
     if shift < 1 or not (above_min.any() and below_max.any()):
         return None
-    for adjustments in product(_NEAR, repeat=2):
+    for adjustments in product(_FACTOR_OFFSETS, repeat=2):
         first, second = (round(a * 2**shift) + b for a, b in zip(slopes, adjustments, strict=True))
         # For each pair of inputs, the smallest offset that gives the wanted output. An output that
         # is clamped to the minimum sets no lower bound, and one at the maximum no upper bound.

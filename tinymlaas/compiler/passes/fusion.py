@@ -33,10 +33,10 @@ from tinymlaas.compiler.layers.lookup_tables import EVERY_INT8
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
 
-# Integer layers that hold their activation bounds themselves. `_WEIGHTED` have them in `quant`.
-_RANGED = (AddLayer, ElementwiseLayer, PoolLayer)
-_UNCLAMPED = ("minimum", "maximum")  # their C has no clamp
-_WEIGHTED = (Convolution, DenseLayer, TransposeConvLayer)
+# Integer layers that hold their activation bounds themselves. Those with weights use `quant`.
+_LAYERS_WITH_RANGE = (AddLayer, ElementwiseLayer, PoolLayer)
+_UNCLAMPED_OPERATIONS = ("minimum", "maximum")  # their C has no clamp
+_WEIGHTED_LAYERS = (Convolution, DenseLayer, TransposeConvLayer)
 # Float layers that clamp their result to `bounds`.
 _Bounded = ActivationF32Layer | BinaryF32Layer | ConvolutionF32 | PoolF32Layer
 
@@ -135,9 +135,11 @@ def _fuse_lookup_table(first: Layer, second: Layer) -> Layer | None:
     if isinstance(first, LutLayer):
         # A table has 256 entries, and that for x is at index x + 128.
         return replace(first, table=second.table[first.table.astype(np.int64) + 128])
-    if isinstance(first, _WEIGHTED) and (quant := _fold_table_into_bounds(first.quant, second)):
+    if isinstance(first, _WEIGHTED_LAYERS) and (
+        quant := _fold_table_into_bounds(first.quant, second)
+    ):
         return replace(first, quant=quant)
-    clamps = isinstance(first, _RANGED) and first.kind not in _UNCLAMPED
+    clamps = isinstance(first, _LAYERS_WITH_RANGE) and first.kind not in _UNCLAMPED_OPERATIONS
     return _fold_table_into_bounds(first, second) if clamps else None
 
 

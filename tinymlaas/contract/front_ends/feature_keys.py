@@ -88,7 +88,7 @@ _DEFAULT_COEFFICIENTS = {
     "python_speech_features": 13,
 }
 # The libraries whose MFCC have a lifter and an energy coefficient by default.
-_LIFTERED = ("kaldi", "python_speech_features")
+_LIBRARIES_WITH_LIFTER = ("kaldi", "python_speech_features")
 # The last two are the epsilons of float32 and float64.
 _LOG_FLOORS = {"tf.raw_ops": 1e-12, "kaldi": 2.0**-23, "python_speech_features": 2.0**-52}
 _KEYS_NEEDING_WHOLE_CLIP = ("center", "top_db", "relative", "normalize", "subtract_mean")
@@ -299,7 +299,7 @@ class Features(Model):
             keys["delta_window"] = 9
         if self.normalize:
             keys["full_scale"] = 1.0
-        if self.kind == "mfcc" and source in _LIFTERED:
+        if self.kind == "mfcc" and source in _LIBRARIES_WITH_LIFTER:
             keys |= {"lifter": 22.0, "energy": True}
         if self.kind == "spectrogram":
             keys.pop("hop", None)

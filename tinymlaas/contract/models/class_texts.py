@@ -44,7 +44,7 @@ _PYTHON_TOKEN = re.compile(
     r"""(?P<string>[uU]?(?P<quote>["'])(?:(?!(?P=quote))[^\\\n]|\\.)*+(?P=quote)?)"""
     r"|(?P<number>[0-9]++)(?P<key>\s*+:)?|,(?:\s++|#.*+)*+(?=[])}])|#.*+|[()]|True|False|None"
 )
-_AS_JSON = {"(": "[", ")": "]", "True": "true", "False": "false", "None": "null"}
+_JSON_SPELLINGS = {"(": "[", ")": "]", "True": "true", "False": "false", "None": "null"}
 
 
 class NumberedNames(list[tuple[int, object]]):
@@ -105,7 +105,7 @@ def _parse_python_literal(text: str) -> object:
             return json.dumps(ast.literal_eval(token["string"]))
         if token["number"]:
             return f'"{token["number"]}":' if token["key"] else token["number"]
-        return _AS_JSON.get(token[0], "")  # or a comment, or a comma after the last item
+        return _JSON_SPELLINGS.get(token[0], "")  # or a comment, or a comma after the last item
 
     return _parse_json(_PYTHON_TOKEN.sub(as_json, text))
 

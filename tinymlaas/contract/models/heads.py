@@ -20,12 +20,12 @@ _SIGMOIDS = frozenset(("Sigmoid", "HardSigmoid", "LOGISTIC"))
 # Operators whose results lie between 0 and 1.
 _SQUASHING = _SIGMOIDS | {"Softmax", "SOFTMAX"}
 # Operators whose results may have either sign.
-_SIGNED = frozenset(
+_SIGNED_OPERATORS = frozenset(
     ("Gemm", "MatMul", "Conv", "ConvTranspose", "QLinearConv", "QLinearMatMul", "Tanh",
      "FULLY_CONNECTED", "BATCH_MATMUL", "CONV_2D", "DEPTHWISE_CONV_2D", "TRANSPOSE_CONV", "TANH")
 )  # fmt: skip
 # These only move, scale or average numbers, so the operator before them decides.
-_PASSING = frozenset(
+_PASS_THROUGH_OPERATORS = frozenset(
     ("Identity", "Constant", "Cast", "Reshape", "Flatten", "Squeeze", "Unsqueeze", "Transpose",
      "QuantizeLinear", "DequantizeLinear", "Add", "Sub", "Mul", "BatchNormalization", "Resize",
      "ReduceMean", "GlobalAveragePool", "AveragePool", "CAST", "RESHAPE", "SQUEEZE", "EXPAND_DIMS",
@@ -52,9 +52,9 @@ class Head(StrEnum):
 
 def find_head(summary: ModelSummary) -> Head | None:
     """Return what all outputs of a model end in; None if they may differ."""
-    uses = (use for use in summary.operators if use.name not in _PASSING)
+    uses = (use for use in summary.operators if use.name not in _PASS_THROUGH_OPERATORS)
     last = max(uses, key=lambda use: max(use.indices), default=None)
-    signed = last is not None and last.name in _SIGNED
+    signed = last is not None and last.name in _SIGNED_OPERATORS
     if len(summary.outputs) > 1:
         squashed = any(use.name in _SQUASHING for use in summary.operators)
         return Head.SIGNED if signed and not squashed else None
@@ -82,7 +82,7 @@ def find_binary_head(
         return Head.LOGIT if meaning is Meaning.LOGITS else Head.OTHER
     # Among several outputs, only a sigmoid can have made one number a probability.
     has_sigmoid = any(use.name in _SIGMOIDS for use in summary.operators)
-    has_linear_layer = any(use.name in _SIGNED for use in summary.operators)
+    has_linear_layer = any(use.name in _SIGNED_OPERATORS for use in summary.operators)
     return find_head(summary) or (Head.SIGNED if has_linear_layer and not has_sigmoid else None)
 
 

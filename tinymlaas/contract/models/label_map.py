@@ -23,7 +23,7 @@ _ESCAPE = re.compile(
     rb"|(?P<point>u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})|(?P<plain>.))"
 )
 _PLAIN_ESCAPES = dict(zip(b"abfnrtv?\\'\"", b"\a\b\f\n\r\t\v?\\'\"", strict=True))
-_WANTED = ("id", "name", "display_name")
+_ITEM_FIELDS = ("id", "name", "display_name")
 
 
 def is_label_map(text: str) -> bool:
@@ -61,7 +61,7 @@ def parse_items(text: str) -> Iterator[tuple[int, str]]:
         elif kind != "skipped":
             after_field = False
             # Deeper messages, such as keypoints, have ids and names of their own.
-            if depth == 1 and field in _WANTED:
+            if depth == 1 and field in _ITEM_FIELDS:
                 values.setdefault(field, []).append(word)
     if depth:
         raise ValueError("the label map ends inside an item")

@@ -22,7 +22,7 @@ FASTEST_NEEDS_LATENCY = "--fastest cannot be combined with another --objective t
 IMAGE_IS_NO_STREAM = "features of an image cannot be combined with --stream or --state"
 _NEEDS_MAX_LOSS = "fastest and student need a limit on the loss: add max_loss"
 # The compiler options, by name and value, that an updatable module cannot have.
-_NOT_UPDATABLE = {WEIGHTS_BLOCK: "none", **PACKED, "weights": "ram", "library": "esp-nn"}
+_NOT_UPDATABLE_OPTIONS = {WEIGHTS_BLOCK: "none", **PACKED, "weights": "ram", "library": "esp-nn"}
 
 
 @dataclass(frozen=True)
@@ -127,7 +127,7 @@ RULES = (
             {"updatable", f"{name}={value}"},
             scheduler=describe_not_updatable(f"--option {name}={value}"),
         )
-        for name, value in _NOT_UPDATABLE.items()
+        for name, value in _NOT_UPDATABLE_OPTIONS.items()
     ),
 )
 

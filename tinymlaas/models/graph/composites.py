@@ -276,8 +276,8 @@ def _function_in_floats(graph: Graph, operator: Operator) -> list[Tensor]:
     return [result]
 
 
-_OF_ANY_TYPE: dict[str, _Rewrite] = {"DYNAMIC_UPDATE_SLICE": _dynamic_update_slice, "IF": _if}
-_OF_FLOATS: dict[str, _Rewrite] = {
+_ANY_TYPE_REWRITES: dict[str, _Rewrite] = {"DYNAMIC_UPDATE_SLICE": _dynamic_update_slice, "IF": _if}
+_FLOAT_REWRITES: dict[str, _Rewrite] = {
     "ADD_N": _add_n,
     "CUMSUM": _cumulative_sum,
     "EMBEDDING_LOOKUP": _embedding_lookup,
@@ -288,12 +288,12 @@ _OF_FLOATS: dict[str, _Rewrite] = {
     "RESIZE_BILINEAR": _resize_bilinear,
 }
 REWRITES: dict[DType, dict[str, _Rewrite]] = {
-    DType.FLOAT32: _OF_ANY_TYPE | _OF_FLOATS,
-    DType.INT8: _OF_ANY_TYPE | {"EMBEDDING_LOOKUP": _embedding_lookup},
-    DType.INT16: _OF_ANY_TYPE | dict.fromkeys(_INT16_FUNCTIONS, _function_in_floats),
-    DType.INT32: _OF_ANY_TYPE
+    DType.FLOAT32: _ANY_TYPE_REWRITES | _FLOAT_REWRITES,
+    DType.INT8: _ANY_TYPE_REWRITES | {"EMBEDDING_LOOKUP": _embedding_lookup},
+    DType.INT16: _ANY_TYPE_REWRITES | dict.fromkeys(_INT16_FUNCTIONS, _function_in_floats),
+    DType.INT32: _ANY_TYPE_REWRITES
     | {"CUMSUM": _cumulative_sum, "SQUARED_DIFFERENCE": _squared_difference},
-    DType.INT64: _OF_ANY_TYPE | {"CUMSUM": _cumulative_sum},
-    DType.BOOL: _OF_ANY_TYPE,
+    DType.INT64: _ANY_TYPE_REWRITES | {"CUMSUM": _cumulative_sum},
+    DType.BOOL: _ANY_TYPE_REWRITES,
 }
 """The rewrite of each composite operator, by the type of its first output."""

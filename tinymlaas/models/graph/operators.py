@@ -197,7 +197,7 @@ OPERATORS: dict[str, Traits] = {
     "RESHAPE": replace(_MOVE, table=""),  # no options: its second input is the shape
 }
 _erf = np.vectorize(math.erf, otypes=[float])
-_OWN: dict[str, Traits] = {
+_OWN_OPERATORS: dict[str, Traits] = {
     # Unary element-wise functions of floats.
     "ERF": _unary_traits(_erf, "Erf", ()),
     "RECIPROCAL": _unary_traits(np.reciprocal, "Reciprocal", ()),
@@ -239,7 +239,7 @@ _OWN: dict[str, Traits] = {
     "TREES": Traits(),  # an ensemble of decision trees
     "FOREIGN": Traits(),  # an ONNX node that was not translated; the option reason says why
 }
-OPERATORS |= {name: replace(op_traits, own=True) for name, op_traits in _OWN.items()}
+OPERATORS |= {name: replace(op_traits, own=True) for name, op_traits in _OWN_OPERATORS.items()}
 _UNKNOWN = Traits()
 
 

@@ -25,18 +25,27 @@ SATURATES = "saturates"
 """The option that `mark_saturating_operators` sets: the least and the largest result."""
 
 _POOLS = ("AVERAGE_POOL_2D", "L2_POOL_2D", "MAX_POOL_2D", "REDUCE_MAX", "REDUCE_MIN")
-_CLAMPING = {"ADD", "DIV", "MUL", "SUB", *_POOLS, *WEIGHTED}
+_CLAMPING_OPERATORS = {"ADD", "DIV", "MUL", "SUB", *_POOLS, *WEIGHTED}
 _ONE_SIDED = {"REDUCE_MAX": (-FLOAT_MAX, np.inf), "REDUCE_MIN": (-np.inf, FLOAT_MAX)}
 # The results of these lie in a small range, however large their inputs are.
-_BOUNDED = {"COS", "LOGISTIC", "RELU6", "RELU_0_TO_1", "RELU_N1_TO_1", "SIN", "SOFTMAX", "TANH"}
+_BOUNDED_OPERATORS = {
+    "COS",
+    "LOGISTIC",
+    "RELU6",
+    "RELU_0_TO_1",
+    "RELU_N1_TO_1",
+    "SIN",
+    "SOFTMAX",
+    "TANH",
+}
 _BOUNDING_ACTIVATIONS = (ACTIVATION["RELU6"], ACTIVATION["RELU_N1_TO_1"])
-_NEVER_NEGATIVE = {
+_NEVER_NEGATIVE_OPERATORS = {
     *("ABS", "COMPLEX_ABS", "EXP", "LOGISTIC", "RELU", "RELU6", "RSQRT", "SOFTMAX", "SQRT"),
     *("SQUARE", "SQUARED_DIFFERENCE"),
 }
 _KEEPING_SIGN = {"DEQUANTIZE", "MEAN", "MINIMUM", "SQRT", "SUM", *_POOLS}
 _PRODUCTS = {"BATCH_MATMUL", "DIV", "MUL", *WEIGHTED}
-_WITH_POLE_AT_ZERO = ("DIV", "FLOOR_DIV", "LOG", "RSQRT")  # of their last operand
+_OPERATORS_WITH_POLE_AT_ZERO = ("DIV", "FLOOR_DIV", "LOG", "RSQRT")  # of their last operand
 # A POW with a constant exponent from 0 to this is assumed not to overflow.
 _MAX_HARMLESS_EXPONENT = 4
 _MIN_GUARD = 1e-25  # a quotient by a smaller constant can overflow
@@ -64,7 +73,11 @@ def mark_saturating_operators(graph: Graph, *, by_value: bool = True) -> None:
     for operator in operators:
         # A dynamic-range layer has integer weights, and no clamp.
         is_dynamic = operator.name in WEIGHTED and not all(map(_is_float, operator.inputs[1:2]))
-        if operator.name in _CLAMPING and not is_dynamic and not huge.isdisjoint(operator.outputs):
+        if (
+            operator.name in _CLAMPING_OPERATORS
+            and not is_dynamic
+            and not huge.isdisjoint(operator.outputs)
+        ):
             operator.options[SATURATES] = _ONE_SIDED.get(operator.name, (-FLOAT_MAX, FLOAT_MAX))
 
 
@@ -96,7 +109,7 @@ def _can_overflow(operator: Operator, signs: dict[Tensor, _Sign], *, by_value: b
         if exponent is None or not by_value:
             return True
         return bool(((exponent < 0) | (exponent > _MAX_HARMLESS_EXPONENT)).any())
-    if operator.name not in _WITH_POLE_AT_ZERO:
+    if operator.name not in _OPERATORS_WITH_POLE_AT_ZERO:
         return operator.name in ("EXP", "REDUCE_PROD")
     operand = operator.inputs[-1]
     if operand.data is not None and by_value:
@@ -119,7 +132,11 @@ def _find_sign(operator: Operator, signs: dict[Tensor, _Sign]) -> _Sign:
     elif name in _KEEPING_SIGN or traits(name).moves:
         sign = min(operand_signs)
     is_square = name == "MUL" and len(set(operands)) == 1
-    if is_square or name in _NEVER_NEGATIVE or operator.option(FUSED) == ACTIVATION["RELU"]:
+    if (
+        is_square
+        or name in _NEVER_NEGATIVE_OPERATORS
+        or operator.option(FUSED) == ACTIVATION["RELU"]
+    ):
         return max(sign, _Sign.NOT_NEGATIVE)
     return sign
 
@@ -137,7 +154,7 @@ def _spread(operators: list[Operator], huge: set[Tensor]) -> None:
 
 
 def _is_bounded(operator: Operator) -> bool:
-    return operator.name in _BOUNDED or operator.option(FUSED) in _BOUNDING_ACTIVATIONS
+    return operator.name in _BOUNDED_OPERATORS or operator.option(FUSED) in _BOUNDING_ACTIVATIONS
 
 
 def _is_float(x: Tensor) -> bool:

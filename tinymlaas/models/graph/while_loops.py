@@ -27,7 +27,7 @@ from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 
 _CONVERSIONS = ("QUANTIZE", "DEQUANTIZE")
 # The element types of indices and conditions.
-_COUNTING = (DType.INT32, DType.INT64, DType.BOOL)
+_CONTROL_TYPES = (DType.INT32, DType.INT64, DType.BOOL)
 _MAX_INDEX_ELEMENTS = 16
 # The values of integer and boolean tensors, each of shape (iterations, elements). A value that is
 # the same in all iterations may have a single row.
@@ -203,7 +203,7 @@ def _fold_indices(graph: Graph, counters: _Known) -> _Known:
     turn_values = {
         x: x.data.reshape(1, -1)
         for x in graph.tensors()
-        if x.data is not None and x.element_type in _COUNTING
+        if x.data is not None and x.element_type in _CONTROL_TYPES
     }
     turn_values |= counters
     for op in graph.operators:

@@ -19,7 +19,7 @@ from tinymlaas.models.integer_interpreter import fixed_point as fixed
 from tinymlaas.models.integer_interpreter.fixed_point import Multiplier, make_saturator
 from tinymlaas.models.integer_interpreter.reader import (
     INT8,
-    QUANTISED,
+    QUANTISED_TYPES,
     DeclaredOperator,
     Kernel,
     require,
@@ -175,13 +175,13 @@ def _prepare_rsqrt(node: DeclaredOperator) -> Kernel:
 
 
 OPERATORS: dict[str, Callable[[DeclaredOperator], Kernel]] = {
-    "ABS": partial(_prepare_table, _abs, QUANTISED),
+    "ABS": partial(_prepare_table, _abs, QUANTISED_TYPES),
     "ELU": partial(_prepare_table, _elu, INT8),
     "HARD_SWISH": partial(_prepare_table, _hard_swish, INT8),
-    "LEAKY_RELU": partial(_prepare_table, _leaky_relu, QUANTISED),
-    "LOGISTIC": partial(_prepare_table, _logistic, QUANTISED),
-    "RELU": partial(_prepare_table, _relu, QUANTISED),
-    "RELU6": partial(_prepare_table, _relu6, QUANTISED),
+    "LEAKY_RELU": partial(_prepare_table, _leaky_relu, QUANTISED_TYPES),
+    "LOGISTIC": partial(_prepare_table, _logistic, QUANTISED_TYPES),
+    "RELU": partial(_prepare_table, _relu, QUANTISED_TYPES),
+    "RELU6": partial(_prepare_table, _relu6, QUANTISED_TYPES),
     "RSQRT": _prepare_rsqrt,
-    "TANH": partial(_prepare_table, _tanh, QUANTISED),
+    "TANH": partial(_prepare_table, _tanh, QUANTISED_TYPES),
 }

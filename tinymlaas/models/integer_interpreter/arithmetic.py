@@ -27,7 +27,7 @@ from tinymlaas.models.integer_interpreter.fixed_point import (
     two_over_one_plus,
 )
 from tinymlaas.models.integer_interpreter.reader import (
-    QUANTISED,
+    QUANTISED_TYPES,
     DeclaredOperator,
     DeclaredTensor,
     Kernel,
@@ -38,10 +38,10 @@ _PLAIN_INTEGERS = ("int32",)
 _INVERSE_OF_ZERO = -1515870788  # what TFLM gets for 1 / 0, as its Newton steps wrap around
 # For each input type of QUANTIZE, the output types that it can have.
 _CONVERSIONS = {
-    "float32": QUANTISED,
-    "int8": (*QUANTISED, "uint8", "int32"),
-    "int16": (*QUANTISED, "int32"),
-    "int32": QUANTISED,
+    "float32": QUANTISED_TYPES,
+    "int8": (*QUANTISED_TYPES, "uint8", "int32"),
+    "int16": (*QUANTISED_TYPES, "int32"),
+    "int32": QUANTISED_TYPES,
     "uint8": ("int8",),
 }
 
@@ -67,7 +67,7 @@ def _prepare_sum(combine: np.ufunc, node: DeclaredOperator) -> Kernel:
     """Return the kernel of ADD or SUB; `combine` is NumPy's function for it."""
     if node.output.type in _PLAIN_INTEGERS:
         return _prepare_unquantised(combine, node)
-    node.require_types(QUANTISED, 0, 1)
+    node.require_types(QUANTISED_TYPES, 0, 1)
     x = node.input(0)
     y = node.input(1)
     # As in TFLM, both operands get `bits` more fraction bits and a common scale.
@@ -82,7 +82,7 @@ def _prepare_sum(combine: np.ufunc, node: DeclaredOperator) -> Kernel:
 
 def _prepare_squared_difference(node: DeclaredOperator) -> Kernel:
     """Return the kernel of (a − b)², which aligns its operands as `_prepare_sum` does."""
-    node.require_types(QUANTISED, 0, 1)
+    node.require_types(QUANTISED_TYPES, 0, 1)
     x = node.input(0)
     y = node.input(1)
     bits = 7 if node.output.type == "int8" else 0
@@ -96,7 +96,7 @@ def _prepare_squared_difference(node: DeclaredOperator) -> Kernel:
 def _prepare_mul(node: DeclaredOperator) -> Kernel:
     if node.output.type in _PLAIN_INTEGERS:
         return _prepare_unquantised(np.multiply, node)
-    node.require_types(QUANTISED, 0, 1)
+    node.require_types(QUANTISED_TYPES, 0, 1)
     x = node.input(0)
     y = node.input(1)
     saturate = _make_output_saturator(node)
@@ -136,7 +136,7 @@ def _prepare_div(node: DeclaredOperator) -> Kernel:
 
 def _prepare_prelu(node: DeclaredOperator) -> Kernel:
     """Return the kernel of PRELU, which multiplies negative values by their slopes."""
-    node.require_types(QUANTISED, 0)
+    node.require_types(QUANTISED_TYPES, 0)
     x = node.input(0)
     alpha = node.input(1)
     target = node.output.scale
@@ -154,7 +154,7 @@ def _prepare_prelu(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_extreme(choose: np.ufunc, node: DeclaredOperator) -> Kernel:
-    node.require_types((*QUANTISED, "int32", "int64"), 0, 1)
+    node.require_types((*QUANTISED_TYPES, "int32", "int64"), 0, 1)
     return choose
 
 
@@ -176,7 +176,7 @@ def _prepare_quantize(node: DeclaredOperator) -> Kernel:
 
 def _prepare_dequantize(node: DeclaredOperator) -> Kernel:
     x = node.input(0)
-    require(x.type in (*QUANTISED, "uint8") and node.output.type == "float32", f"of {x.type}")
+    require(x.type in (*QUANTISED_TYPES, "uint8") and node.output.type == "float32", f"of {x.type}")
     scale = x.scale
     return lambda values: (x.subtract_zero_point(values) * scale).astype(np.float32)
 

@@ -17,7 +17,7 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.integer_interpreter.fixed_point import Multiplier, make_saturator
 from tinymlaas.models.integer_interpreter.reader import (
-    QUANTISED,
+    QUANTISED_TYPES,
     DeclaredOperator,
     DeclaredTensor,
     Kernel,
@@ -77,7 +77,7 @@ def _check_operands(
     node: DeclaredOperator, source: int = 0
 ) -> tuple[DeclaredTensor, DeclaredTensor]:
     """Check the types; return the activations, which are input `source`, and the weights."""
-    node.require_types(QUANTISED, source)
+    node.require_types(QUANTISED_TYPES, source)
     weights = node.input(1)
     require(weights.type == "int8", f"with weights in {weights.type}")
     return node.input(source), weights
@@ -107,7 +107,7 @@ def _prepare_fully_connected(node: DeclaredOperator) -> Kernel:
 
 
 def _prepare_batch_matmul(node: DeclaredOperator) -> Kernel:
-    node.require_types(QUANTISED, 0, 1)
+    node.require_types(QUANTISED_TYPES, 0, 1)
     x, y = node.input(0), node.input(1)
     rescale = per_tensor_multiplier(x, y, node.output.scale)
     finish = _make_finisher(node, rescale, wide=x.type == "int16")

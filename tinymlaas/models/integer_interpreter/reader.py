@@ -15,9 +15,9 @@ Kernel = Callable[..., Any]
 
 INT8 = ("int8",)
 INT16 = ("int16",)
-QUANTISED = (*INT8, *INT16)
+QUANTISED_TYPES = (*INT8, *INT16)
 # The element types whose constant contents are read.
-_STORED = (*QUANTISED, "uint8", "int32", "int64", "bool", "float32")
+_STORED_TYPES = (*QUANTISED_TYPES, "uint8", "int32", "int64", "bool", "float32")
 
 
 class NotImplementedForm(Exception):
@@ -155,7 +155,7 @@ def _read_tensor(index: int, table: Any, type_name: str, buffer: Any) -> Declare
     """Convert the schema's `table` for a tensor. `buffer` has its bytes if it is a constant."""
     shape = _to_integers(table.shape)
     data = None
-    if type_name in _STORED and table.sparsity is None:
+    if type_name in _STORED_TYPES and table.sparsity is None:
         if buffer is not None and len(buffer):
             data = np.frombuffer(bytes(buffer), type_name).reshape(shape)
         elif 0 in shape:

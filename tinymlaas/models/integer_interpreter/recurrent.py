@@ -18,7 +18,7 @@ from tinymlaas.models.integer_interpreter.fixed_point import Multiplier, clamp, 
 from tinymlaas.models.integer_interpreter.products import per_tensor_multiplier
 from tinymlaas.models.integer_interpreter.reader import (
     INT8,
-    QUANTISED,
+    QUANTISED_TYPES,
     DeclaredOperator,
     Kernel,
     require,
@@ -119,7 +119,7 @@ def _make_lstm_step(node: DeclaredOperator) -> Callable[[Array, Array, Array], N
 
 def _prepare_lstm(node: DeclaredOperator) -> Kernel:
     """Return the kernel of a plain LSTM, which gives the hidden state of every time step."""
-    node.require_types(QUANTISED, 0, _HIDDEN)
+    node.require_types(QUANTISED_TYPES, 0, _HIDDEN)
     plain = not any(map(node.optional_input, _PEEPHOLES_PROJECTION_AND_NORMS))
     require(plain, "with peepholes, a projection or layer normalisation")
     require(node.option("fusedActivationFunction") == _TANH, "with another activation than tanh")

@@ -17,7 +17,7 @@ from tinymlaas.models.integer_interpreter import fixed_point as fixed
 from tinymlaas.models.integer_interpreter.fixed_point import Multiplier, make_saturator
 from tinymlaas.models.integer_interpreter.reader import (
     INT8,
-    QUANTISED,
+    QUANTISED_TYPES,
     DeclaredOperator,
     Kernel,
     require,
@@ -30,7 +30,7 @@ _TABLE_STEPS = 512  # the segments of a lookup table of the int16 softmax
 
 def _prepare_pool(node: DeclaredOperator, *, average: bool) -> Kernel:
     """Return the kernel of an `average` or a max pool. Like TFLM's, it does not rescale."""
-    node.require_types(QUANTISED, 0)
+    node.require_types(QUANTISED_TYPES, 0)
     size = node.option("filterHeight"), node.option("filterWidth")
     limits = fixed.activation_limits(node.output, node.option("fusedActivationFunction"))
     windows = InputWindows(node, size, node.output.type, 0 if average else node.output.limits[0])
@@ -58,7 +58,7 @@ def _read_axes(node: DeclaredOperator) -> tuple[int, ...]:
 
 def _prepare_sum(node: DeclaredOperator, *, mean: bool) -> Kernel:
     """Return the kernel of a SUM or, with `mean`, of a MEAN."""
-    node.require_types(QUANTISED, 0)
+    node.require_types(QUANTISED_TYPES, 0)
     x = node.input(0)
     axes = _read_axes(node)
     saturate = make_saturator(node.output)
@@ -88,7 +88,7 @@ def _prepare_index_of(find: Callable[..., Any], node: DeclaredOperator) -> Kerne
 def _prepare_softmax(node: DeclaredOperator) -> Kernel:
     """Return the kernel of a SOFTMAX. The output's quantisation must span 0 to 1."""
     x, y = node.input(0), node.output
-    require(x.type in QUANTISED and y.type in (x.type, "int16"), f"in {x.type}")
+    require(x.type in QUANTISED_TYPES and y.type in (x.type, "int16"), f"in {x.type}")
     low, high = (0, 2**15 - 1) if x.type == "int16" else y.limits
     spans_0_to_1 = y.zero_point == low and abs(y.scale * (high - low + 1) - 1) < 1e-3
     require(spans_0_to_1, "with this quantisation of its output")

@@ -10,7 +10,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
+from tinymlaas.models.onnx.node_evaluation import UNFOLDED_OPERATORS, evaluate
 from tinymlaas.models.onnx.node_fields import Node, operator_name
 from tinymlaas.models.onnx.operator_sets import OPSET
 from tinymlaas.models.onnx.stand_ins import shape_inference_stand_in
@@ -217,7 +217,9 @@ class Rewriter:
                 return False
             # The reference takes the shape from an array. This one needs no memory.
             inputs: list[Array | None] = [np.broadcast_to(np.float32(0), shape)]
-        elif node.op_type in NOT_FOLDED or any(i and i not in self._arrays for i in node.input):
+        elif node.op_type in UNFOLDED_OPERATORS or any(
+            i and i not in self._arrays for i in node.input
+        ):
             return False
         else:
             inputs = [self._arrays.get(name) for name in node.input]

@@ -21,7 +21,7 @@ RANDOM = (
 )
 
 # These are never replaced by their result. Dequantising would make a constant four times larger.
-NOT_FOLDED = (*RANDOM, "DequantizeLinear")
+UNFOLDED_OPERATORS = (*RANDOM, "DequantizeLinear")
 _BROADCAST = frozenset(
     (
         *("Add", "And", "Div", "Equal", "Greater", "Less", "Max", "Min", "Mod", "Mul", "Or"),

@@ -17,7 +17,7 @@ OPSET = 13
 """The oldest version of the default operator set that is compiled; older ones are converted."""
 OLDEST_OPSET = 7
 """The oldest version that onnxruntime, our reference, supports (see its Versioning.md)."""
-_OF_ONE_PROCESSOR = ("com.microsoft.nchwc", "com.ms.internal.nhwc")
+_PROCESSOR_SPECIFIC_DOMAINS = ("com.microsoft.nchwc", "com.ms.internal.nhwc")
 """The domains of operators that onnxruntime makes at its highest optimisation level."""
 _QONNX_DOMAINS = ("qonnx.custom_op.general", "finn.custom_op.general", "onnx.brevitas")
 
@@ -120,7 +120,7 @@ def _check_opset_imports(imports: Iterable[Any], versions: bool = True) -> None:
 
 def _check_known_operator(node: Any, functions: Mapping[Function, Any]) -> None:
     """Refuse `node` unless it is of a known domain, a QONNX quantiser, or calls a function."""
-    if node.domain in _OF_ONE_PROCESSOR:
+    if node.domain in _PROCESSOR_SPECIFIC_DOMAINS:
         raise InvalidModel(
             f"operator {node.op_type!r} of domain {node.domain!r} was added by onnxruntime for the "
             "processor that it optimised the model on: give the original model, or save it with "

@@ -38,7 +38,7 @@ _WORKAROUNDS = {
 }
 """Advice for operators that cannot be rewritten, by the beginning of their name."""
 # The errors caused by inconsistent attributes: onnx checks only their types.
-_MALFORMED = (ValueError, LookupError, TypeError)
+_ATTRIBUTE_ERRORS = (ValueError, LookupError, TypeError)
 
 
 def inline_functions(model: Any) -> bool:
@@ -81,7 +81,7 @@ def rewrite_to_standard(model: Any) -> bool:
         UnsupportedModel: an operator cannot be rewritten, and there is a better way; describes it.
     """
     constants = {tensor.name: tensor for tensor in model.graph.initializer}
-    with suppress(*_MALFORMED):  # a malformed tree is reported when it is rewritten below
+    with suppress(*_ATTRIBUTE_ERRORS):  # a malformed tree is reported when it is rewritten below
         join_trees(model)
 
     def replace(node: Any, nodes: Builder) -> bool:
@@ -108,7 +108,7 @@ def _rewrite_node(node: Any, nodes: Builder) -> bool:
     try:
         if write is not None and write(node, nodes, attributes):
             return True
-    except _MALFORMED as error:
+    except _ATTRIBUTE_ERRORS as error:
         raise InvalidModel(
             f"{node.domain}.{node.op_type} {node.name!r} contradicts itself or lacks an attribute: "
             f"{first_line(error)}"

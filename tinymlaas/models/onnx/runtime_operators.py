@@ -16,7 +16,7 @@ _FIRST = ((0, 1, 2),)
 _BOTH = ((0, 1, 2), (3, 4, 5))
 # For each operator: ONNX's operator for the same computation on real numbers; the positions of
 # value, scale and zero point of each operand; those of the result's scale and zero point.
-_QUANTISED = {
+_QUANTISED_OPERATORS = {
     "QLinearAdd": ("Add", _BOTH, (6, 7)),
     "QLinearMul": ("Mul", _BOTH, (6, 7)),
     "QLinearSigmoid": ("Sigmoid", _FIRST, (3, 4)),
@@ -31,7 +31,7 @@ _SOFTMAX_OF_ONE_AXIS = 13
 
 def _qlinear_operator(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
     """Rewrite an onnxruntime QLinear operator as dequantise, float operator, quantise."""
-    operator, operands, result_positions = _QUANTISED[node.op_type]
+    operator, operands, result_positions = _QUANTISED_OPERATORS[node.op_type]
     if attributes.pop("channels_last", 0):
         return False
     if attributes.pop("opset", _SOFTMAX_OF_ONE_AXIS) < _SOFTMAX_OF_ONE_AXIS:
@@ -146,7 +146,7 @@ def _quick_gelu(node: Any, nodes: Builder, attributes: dict[str, Any]) -> bool:
 
 
 WRITERS: dict[str, Writer] = {
-    **dict.fromkeys(_QUANTISED, _qlinear_operator),
+    **dict.fromkeys(_QUANTISED_OPERATORS, _qlinear_operator),
     "QLinearConcat": _qlinear_concat,
     "QGemm": _qgemm,
     "FusedConv": _fused_conv,

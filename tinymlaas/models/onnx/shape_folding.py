@@ -17,7 +17,7 @@ from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 
 _MAX_ELEMENTS = 1024
 """Shapes are short: anything longer is data, and not worth computing."""
-_FOLDED = frozenset(
+_FOLDED_OPERATORS = frozenset(
     (
         *("Add", "Cast", "Ceil", "Concat", "ConstantOfShape", "Div", "Equal", "Expand", "Flatten"),
         *("Floor", "Gather", "Greater", "Identity", "Less", "Max", "Min", "Mod", "Mul", "Neg"),
@@ -36,7 +36,7 @@ def fold_shapes(graph: Any, shapes: dict[str, tuple[int, ...]], opset: int) -> b
     """
     from onnx import numpy_helper
 
-    read = {name for node in graph.node if node.op_type in _FOLDED for name in node.input}
+    read = {name for node in graph.node if node.op_type in _FOLDED_OPERATORS for name in node.input}
     constants = {
         tensor.name: numpy_helper.to_array(tensor)
         for tensor in graph.initializer
@@ -70,7 +70,9 @@ def _fold_node(
         return None if shape is None else [_evaluate_shape_or_size(node, shape)]
     if node.op_type == "Constant":
         return _constant_node_value(node)
-    if node.op_type not in _FOLDED or not constants.keys() >= {name for name in node.input if name}:
+    if node.op_type not in _FOLDED_OPERATORS or not constants.keys() >= {
+        name for name in node.input if name
+    }:
         return None
     inputs = [constants.get(name) for name in node.input]
     values = evaluate(node, inputs, [make_opsetid("", opset)], max_elements=_MAX_ELEMENTS)

@@ -22,14 +22,14 @@ from tinymlaas.models.onnx.trees import summarise_trees
 from tinymlaas.models.summary_fields import dominant_dtype, locate_operators, module_dtype
 
 # The kinds of operator that the RAM estimate tells apart; see `memory_estimate.TensorUse`.
-_RENAMING = ("Reshape", "Flatten", "Squeeze", "Unsqueeze", "Identity", "Dropout")
+_RESHAPING_OPERATORS = ("Reshape", "Flatten", "Squeeze", "Unsqueeze", "Identity", "Dropout")
 _ELEMENTWISE = frozenset(
     (
         *("Relu", "LeakyRelu", "Clip", "Sigmoid", "Tanh", "Elu", "Selu", "Gelu", "HardSwish"),
         *("HardSigmoid", "Softplus", "Softsign", "BatchNormalization", "Exp", "Sqrt", "Neg"),
     )
 )
-_JOINING = ("Add", "Sub", "Mul", "Div", "Max", "Min", "PRelu")
+_BINARY_OPERATORS = ("Add", "Sub", "Mul", "Div", "Max", "Min", "PRelu")
 _TREE_NODE_BYTES = 2  # what a packed node takes beside its threshold or weights
 
 
@@ -193,9 +193,9 @@ def _ram(graph: Any, values: _TensorInfo) -> tuple[int, int]:
         TensorUse(
             reads=(*node.input, *sorted(names_read_by(node))),
             writes=tuple(name for name in node.output if name),
-            renames=node.op_type in _RENAMING,
+            renames=node.op_type in _RESHAPING_OPERATORS,
             elementwise=node.op_type in _ELEMENTWISE,
-            joins=node.op_type in _JOINING,
+            joins=node.op_type in _BINARY_OPERATORS,
         )
         for node in graph.node
     ]

@@ -12,7 +12,7 @@ _ZIP_MAP = "ZipMap"
 # The number of classes that a note lists.
 _LISTED = 20
 # The operators that pass a value on, and are looked through in the search for its producer.
-_PASSING = ("Identity", "Reshape", "Squeeze", "Cast")
+_PASS_THROUGH_OPERATORS = ("Identity", "Reshape", "Squeeze", "Cast")
 # The codes of these types in onnx.TensorProto.
 _TEXT = 8
 _FLOAT = 1
@@ -82,7 +82,7 @@ def _find_producer(graph: Any, name: str) -> tuple[Any, int]:
     for node in reversed(graph.node):
         if name not in node.output:
             continue
-        if node.op_type not in _PASSING:
+        if node.op_type not in _PASS_THROUGH_OPERATORS:
             return node, list(node.output).index(name)
         name = node.input[0]
     return None, -1
@@ -158,7 +158,7 @@ def _output_class_labels(graph: Any, name: str) -> list[int | str]:
     for node in reversed(graph.node):
         if name not in node.output:
             continue
-        if node.op_type not in (*_PASSING, "ArrayFeatureExtractor", "Gather"):
+        if node.op_type not in (*_PASS_THROUGH_OPERATORS, "ArrayFeatureExtractor", "Gather"):
             return _class_labels(node.attribute)
         name = node.input[0]
     lists = (tensor.string_data for tensor in graph.initializer if tensor.name == name)

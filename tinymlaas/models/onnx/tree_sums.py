@@ -22,7 +22,7 @@ _POINTWISE = """
 """
 _SILENT = 4  # onnxruntime's severity "fatal"
 # The attributes ``nodes_...`` that are joined without a change.
-_OF_NODES = ("nodeids", "modes", "values", "truenodeids", "falsenodeids")
+_NODE_ATTRIBUTES = ("nodeids", "modes", "values", "truenodeids", "falsenodeids")
 
 
 @dataclass(frozen=True)
@@ -176,7 +176,7 @@ def _make_ensemble_node(terms: list[_Summand], weights: list[Array], output: str
         attributes = term.attributes
         features = attributes["nodes_featureids"]
         count = len(attributes["nodes_modes"])
-        for name in _OF_NODES:
+        for name in _NODE_ATTRIBUTES:
             joined[f"nodes_{name}"] += attributes[f"nodes_{name}"]
         missing = "nodes_missing_value_tracks_true"
         joined[missing] += attributes.get(missing) or [0] * count

@@ -15,7 +15,7 @@ import numpy as np
 
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import parse_onnx, remove_unused_nodes, runtime_inputs
-from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
+from tinymlaas.models.onnx.node_evaluation import UNFOLDED_OPERATORS, evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at, operator_name
 
 _WEIGHT_POSITIONS = {
@@ -122,7 +122,7 @@ def find_weights(
         bodies = [attribute.g for attribute in node.attribute if attribute.HasField("g")]
         for body in bodies:
             yield from find_weights(body, _constants_in_body(node, body, constants), opsets)
-        if bodies or node.op_type in NOT_FOLDED:
+        if bodies or node.op_type in UNFOLDED_OPERATORS:
             continue
         if all(name in constants for name in node.input if name):
             results = evaluate(node, [constants.get(name) for name in node.input], opsets)

@@ -22,7 +22,7 @@ from tinymlaas.models.onnx.protobuf_check import (
 ROOT = "ModelProto"
 _LOCATION = "TensorProto.data_location"
 _EXTERNAL = "TensorProto.external_data"
-_WATCHED = frozenset((_LOCATION, _EXTERNAL))
+_WATCHED_FIELDS = frozenset((_LOCATION, _EXTERNAL))
 # FieldDescriptor.type (descriptor.proto) by encoding; all others are varints.
 _FIXED64_TYPES = (1, 6, 16)
 _FIXED32_TYPES = (2, 7, 15)
@@ -102,7 +102,7 @@ def _fields_by_tag(message: Any) -> dict[int, WireField]:
             if kind == "enum"
             else frozenset(),
             message=descriptor.message_type.name if kind == "message" else "",
-            watched=f"{message.name}.{descriptor.name}" in _WATCHED,
+            watched=f"{message.name}.{descriptor.name}" in _WATCHED_FIELDS,
         )
         if repeated and kind == "scalar":  # parsers accept both forms, whichever is declared
             by_tag[descriptor.number << 3 | BYTES] = WireField(descriptor.name, wire, "packed")

@@ -27,7 +27,7 @@ _CALLS_OTHERWISE = frozenset(
     )
 )
 # Custom operators that contain a compiled model: the compiler and the accelerator.
-_COMPILED = {
+_COMPILED_MODEL_OPERATORS = {
     "CUSTOM.ethos-u": ("Vela", "an Arm Ethos-U"),
     "CUSTOM.edgetpu-custom-op": ("the Edge TPU compiler", "a Coral Edge TPU"),
     "CUSTOM.NeutronGraph": ("NXP's Neutron converter", "an eIQ Neutron"),
@@ -76,8 +76,8 @@ def _error(problem: str) -> InvalidModel:
 
 def _reject_precompiled(model: TfliteModel) -> None:
     for operator in (op for graph in model.graphs for op in graph.operators):
-        if operator.name in _COMPILED:
-            compiler, accelerator = _COMPILED[operator.name]
+        if operator.name in _COMPILED_MODEL_OPERATORS:
+            compiler, accelerator = _COMPILED_MODEL_OPERATORS[operator.name]
             raise UnsupportedModel(
                 f"the model was compiled for {accelerator} by {compiler}, and holds its commands "
                 f"instead of layers: give the TFLite file that went into {compiler}"

@@ -23,7 +23,7 @@ _MAX_NAME = 80
 _MAX_KEPT_CHARS = 200
 # The option fields that hold the index of a subgraph.
 _CALLS = ("thenSubgraphIndex", "elseSubgraphIndex", "condSubgraphIndex", "bodySubgraphIndex")
-_CALLED = (*_CALLS, "initSubgraphIndex", "subgraph")
+_SUBGRAPH_FIELDS = (*_CALLS, "initSubgraphIndex", "subgraph")
 
 
 def choose_signature(data: bytes, signature: str | None) -> StaticModel:
@@ -116,7 +116,7 @@ def _extract_subgraph_model(
 
 
 def _renumber_subgraph_calls(options: Any, new_indices: dict[int, int]) -> None:
-    for field in _CALLED:
+    for field in _SUBGRAPH_FIELDS:
         if hasattr(options, field):
             setattr(options, field, new_indices[getattr(options, field)])
 

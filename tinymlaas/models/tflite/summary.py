@@ -22,11 +22,19 @@ from tinymlaas.models.tflite.model import (
 )
 
 # For the kinds of operator that the RAM estimate tells apart, see `memory_estimate.TensorUse`.
-_RENAMING = ("RESHAPE", "SQUEEZE", "EXPAND_DIMS")
+_RESHAPING_OPERATORS = ("RESHAPE", "SQUEEZE", "EXPAND_DIMS")
 _HANDLE = "RESOURCE"  # the name of a variable, without data
 _ELEMENTWISE = ("RELU", "RELU6", "LEAKY_RELU", "LOGISTIC", "TANH", "HARD_SWISH", "GELU", "ELU")
-_MOVING = (*_RENAMING, "MAX_POOL_2D", "TRANSPOSE", "PAD", "SLICE", "STRIDED_SLICE", "GATHER")
-_JOINING = ("ADD", "SUB", "MUL", "DIV", "MAXIMUM", "MINIMUM", "SQUARED_DIFFERENCE")
+_MOVING_OPERATORS = (
+    *_RESHAPING_OPERATORS,
+    "MAX_POOL_2D",
+    "TRANSPOSE",
+    "PAD",
+    "SLICE",
+    "STRIDED_SLICE",
+    "GATHER",
+)
+_BINARY_OPERATORS = ("ADD", "SUB", "MUL", "DIV", "MAXIMUM", "MINIMUM", "SQUARED_DIFFERENCE")
 
 
 def summarise_tflite(model: bytes, digest: str) -> ModelSummary:
@@ -150,9 +158,9 @@ def _ram(graph: TfliteGraph, activations: list[int]) -> tuple[int, int]:
         TensorUse(
             reads=tuple(str(index) for index in operator.inputs),
             writes=tuple(str(index) for index in operator.outputs),
-            renames=operator.name in _RENAMING,
+            renames=operator.name in _RESHAPING_OPERATORS,
             elementwise=operator.name in _ELEMENTWISE,
-            joins=operator.name in _JOINING,
+            joins=operator.name in _BINARY_OPERATORS,
         )
         for operator in graph.operators
     ]
@@ -176,7 +184,7 @@ def _adjust_for_float_storage(
     moved = {
         str(index)
         for operator in graph.operators
-        if operator.name in _MOVING
+        if operator.name in _MOVING_OPERATORS
         for index in operator.inputs
     }
     quantised_names = {*map(str, graph.outputs), *moved}

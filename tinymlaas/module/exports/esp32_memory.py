@@ -35,9 +35,9 @@ _TFLM_SCALE_BYTES = 48  # a tensor's quantisation, which is in RAM if updates ca
 _TFLM_INTERPRETER_BYTES = 256
 COMPONENT_RAM_BYTES = 13 << 10
 """The agent, its task's stack and its messages."""
-_WITH_PSRAM = ("esp32", "esp32s3")  # those that take +psram
-_WITH_UNLISTED_PSRAM = ("esp32s2", "esp32c5", "esp32c61", "esp32p4")  # a board may have some
-_WITHOUT_WIFI = ("esp32h2", "esp32p4")
+_CHIPS_WITH_PSRAM = ("esp32", "esp32s3")  # those that take +psram
+_CHIPS_WITH_UNLISTED_PSRAM = ("esp32s2", "esp32c5", "esp32c61", "esp32p4")  # a board may have some
+_CHIPS_WITHOUT_WIFI = ("esp32h2", "esp32p4")
 
 
 class ExportTooLarge(UsageError):
@@ -64,7 +64,7 @@ class RamUse:
         `wifi` and `arduino` also subtract what Wi-Fi and Arduino's core take.
         """
         board = self.board
-        wifi = wifi and board.idf_target not in _WITHOUT_WIFI
+        wifi = wifi and board.idf_target not in _CHIPS_WITHOUT_WIFI
         system = _WIFI_DATA_BYTES if wifi else _MIN_DATA_BYTES
         # On every chip but the first ESP32, the code that runs from RAM shares it with the data.
         if board.idf_target != "esp32":
@@ -128,7 +128,7 @@ class RamUse:
         # The largest arena that fits beside Wi-Fi: the free bytes are negative by the shortage.
         kibibytes = (manifest.arena.size + self.count_free_bytes(wifi=True, arduino=arduino)) >> 10
         remedies = [f"compile with --max-ram {kibibytes}k"] if kibibytes > 0 else []
-        if self.board.idf_target in _WITH_PSRAM:
+        if self.board.idf_target in _CHIPS_WITH_PSRAM:
             remedies.append("compile for a board with PSRAM, as in --board NAME+psram=4M")
         return ", or ".join([*remedies, "make the model smaller"])
 
@@ -160,7 +160,7 @@ def require_room(
         room -= MIN_SYSTEM_FLASH_BYTES
         use = _count_ram(board, archive, system, copies_inputs=copies_inputs)
         # TFLM's applications allocate the arena themselves, perhaps in PSRAM that we do not know.
-        if system is not TFLM or board.idf_target not in _WITH_UNLISTED_PSRAM:
+        if system is not TFLM or board.idf_target not in _CHIPS_WITH_UNLISTED_PSRAM:
             use.require_room(export_name, manifest, arduino=system.name == "arduino")
     if (needed := _count_flash_bytes(manifest, system)) > room:
         samples = " with its golden samples" if system is not TFLM else ""

@@ -55,7 +55,7 @@ _OPTIMISATION = re.compile(
     r"|fp-contract=[a-z]+)"
 )
 # Results may depend on these compiler flags; the others are for speed.
-_NEEDED = ("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off", ALIGNED_ONLY_FLAG)
+_NEEDED_FLAGS = ("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off", ALIGNED_ONLY_FLAG)
 _DEFINITION = re.compile(r"-D(\w+)(?:=([\w.+-]*))?", re.ASCII)
 
 
@@ -198,7 +198,7 @@ def _describe_flags(manifest: ModuleManifest, *, has_floats: bool) -> dict[str, 
     core_flags = record_of(manifest.target.core).flags
     flags = [flag for flag in manifest.compiler.cflags if flag not in core_flags]
     level = next((flag[1:] for flag in reversed(flags) if re.fullmatch("-O[0-3s]", flag)), "O2")
-    needed_flags = [flag for flag in _NEEDED if flag in flags]
+    needed_flags = [flag for flag in _NEEDED_FLAGS if flag in flags]
     float_flags = ["-fno-fast-math"] if has_floats else []
     return {
         "level": level,

@@ -24,7 +24,7 @@ FRONT_END_KERNEL_PATH = "src/tinymlaas/tflm/frontend_kernel.h"
 MICRO_SPEECH_KERNEL = Path(__file__).parent / "templates/tflm/micro_speech_kernel.h"
 
 # The headers that implement TFLM's interface. Those with TFLM's own names forward to them.
-_OWN = (
+_OWN_HEADERS = (
     "agent",
     "all",
     "checks",
@@ -51,7 +51,7 @@ FILES = {
     "src/{name}_tflm_interpreter.cpp": "tflm/interpreter.cpp",
     "src/{name}_tflm_frontend.c": "tflm/frontend.c",
     "src/TinymlaasTflm.h": "tflm/top.h",
-    **{f"src/tinymlaas/tflm/{header}.h": f"tflm/{header}.h" for header in _OWN},
+    **{f"src/tinymlaas/tflm/{header}.h": f"tflm/{header}.h" for header in _OWN_HEADERS},
     **{f"src/{header}": "tflm/forward.h" for header in tflm_headers.INTERPRETER},
     # Sketches that use the Arduino library EloquentTinyML include TFLM through these headers.
     **{f"src/{header}": "tflm/eloquent.h" for header in tflm_headers.ELOQUENT_RUNTIMES},

@@ -25,7 +25,7 @@ from tinymlaas.system.settings import Settings
 
 _READY_SECONDS = 30.0
 # The only environment variables that the process gets.
-_PASSED = (
+_PASSED_VARIABLES = (
     "PATH",
     "HOME",
     "LANG",
@@ -98,7 +98,7 @@ class SignerProcess:
             files.restore_private_folder(socket.parent)
             self._process = subprocess.Popen(
                 command,
-                env={name: os.environ[name] for name in _PASSED if name in os.environ},
+                env={name: os.environ[name] for name in _PASSED_VARIABLES if name in os.environ},
                 stdin=subprocess.PIPE,  # closes when this process exits, which ends the signer
                 stdout=subprocess.PIPE,
                 text=True,

@@ -43,7 +43,7 @@ LANGUAGE = {
     ".cpp": ("-std=c++17", "-fno-exceptions", "-fno-rtti", "-fno-threadsafe-statics"),
 }
 
-_ALLOWED = (
+_ALLOWED_FLAGS = (
     r"-O[0123s]",
     r"-D[A-Za-z_][A-Za-z0-9_]*(=[A-Za-z0-9_.+-]*)?",
     r"-W(no-)?[a-z-]+",
@@ -55,7 +55,7 @@ _ALLOWED = (
     ALIGNED_ONLY_FLAG,
     r"--param=[a-z-]+=[0-9]+",
 )
-_ALLOWED_FLAG = re.compile("|".join(_ALLOWED))
+_ALLOWED_FLAG = re.compile("|".join(_ALLOWED_FLAGS))
 
 
 def check_extra_flags(flags: Sequence[str]) -> tuple[str, ...]:

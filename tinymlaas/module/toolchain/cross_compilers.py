@@ -36,7 +36,7 @@ _CLANG_FLAGS = (
     "-fgnuc-version=8",  # the kernels ask for unrolling from this version on
     *("-mllvm", "-pre-RA-sched=source"),  # for Armv6-M it would load all values first, and spill
 )
-_NOT_FOR_LLD = ("-nostartfiles", "-lm", "--no-warn-rwx-segments")
+_FLAGS_NOT_FOR_LLD = ("-nostartfiles", "-lm", "--no-warn-rwx-segments")
 _ONLY_FOR_GCC = re.compile(
     r"--specs=.*|--param=.*|-fno-delete-null-pointer-checks"
     r"|-f(no-)?(tree-loop-distribute-patterns|ivopts|gcse|schedule-insns2?|move-loop-invariants)"
@@ -145,7 +145,7 @@ class ZigToolchain(Toolchain):
             word
             for argument in arguments
             for word in (argument.split(",")[1:] if argument.startswith("-Wl,") else [argument])
-            if word not in _NOT_FOR_LLD
+            if word not in _FLAGS_NOT_FOR_LLD
         ]
         return self.command("ld.lld", ("--threads=1", "--nmagic", *words))
 

@@ -33,7 +33,7 @@ _XINDEX = 0xFFFF  # the real number does not fit 16 bits, and is stored elsewher
 _STT_OBJECT = 1
 _STT_TLS = 6
 # Only a loader writes these: they hold addresses.
-_RELOCATED = (".data.rel.ro", ".got", ".eh_frame", ".gcc_except_table")
+_RELOCATED_SECTIONS = (".data.rel.ro", ".got", ".eh_frame", ".gcc_except_table")
 
 
 class SectionHeader(NamedTuple):
@@ -154,7 +154,9 @@ class ElfObject:
         header = self.sections[section]
         if header.flags & _WRITE_ALLOC != _WRITE_ALLOC or not header.size:
             return False
-        return not (self.is_init_section(section) or self.name_of(section).startswith(_RELOCATED))
+        return not (
+            self.is_init_section(section) or self.name_of(section).startswith(_RELOCATED_SECTIONS)
+        )
 
     def referenced_symbols(self, section: int) -> list[Symbol]:
         """Return the symbols that a section refers to."""

@@ -21,7 +21,7 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 
 # Code that does not use the FPU (soft) passes floats as softfp does.
-_OTHER = {
+_OTHER_ABIS = {
     FloatAbi.HARD: FloatAbi.SOFTFP,
     FloatAbi.SOFTFP: FloatAbi.HARD,
     FloatAbi.SOFT: FloatAbi.HARD,
@@ -48,7 +48,7 @@ def with_other_abi(target: CapabilityClass) -> CapabilityClass | None:
     """Return the Cortex-M `target` with the opposite float ABI; None if it has only one."""
     if target.fpu is Fpu.NONE or family_of(target.core) is not CoreFamily.CORTEX_M:
         return None
-    return target.model_copy(update={"float_abi": _OTHER[target.float_abi]})
+    return target.model_copy(update={"float_abi": _OTHER_ABIS[target.float_abi]})
 
 
 def abi_dependent_calls(library: Path, name: str) -> set[str]:

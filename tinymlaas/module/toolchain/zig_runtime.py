@@ -25,7 +25,7 @@ _STRING = _HERE / "firmware" / "libc" / "string.c"
 _MATH = _HERE / "image" / "math.c"
 _MORE_MATH = _HERE / "image" / "more_math.c"
 # The prefixes of symbols that our firmware or its linker script defines.
-_FROM_THE_LINK = ("tinymlaas_", "main", "__global_pointer$")
+_FIRMWARE_SYMBOL_PREFIXES = ("tinymlaas_", "main", "__global_pointer$")
 _TIMEOUT = 600.0
 _compiled: dict[str, bytes] = {}  # by cache key, for callers without a cache folder
 
@@ -49,7 +49,7 @@ def objects_for(
 
     def missing() -> set[str]:
         called = elf_symbols.undefined_symbols([*linked, *objects.values()])
-        return {name for name in called if not name.startswith(_FROM_THE_LINK)}
+        return {name for name in called if not name.startswith(_FIRMWARE_SYMBOL_PREFIXES)}
 
     def add(source: Path) -> None:
         objects[f"{source.name}.o"] = _c_object(source, toolchain, target, cache)

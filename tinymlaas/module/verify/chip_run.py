@@ -18,7 +18,11 @@ from tinymlaas.module.verify.run import ModuleInterface
 from tinymlaas.module.verify.run_job import RunResult
 from tinymlaas.sandbox.job_files import Files
 
-_SHOWN = ("include/", "lib/", "src/")  # the folders of the archive that the compiler is given
+_SHOWN_FOLDERS = (
+    "include/",
+    "lib/",
+    "src/",
+)  # the folders of the archive that the compiler is given
 
 
 @runtime_checkable
@@ -65,7 +69,9 @@ def run_on_chip(
         reset=boundary.stateful and not sequence,
     )
     inputs, outputs = ([tensor.spec for tensor in side] for side in (task.inputs, task.outputs))
-    files = {f"{task.module}/{p}": data for p, data in members.items() if p.startswith(_SHOWN)}
+    files = {
+        f"{task.module}/{p}": data for p, data in members.items() if p.startswith(_SHOWN_FOLDERS)
+    }
     raw = (data for sample in samples for data in harness_streams.to_bytes(sample, inputs))
     run_report, stream = runner.run(task, files | {task.samples_file: b"".join(raw)})
     size = sum(spec.nbytes for spec in outputs)

@@ -16,8 +16,8 @@ from tinymlaas.models.graph import FLOAT, Shape
 from tinymlaas.models.graph.operators import FUSED, traits
 from tinymlaas.prepare.compression.network import DENSE, Network, Node
 
-_NORMALISING = ("SOFTMAX", "LOG_SOFTMAX", "L2_NORMALIZATION", "ARG_MAX")
-_LINEAR = ("ADD", "SUB", "MUL", "NEG")
+_NORMALISING_OPERATORS = ("SOFTMAX", "LOG_SOFTMAX", "L2_NORMALIZATION", "ARG_MAX")
+_LINEAR_OPERATORS = ("ADD", "SUB", "MUL", "NEG")
 
 
 @dataclass(frozen=True)
@@ -39,8 +39,8 @@ def is_flat(shape: Shape) -> bool:
 
 
 def _is_nonlinear(node: Node) -> bool:
-    is_curved = node.name not in _LINEAR or bool(node.options.get(FUSED))
-    return node.name in _NORMALISING or (traits(node.name).elementwise and is_curved)
+    is_curved = node.name not in _LINEAR_OPERATORS or bool(node.options.get(FUSED))
+    return node.name in _NORMALISING_OPERATORS or (traits(node.name).elementwise and is_curved)
 
 
 def find_ending(network: Network, position: int) -> Ending:

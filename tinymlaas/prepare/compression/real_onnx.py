@@ -12,7 +12,7 @@ from tinymlaas.models.onnx.nodes import Builder, rewrite_nodes
 
 _PAIR = ("QuantizeLinear", "DequantizeLinear")
 # The operators after which a quantiser may have folded a ReLU into the result's range.
-_FUSING = ("Add", "BatchNormalization", "Conv", "Gemm", "MatMul")
+_RELU_FUSING_OPERATORS = ("Add", "BatchNormalization", "Conv", "Gemm", "MatMul")
 
 
 def dequantise_onnx_model(data: bytes, name: str) -> bytes:
@@ -52,7 +52,10 @@ def dequantise_onnx_model(data: bytes, name: str) -> bytes:
             graph.initializer.append(numpy_helper.from_array(real, node.output[0]))
             return True
         # Quantisers leave a ReLU out where the result's range does its work.
-        implies_relu = writers.get(source) in _FUSING and (zero == np.iinfo(zero.dtype).min).all()
+        implies_relu = (
+            writers.get(source) in _RELU_FUSING_OPERATORS
+            and (zero == np.iinfo(zero.dtype).min).all()
+        )
         nodes.append(
             helper.make_node("Relu" if implies_relu else "Identity", [source], node.output)
         )

@@ -14,7 +14,7 @@ from tinymlaas.system import extras
 
 # The pip extra that installs these libraries.
 EXTRA = "quantize"
-_OF_KERAS = ("tensorflow", "keras", "h5py")
+_KERAS_LIBRARIES = ("tensorflow", "keras", "h5py")
 # The libraries that run models: the name to import, and the name of the distribution.
 _REFERENCES = {
     "onnxruntime": "onnxruntime",
@@ -39,7 +39,7 @@ def require_libraries(source: FloatFormat) -> str:
     Raises:
         UsageError: a library is not installed; names the extra to install.
     """
-    readers = _OF_KERAS if source is FloatFormat.KERAS else ()
+    readers = _KERAS_LIBRARIES if source is FloatFormat.KERAS else ()
     if missing := [name for name in readers if importlib.util.find_spec(name) is None]:
         raise UsageError(
             f"reading a model of Keras or TensorFlow needs {', '.join(missing)}: "

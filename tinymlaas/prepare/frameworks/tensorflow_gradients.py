@@ -11,7 +11,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.prepare.frameworks.network_probes import Backward, Differentiable
 
 # What Normalization, Rescaling and BatchNormalization are made of, and what only moves elements.
-_SCALING = frozenset(
+_SCALING_OPERATIONS = frozenset(
     ("Add", "AddV2", "Sub", "Mul", "RealDiv", "BiasAdd", "FusedBatchNormV3", "Cast", "Identity",
      "Reshape", "Transpose", "ExpandDims", "Squeeze", "ConcatV2", "Pad")
 )  # fmt: skip
@@ -62,9 +62,9 @@ def cut_after_scaling(frozen: Any) -> Callable[..., Sequence[Any]] | None:
             continue
         visited_names.add(tensor.name)
         readers = [op for op in tensor.consumers() if op.type != "Shape"]
-        pending += [reader.outputs[0] for reader in readers if reader.type in _SCALING]
+        pending += [reader.outputs[0] for reader in readers if reader.type in _SCALING_OPERATIONS]
         if tensor.op.type != "Placeholder" and any(
-            reader.type not in _SCALING for reader in readers
+            reader.type not in _SCALING_OPERATIONS for reader in readers
         ):
             ends.append(tensor)
     return frozen.prune(frozen.inputs, ends) if ends else None

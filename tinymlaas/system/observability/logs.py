@@ -32,10 +32,10 @@ WORKER_SERVICE = "tinymlaas-worker"
 DEVICES_SERVICE = "tinymlaas-devices"
 
 # It logs each failed connection as critical; `broker.link` logs the same, once.
-_DROPPED = ("dramatiq.worker.ConsumerThread",)
+_DROPPED_LOGGERS = ("dramatiq.worker.ConsumerThread",)
 # They log pages about a lost connection, which this project logs in a line.
-_MUTED = ("pika", "opentelemetry")
-_QUIET = ("boto3", "botocore", "dramatiq", "requests", "urllib3")
+_MUTED_LOGGERS = ("pika", "opentelemetry")
+_QUIET_LOGGERS = ("boto3", "botocore", "dramatiq", "requests", "urllib3")
 _MAX_FRAMES = 40
 
 # All our fields go into this one attribute of a log record, so that none clashes with its own.
@@ -86,16 +86,16 @@ def configure(
     cleaner = Redactor(find_secrets(environment))
     handler = logging.StreamHandler(stream or sys.stderr)
     handler.setFormatter(_Formatter(style.form, cleaner))
-    handler.addFilter(lambda record: not record.name.startswith(_DROPPED))
+    handler.addFilter(lambda record: not record.name.startswith(_DROPPED_LOGGERS))
     logging.basicConfig(level=style.level, handlers=[handler], force=True)
     # No line shows the caller, thread or process, so they are not looked up. See Python's Logging
     # HOWTO, "Optimization".
     logging._srcfile = None
     logging.logThreads = logging.logProcesses = logging.logMultiprocessing = False
     logging.captureWarnings(capture=True)
-    for name in _MUTED:
+    for name in _MUTED_LOGGERS:
         logging.getLogger(name).setLevel(logging.CRITICAL)
-    for name in _QUIET:
+    for name in _QUIET_LOGGERS:
         logging.getLogger(name).setLevel(max(style.level, logging.WARNING))
     sys.excepthook = _log_exit
     threading.excepthook = _log_thread_exception

@@ -39,11 +39,11 @@ _REMARK = (
     "{count:,} of {inputs} were not compared: for them {cause}, and the module answers with "
     "{answer}, unlike the reference; if flat or silent inputs can occur, {advice}"
 )
-_UNDEFINED = {
+_UNDEFINED_ANSWER_WORDS = {
     "cause": "the model computes NaN or infinity",
     "advice": "add a small constant to divisors, and before roots and logarithms",
 }
-_WITHOUT_CLAMPS = {
+_MISSING_CLAMP_WORDS = {
     "cause": "the code of an earlier release does not stop at the largest float",
     "advice": "compile a new module, which needs a firmware update",
 }
@@ -121,8 +121,8 @@ def keep_defined_answers(
     inputs = f"{vectors.samples:,} {'test inputs' if generated else 'samples'}"
     # Where the module has lost a number, the comparison either fails or is inconclusive.
     masks_and_wordings = (
-        (unclamped, _WITHOUT_CLAMPS),
-        ((undefined | lost) & ~unclamped, _UNDEFINED),
+        (unclamped, _MISSING_CLAMP_WORDS),
+        ((undefined | lost) & ~unclamped, _UNDEFINED_ANSWER_WORDS),
     )
     remarks = tuple(
         _REMARK.format(

@@ -26,7 +26,7 @@ from tinymlaas.models.graph.operators import WEIGHTED
 # - Vela crashes on some SPLIT_Vs (see `rewrites`), and of a SUM's axes it sums only the first.
 # - TILE needs a DMA with strides, and the CPU copies faster.
 # - SVDF and UNIDIRECTIONAL_SEQUENCE_LSTM have state, which our kernels keep.
-_TESTED = {
+_TESTED_OPERATORS = {
     *("BATCH_MATMUL", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "TRANSPOSE_CONV"),
     *("AVERAGE_POOL_2D", "MAX_POOL_2D", "MEAN", "SOFTMAX"),
     *("RESIZE_BILINEAR", "RESIZE_NEAREST_NEIGHBOR"),
@@ -44,7 +44,7 @@ _TESTED_AS_UINT8 = {"ADD", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "M
 _RESIZE_FACTORS = (1, 2, 4, 8, 16, 32, 64)
 _MAX_DEPTH = 1 << 16  # input channels of a layer; for more, Vela refuses the whole model
 # The operators whose encoded weights Vela caches, and reuses for a layer with identical weights.
-_CACHED = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED"}
+_OPERATORS_WITH_CACHED_WEIGHTS = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED"}
 # Scales with a smaller relative difference may round to the same fixed-point multiplier, which for
 # int16 has only 15 bits. Vela then treats them as equal.
 _SCALE_TOLERANCE = 1e-4
@@ -129,7 +129,9 @@ def _cache_collisions(operators: Iterable[Operator]) -> Iterator[Operator]:
     layers, the first in `operators` stays on the NPU and the later ones are yielded.
     """
     on_npu: dict[tuple[bytes, int], list[_CacheEntry]] = {}
-    for layer in (operator for operator in operators if operator.name in _CACHED):
+    for layer in (
+        operator for operator in operators if operator.name in _OPERATORS_WITH_CACHED_WEIGHTS
+    ):
         (source, weights, bias, *_) = (*layer.inputs, ABSENT)
         result = layer.outputs[0]
         if weights.data is None or not (source.affine and weights.affine and result.affine):
@@ -306,7 +308,7 @@ def _is_tested(operator: Operator) -> bool:
         return all(x.affine.equals(operator.outputs[0].affine) for x in operator.inputs if x.affine)
     if dtype is DType.UINT8 and name in _TESTED_AS_UINT8:
         return True
-    return name in _TESTED and name in COMMON_OPERATORS.get(dtype, ())
+    return name in _TESTED_OPERATORS and name in COMMON_OPERATORS.get(dtype, ())
 
 
 def _is_padded(pool: Operator) -> bool:

@@ -23,7 +23,7 @@ _CELLS = "cells.json"
 _REPORT = "report.json"
 BLOCK_RAMS = "block RAMs"
 # The cells of yosys and of nextpnr for each resource, and how many of it one takes.
-_COUNTED = {
+_CELLS_BY_RESOURCE = {
     "LUTs": {"LUT4": 1, "CCU2C": 2, "TRELLIS_DPR16X4": 6, "SB_LUT4": 1}
     | {"TRELLIS_COMB": 1, "ICESTORM_LC": 1},
     BLOCK_RAMS: {"DP16KD": 1, "PDPW16KD": 1, "SB_RAM40_4K": 1, "ICESTORM_RAM": 1},
@@ -153,11 +153,14 @@ class BitstreamFlow:
         return tuple(
             Resource(
                 name=name,
-                used=sum(int(cells.get(cell, 0)) * units for cell, units in _COUNTED[name].items()),
+                used=sum(
+                    int(cells.get(cell, 0)) * units
+                    for cell, units in _CELLS_BY_RESOURCE[name].items()
+                ),
                 available=available,
             )
             for name, available in zip(
-                _COUNTED, (has.luts, has.block_rams, has.multipliers), strict=True
+                _CELLS_BY_RESOURCE, (has.luts, has.block_rams, has.multipliers), strict=True
             )
         )
 

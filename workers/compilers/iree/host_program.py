@@ -19,7 +19,7 @@ from tinymlaas.workers.compilers.plugin_program import Arena
 ALIGNMENT = 64  # IREE's kernels rely on it for every buffer
 _WEIGHTS = "weights"
 # MLIR operations that need no C statement.
-_WITHOUT_EFFECT = (
+_OPERATIONS_WITHOUT_EFFECT = (
     *("arith.constant", "hal_inline.buffer_view.assert", "hal_loader.executable.lookup.function"),
     *("hal_inline.buffer.length", "util.optimization_barrier"),
 )
@@ -118,7 +118,7 @@ class HostProgram:
         for op in (view.operation for view in first.operations):
             if op.name in steps:
                 steps[op.name](op)
-            elif op.name not in _WITHOUT_EFFECT:
+            elif op.name not in _OPERATIONS_WITHOUT_EFFECT:
                 raise UnsupportedModel(f"{op.name} in IREE's host program needs its runtime")
 
     def source(self, weights: bytes) -> str:

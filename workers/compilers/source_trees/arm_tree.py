@@ -36,13 +36,13 @@ HOW = (
 )
 _MAIN_HEADER = "Include/arm_nnfunctions.h"
 # Glob patterns of the folders in which CMSIS-NN may lie: in a TFLM tree, in SDKs, and elsewhere.
-IN_TFLM = ("tensorflow/lite/micro/tools/make/downloads/cmsis_nn", "third_party/cmsis_nn")
-IN_SDKS = (
+PATTERNS_IN_TFLM = ("tensorflow/lite/micro/tools/make/downloads/cmsis_nn", "third_party/cmsis_nn")
+PATTERNS_IN_SDKS = (
     "modules/lib/cmsis-nn",  # a Zephyr workspace
     "../modules/lib/cmsis-nn",  # its ZEPHYR_BASE
     "ARM/CMSIS-NN/*",  # CMSIS_PACK_ROOT
 )
-_ELSEWHERE = ("CMSIS-NN/*", "*", "CMSIS/NN", "Drivers/CMSIS/NN")
+_OTHER_PATTERNS = ("CMSIS-NN/*", "*", "CMSIS/NN", "Drivers/CMSIS/NN")
 # The sources do not state their release. These are the revisions that arm_nnfunctions.h and
 # arm_nnsupportfunctions.h state at each tag of Arm's repository; both only ever rise.
 _RELEASES = {
@@ -198,7 +198,10 @@ def configured_tree(environment: Mapping[str, str] = os.environ) -> CmsisNnTree 
     setting = environment.get(ROOT_VARIABLE)
     if not setting:
         return None
-    tree = find_in(tree_search.resolve_folder(setting), (*IN_SDKS, *IN_TFLM, *_ELSEWHERE))
+    tree = find_in(
+        tree_search.resolve_folder(setting),
+        (*PATTERNS_IN_SDKS, *PATTERNS_IN_TFLM, *_OTHER_PATTERNS),
+    )
     if tree is None:
         raise ToolchainError(
             f"{ROOT_VARIABLE}={setting} is not a CMSIS-NN tree ({_MAIN_HEADER} is missing), "

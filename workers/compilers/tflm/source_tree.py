@@ -130,10 +130,10 @@ class TflmTree:
         """
         if not (self.root / _ARM_KERNELS).is_dir():
             return None
-        bundled_tree = arm_tree.find_in(self.root, arm_tree.IN_TFLM)
+        bundled_tree = arm_tree.find_in(self.root, arm_tree.PATTERNS_IN_TFLM)
         return (
             bundled_tree
-            or arm_tree.find_in(self.named, arm_tree.IN_SDKS)
+            or arm_tree.find_in(self.named, arm_tree.PATTERNS_IN_SDKS)
             or arm_tree.configured_tree(environment)
         )
 

@@ -56,7 +56,17 @@ _MATH_WORDS = """
 """
 _MATH = frozenset(_MATH_WORDS.split())
 # What avr-libc lacks (its manual, math.h).
-_NOT_ON_AVR = ("acosh", "asinh", "atanh", "erf", "exp2", "expm1", "log1p", "log2", "nextafter")
+_FUNCTIONS_MISSING_ON_AVR = (
+    "acosh",
+    "asinh",
+    "atanh",
+    "erf",
+    "exp2",
+    "expm1",
+    "log1p",
+    "log2",
+    "nextafter",
+)
 
 
 def c_type(dtype: object) -> str:
@@ -207,7 +217,7 @@ class ExprPrinter:
         base = name if name in _MATH else name.removesuffix("f")
         if base not in _MATH or not dtype.startswith("float"):
             raise CodegenError(f"needs the function {name} of {dtype}, which C here lacks")
-        if self._avr and base in _NOT_ON_AVR:
+        if self._avr and base in _FUNCTIONS_MISSING_ON_AVR:
             raise CodegenError(f"needs the function {base}, which this target's math.h lacks")
         if base in ("nearbyint", "rint"):
             return self._print_helper_call(f"nearbyint_{dtype}", *args)

@@ -53,7 +53,7 @@ class FunctionWriter:
 
     def __init__(self, func: Any, *, avr: bool) -> None:
         self._func = func
-        self._taken: set[str] = set(_RESERVED)  # the C names that are in use
+        self._taken: set[str] = set(_RESERVED_NAMES)  # the C names that are in use
         self._lines: list[CLine] = []
         # How often the current line runs; None inside a loop of unknown length.
         self._repetitions: int | None = 1
@@ -236,4 +236,4 @@ _RESERVED_WORDS = """
     typedef union unsigned void volatile while main exp log sin cos tan pow floor ceil
     round fabs gamma index y0 y1 yn j0 j1 jn erf
 """
-_RESERVED = frozenset(_RESERVED_WORDS.split())
+_RESERVED_NAMES = frozenset(_RESERVED_WORDS.split())

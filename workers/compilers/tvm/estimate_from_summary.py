@@ -66,7 +66,7 @@ _INT8 = {
     "flash": _CodeSizeCoefficients(400, 600, 100, 800, 0),
 }
 # By the version of the core's Thumb instruction set.
-_BY_THUMB = {1: _THUMB1, 2: _THUMB2}
+_CODE_SIZES_BY_THUMB = {1: _THUMB1, 2: _THUMB2}
 
 
 def sizes(task: CompileTask) -> Estimate:
@@ -74,7 +74,7 @@ def sizes(task: CompileTask) -> Estimate:
     has_fpu = task.target.fpu is not Fpu.NONE or task.target.core.hosted
     core = record_of(task.target.core)
     soft_float_table = (
-        _THUMB2 if core.family is CoreFamily.AVR else _BY_THUMB.get(core.thumb, _SOFT)
+        _THUMB2 if core.family is CoreFamily.AVR else _CODE_SIZES_BY_THUMB.get(core.thumb, _SOFT)
     )
     summary = task.summary
     is_int8 = summary.dtype is DType.INT8

@@ -189,7 +189,7 @@ def _decompose_or_reject(node: Node, rewriter: Rewriter) -> None:
 
 
 # TVM's importer lacks these, or gets some of their forms wrong, or loses precision in them.
-_DECOMPOSED = (
+_DECOMPOSED_OPERATORS = (
     *("Attention", "ai.onnx.ml.Binarizer", "CenterCropPad", "Compress", "CumSum", "DFT"),
     *("DequantizeLinear", "Dropout", "DynamicQuantizeLinear", "GRU", "GroupNormalization", "If"),
     *("InstanceNormalization", "IsInf", "LSTM", "LayerNormalization", "Loop", "LpNormalization"),
@@ -197,7 +197,7 @@ _DECOMPOSED = (
     *("Resize", "RotaryEmbedding", "STFT", "Scan", "Swish", *QLINEAR, *TREES),
 )
 REWRITES: dict[str, Rewrite] = {
-    **{name: DECOMPOSITIONS[name] for name in _DECOMPOSED},
+    **{name: DECOMPOSITIONS[name] for name in _DECOMPOSED_OPERATORS},
     **dict.fromkeys(("AveragePool", "LpPool", "MaxPool"), windows.explicit_pool_pads),
     **dict.fromkeys(("Flatten", "Reshape", "Squeeze", "Unsqueeze"), as_reshape),
     **dict.fromkeys(("Gather", "GatherElements", "ScatterElements"), clamp_axis_indices),

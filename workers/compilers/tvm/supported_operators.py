@@ -86,7 +86,7 @@ _ONNX_REWRITTEN = """
 _ONNX_FOLDED = "BlackmanWindow HammingWindow HannWindow MelWeightMatrix"
 
 # All element types except float16, which has no portable C type.
-_COMPUTED = tuple(dtype for dtype in DType if dtype != DType.FLOAT16)
+_COMPUTED_TYPES = tuple(dtype for dtype in DType if dtype != DType.FLOAT16)
 
 ONNX = frozenset(f"{_ONNX_IMPORTED} {_ONNX_REWRITTEN} {_ONNX_FOLDED}".split())
 TFLITE_MOVES = frozenset(_TFLITE_MOVES.split())
@@ -112,7 +112,7 @@ _EXACT = {
 
 def names_for(fmt: ModelFormat, dtype: DType) -> frozenset[str]:
     """Return the ONNX or TFLite operators that TVM can compile for the element type `dtype`."""
-    if dtype not in _COMPUTED:
+    if dtype not in _COMPUTED_TYPES:
         return frozenset()
     if fmt == ModelFormat.ONNX:
         return ONNX
@@ -124,7 +124,7 @@ def list_supported() -> tuple[OperatorSupport, ...]:
     return tuple(
         OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(names)), exact=is_exact)
         for fmt in ModelFormat
-        for dtype in _COMPUTED
+        for dtype in _COMPUTED_TYPES
         for is_exact, names in _split_by_exactness(fmt, dtype).items()
         if names
     )
@@ -140,7 +140,7 @@ def _split_by_exactness(fmt: ModelFormat, dtype: DType) -> dict[bool, frozenset[
 def check_tensor_types(task: CompileTask) -> Iterable[str]:
     """Yield a reason for each input and output whose element type has no C type."""
     for tensor in (*task.summary.inputs, *task.summary.outputs):
-        if tensor.dtype not in _COMPUTED:
+        if tensor.dtype not in _COMPUTED_TYPES:
             yield f"tensor {tensor.name}: element type {tensor.dtype} is not supported"
 
 
@@ -151,7 +151,7 @@ def unsupported_reasons(task: CompileTask) -> Iterable[str]:
     for use in summary.operators:
         if use.name in names_for(summary.format, use.dtype):
             continue
-        if any(use.name in names_for(summary.format, dtype) for dtype in _COMPUTED):
+        if any(use.name in names_for(summary.format, dtype) for dtype in _COMPUTED_TYPES):
             yield f"{use.name}: not supported for {use.dtype}"
         else:
             yield f"{use.name}: this operator is not supported"

@@ -28,7 +28,7 @@ from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.numbering import TensorNumbering
 from tinymlaas.compiler.lower.resizing import nearest_indices
 from tinymlaas.compiler.lower.table import LOWERINGS
-from tinymlaas.compiler.lower.tensor_checks import MALFORMED, CannotLower
+from tinymlaas.compiler.lower.tensor_checks import MALFORMED_OPERATOR_ERRORS, CannotLower
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.graph import Graph, Operator, Tensor
@@ -124,7 +124,11 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
         try:
             LOWERINGS[operator.name](context)
             (step,) = context.steps
-        except (CannotLower, UnusableScale, *MALFORMED):  # also if there is no lowering
+        except (
+            CannotLower,
+            UnusableScale,
+            *MALFORMED_OPERATOR_ERRORS,
+        ):  # also if there is no lowering
             return None
         operands = [self.bb.normalize(self.get_expr(number)) for number in step.inputs]
         if operator.name == "CONCATENATION":  # its lowering has checked that all scales are equal

@@ -79,7 +79,7 @@ _CHALLENGE = "WWW-Authenticate"
 _BEARER = 'Bearer realm="tinymlaas"'
 # OIDC tokens are verified in threads of their own, so that a slow provider delays no other token.
 _OIDC_THREADS = 8
-_EXPECTED = (TinymlaasError, Busy, RequestValidationError, HTTPException, ClientDisconnect)
+_EXPECTED_ERRORS = (TinymlaasError, Busy, RequestValidationError, HTTPException, ClientDisconnect)
 _log = logging.getLogger(__name__)
 
 
@@ -122,7 +122,7 @@ class Api:
             routes=list(OPERATIONS),
             openapi_url=None,
             redirect_slashes=False,
-            exception_handlers=dict.fromkeys((*_EXPECTED, Exception), _on_error),
+            exception_handlers=dict.fromkeys((*_EXPECTED_ERRORS, Exception), _on_error),
             telemetry={"tracing": False, "metrics": False, "logs": False},
         )
 
@@ -149,7 +149,7 @@ class Api:
         try:
             await self._answer(log_entry, headers, receive, send)
         except Exception as error:
-            if not isinstance(error, _EXPECTED):
+            if not isinstance(error, _EXPECTED_ERRORS):
                 _log.exception("a request failed: %s %a", scope["method"], scope["path"][:200])
             # Once an answer has begun, no error can be sent. The server then ends the connection
             # if the answer is incomplete.

@@ -50,7 +50,9 @@ _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]|\xed[\xa0-\xbf]|\0")
 # The pattern in the OpenAPI schema: base64, with white space allowed anywhere.
 _BASE64 = r"^\s*(([A-Za-z0-9+/]\s*){4})*(([A-Za-z0-9+/]\s*){2}(=|[A-Za-z0-9+/])\s*=\s*)?$"
 # The names and aliases of the options that a form may give several times.
-_REPEATABLE = {n for name, o in OPTIONS.items() if o.written in REPEATABLE for n in (name, o.alias)}
+_REPEATABLE_FIELDS = {
+    n for name, o in OPTIONS.items() if o.written in REPEATABLE for n in (name, o.alias)
+}
 # The longest pause between two pieces of a body, and the longest time for the whole body.
 _SILENT_SECONDS = 20.0
 _UPLOAD_SECONDS = 900.0
@@ -110,7 +112,7 @@ def collect_fields(kind: type[Model], pairs: Iterable[tuple[str, Any]]) -> dict[
         field = kind.model_fields.get(name)
         if field is not None and get_origin(field.annotation) is tuple:
             fields.setdefault(name, []).append(value)
-        elif name in fields and name in _REPEATABLE and issubclass(kind, OptionsModel):
+        elif name in fields and name in _REPEATABLE_FIELDS and issubclass(kind, OptionsModel):
             fields[name] = [
                 *(fields[name] if isinstance(fields[name], list) else [fields[name]]),
                 value,

@@ -19,7 +19,7 @@ MAX_TEXT_CHARS = 2 << 20  # characters of all fields that are not files
 MAX_JSON_ITEMS = 1_000_000  # commas and opening brackets of JSON: one comes before each value
 MAX_VALUES_PER_DEVICE = 100
 # These have an item for each of up to 100,000 devices. Their validation stops at the first fault.
-_BY_DEVICE = ("names", "devices")
+_PER_DEVICE_FIELDS = ("names", "devices")
 
 
 def check_text(characters: int) -> None:
@@ -57,7 +57,7 @@ def check_fields(fields: Any, route_fields: Collection[str], files: Collection[s
         UsageError: they name more devices than a tenant can have.
     """
     rest = dict(fields) if isinstance(fields, dict) else {"": fields}
-    for name in _BY_DEVICE:
+    for name in _PER_DEVICE_FIELDS:
         if name in route_fields and isinstance(rest.get(name), dict | list):
             _check_devices(name, rest.pop(name))
     _check_values(measure(rest))

@@ -38,7 +38,7 @@ _MIN_FETCH_INTERVAL_SECONDS = 10.0
 _STALE_SECONDS = 86_400.0  # how long keys are still used while their provider is unreachable
 _TIMEOUT_SECONDS = 5.0
 _MAX_DOCUMENT_BYTES = 1 << 20
-_UNREADABLE = (OSError, UsageError, ValueError, KeyError, TypeError, AttributeError)
+_READ_ERRORS = (OSError, UsageError, ValueError, KeyError, TypeError, AttributeError)
 _log = logging.getLogger(__name__)
 
 
@@ -145,7 +145,7 @@ class _SigningKeyCache:
         try:
             key_set = _load_key_set(self._rule)["keys"]
             self._keys = [key for key in key_set if key.get("use", "sig") == "sig"]
-        except _UNREADABLE as error:
+        except _READ_ERRORS as error:
             about = {"issuer": self._rule.issuer, "reason": f"{type(error).__name__}: {error}"}
             _log.warning("an OIDC provider's keys cannot be fetched", extra=about)
             self._asked = self._now()

@@ -43,9 +43,9 @@ It is called with the graph, the operands, and the node's attributes as keyword 
 
 # The operators with an int8 kernel for two tensors. The first kind converts between the operands'
 # scales itself. The second kind picks one operand, so all must have the result's scale.
-_RESCALING = ("ADD", "MUL", "PRELU", "SUB")
-_CHOOSING = ("MAXIMUM", "MINIMUM", "SELECT_V2")
-_VARIADIC = ("Max", "Min", "Sum")
+_RESCALING_OPERATORS = ("ADD", "MUL", "PRELU", "SUB")
+_CHOOSING_OPERATORS = ("MAXIMUM", "MINIMUM", "SELECT_V2")
+_VARIADIC_OPERATORS = ("Max", "Min", "Sum")
 # The defaults of ONNX's Selu.
 _SELU = {"alpha": 1.67326319217681884765625, "gamma": 1.05070102214813232421875}
 
@@ -66,7 +66,9 @@ def make_operator_reader(name: str, **defaults: Any) -> Reader:
             if len(operands) > 2 and name != "SELECT_V2":
                 return reduce(add, operands)
             return (
-                operands[0] if len(operands) == 1 and node.op_type in _VARIADIC else add(*operands)
+                operands[0]
+                if len(operands) == 1 and node.op_type in _VARIADIC_OPERATORS
+                else add(*operands)
             )
 
         if not (
@@ -153,7 +155,7 @@ def _try_int8(values: Values, node: Node, operator: str) -> bool:
     count = 1 if operator == "SELECT_V2" else 0  # the leading inputs that are conditions
     conditions = node.input[:count]
     names = node.input[count:]
-    if len(names) != 2 or operator not in (*_RESCALING, *_CHOOSING):
+    if len(names) != 2 or operator not in (*_RESCALING_OPERATORS, *_CHOOSING_OPERATORS):
         return False
     target = affine_for(values, names, node.output[0])
     if operator in ("MUL", "PRELU"):

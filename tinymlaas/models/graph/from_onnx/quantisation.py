@@ -21,9 +21,9 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 EVERY_INT8 = np.arange(-128, 128)
 # These keep all values, so any calibration gives their input and their result one scale.
-_RESHAPING = ("Flatten", "Identity", "Reshape", "Squeeze", "Transpose", "Unsqueeze")
+_RESHAPING_OPERATORS = ("Flatten", "Identity", "Reshape", "Squeeze", "Transpose", "Unsqueeze")
 # Rounding before these operators gives the same as rounding after them.
-_COMMUTING = frozenset(("Clip", "MaxPool", "Relu", *_RESHAPING))
+_COMMUTING_OPERATORS = frozenset(("Clip", "MaxPool", "Relu", *_RESHAPING_OPERATORS))
 
 
 def _read_affine(values: Values, node: Node, integers: str) -> Affine:
@@ -53,9 +53,12 @@ def affine_of_readers(values: Values, name: str) -> Affine | None:
         if value_name in values.outputs:
             return None
         for node in values.readers[value_name]:
-            if node.input[0] != value_name or node.op_type not in {*_COMMUTING, "QuantizeLinear"}:
+            if node.input[0] != value_name or node.op_type not in {
+                *_COMMUTING_OPERATORS,
+                "QuantizeLinear",
+            }:
                 return None
-            if node.op_type in _COMMUTING:
+            if node.op_type in _COMMUTING_OPERATORS:
                 names.append(node.output[0])
                 continue
             try:
@@ -133,7 +136,7 @@ def quantize(values: Values, node: Node) -> None:
     target = _read_affine(values, node, node.output[0])
     # The result of a reshape has the scale of its input after any training.
     shared = values.updatable and any(
-        node.input[0] in writer.output and writer.op_type in _RESHAPING
+        node.input[0] in writer.output and writer.op_type in _RESHAPING_OPERATORS
         for writer in values.rewriter.nodes
     )
     values.held[node.output[0]] = StoredValue(

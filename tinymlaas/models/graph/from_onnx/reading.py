@@ -20,24 +20,24 @@ from tinymlaas.models.graph.from_onnx.decompositions.counted_loops import (
     serialise_body,
 )
 from tinymlaas.models.graph.from_onnx.decompositions.table import (
-    FOR_KERNELS,
-    FOR_TFLITE,
+    KERNEL_DECOMPOSITIONS,
+    TFLITE_DECOMPOSITIONS,
     for_missing_kernels,
 )
-from tinymlaas.models.graph.from_onnx.table import NOT_IN_TFLITE, READERS, ReaderRow
+from tinymlaas.models.graph.from_onnx.table import FUNCTIONS_MISSING_IN_TFLITE, READERS, ReaderRow
 from tinymlaas.models.graph.from_onnx.values import Refusal, StoredValue, Values, identity_order
 from tinymlaas.models.graph.loops import LOOP, make_loop
 from tinymlaas.models.graph.operators import traits
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.onnx.graph_walk import Rewriter, outer_refs
-from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
+from tinymlaas.models.onnx.node_evaluation import UNFOLDED_OPERATORS, evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, operator_name
 
 _OLDEST_OPSET = 13  # model inspection upgrades older models before they get here
 _RECURRENT = ("GRU", "LSTM")
 # The errors that a reader may raise on unusual attributes or inputs which ONNX's checker accepts
 # and the reader has no explicit check for.
-_MALFORMED = (ValueError, LookupError, TypeError, ArithmeticError, AttributeError)
+_MALFORMED_MODEL_ERRORS = (ValueError, LookupError, TypeError, ArithmeticError, AttributeError)
 
 
 class OnnxModel:
@@ -63,7 +63,7 @@ class OnnxModel:
         # Why a node could not be decomposed, by its index in the file.
         self._failures: dict[int, str] = {}
         rewrites = (
-            FOR_KERNELS
+            KERNEL_DECOMPOSITIONS
             if refused is None
             else for_missing_kernels(READERS, refused, self._failures)
         )
@@ -116,9 +116,11 @@ def translate(data: bytes, *, quantising: bool = True) -> Graph:
     """
     if not quantising:
         return _translate_nodes(
-            Rewriter(data, FOR_TFLITE, for_tflite=True), "converted", "form in TFLite"
+            Rewriter(data, TFLITE_DECOMPOSITIONS, for_tflite=True), "converted", "form in TFLite"
         )
-    rewrites = {name: rewrite for name, rewrite in FOR_TFLITE.items() if name not in _RECURRENT}
+    rewrites = {
+        name: rewrite for name, rewrite in TFLITE_DECOMPOSITIONS.items() if name not in _RECURRENT
+    }
     rewriter = Rewriter(data, rewrites, for_tflite=True)
     try:
         return _translate_nodes(rewriter, "quantised", "integer form")
@@ -127,7 +129,7 @@ def translate(data: bytes, *, quantising: bool = True) -> Graph:
             raise
     # A recurrent layer with non-standard gates cannot become a LOOP, but it can be unrolled.
     return _translate_nodes(
-        Rewriter(data, FOR_TFLITE, for_tflite=True), "quantised", "integer form"
+        Rewriter(data, TFLITE_DECOMPOSITIONS, for_tflite=True), "quantised", "integer form"
     )
 
 
@@ -142,7 +144,7 @@ def _translate_nodes(rewriter: Rewriter, done: str, form: str) -> Graph:
     faults = [
         (_node_origin(rewriter, index, node), f"{operator_name(node)} has no {form}")
         for index, node in zip(rewriter.origins, rewriter.nodes, strict=True)
-        if operator_name(node) not in READERS or operator_name(node) in NOT_IN_TFLITE
+        if operator_name(node) not in READERS or operator_name(node) in FUNCTIONS_MISSING_IN_TFLITE
     ]
     if not faults:
         graph = _build_graph(Values(rewriter, rewriter.outputs, for_tflite=True), {})
@@ -188,7 +190,11 @@ def _prune_and_fold(rewriter: Rewriter) -> None:
 
 def _fold_constant_node(rewriter: Rewriter, node: Node) -> bool:
     """Evaluate `node` if it reads only constants, and return whether its outputs are now known."""
-    if not node.input or node.op_type in NOT_FOLDED or not _reads_only_constants(rewriter, node):
+    if (
+        not node.input
+        or node.op_type in UNFOLDED_OPERATORS
+        or not _reads_only_constants(rewriter, node)
+    ):
         return False
     results = evaluate(node, [rewriter.constant(name) for name in node.input], rewriter.opsets)
     for name, value in zip(filter(None, node.output), results or (), strict=False):
@@ -237,7 +243,7 @@ def _build_graph(values: Values, foreign: Mapping[int, str], *, stepwise: bool =
             first = len(graph.operators)
             graph.outputs.append(values.as_declared(name))
             _name_tensors(graph, first, name)
-    except (Refusal, *_MALFORMED) as error:
+    except (Refusal, *_MALFORMED_MODEL_ERRORS) as error:
         raise UnsupportedModel(f"tensor {name!a}: {error}") from None
     return graph
 
@@ -260,7 +266,7 @@ def _translate_node(values: Values, node: Node, reason: str | None) -> None:
             row.read(values, node)
         except Refusal as refusal:
             reason = str(refusal)
-        except _MALFORMED as error:
+        except _MALFORMED_MODEL_ERRORS as error:
             reason = f"its attributes or inputs are not supported ({first_line(error)[:100]})"
         else:
             return

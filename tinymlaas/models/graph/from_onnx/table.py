@@ -72,7 +72,7 @@ ELEMENTWISE: dict[str, ReaderRow] = {
     "Where": _row("SELECT_V2"),
     "Xor": _row("NOT_EQUAL"),
 }
-TABULATED = frozenset(
+TABULATED_OPERATORS = frozenset(
     (
         *(
             op_traits.onnx
@@ -149,7 +149,17 @@ READERS: dict[str, ReaderRow] = {
         for name in TREE_OPERATORS
     },
 }
-FOLDED = ("Constant", "ConstantOfShape", "Shape")
+FOLDED_OPERATORS = ("Constant", "ConstantOfShape", "Shape")
 """Operators that are always computed at compile time, since all shapes are known."""
-NOT_IN_TFLITE = ("Acos", "Acosh", "Asin", "Asinh", "Atan", "Atanh", "Cosh", "Sinh", "Tan")
+FUNCTIONS_MISSING_IN_TFLITE = (
+    "Acos",
+    "Acosh",
+    "Asin",
+    "Asinh",
+    "Atan",
+    "Atanh",
+    "Cosh",
+    "Sinh",
+    "Tan",
+)
 """Functions that are read only for our compiler: TFLite has nothing to express them with."""

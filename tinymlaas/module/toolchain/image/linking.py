@@ -34,7 +34,7 @@ from tinymlaas.targets.cores import family_of, record_of
 _FOLDER = Path(__file__).parent
 # Functions of our own in the place of a C library's.
 _OWN_SOURCES = {CoreFamily.LINUX: ("math.c", "memory.c"), CoreFamily.AVR: ()}
-_NOT_MATH = ("_", "mem", "str")  # prefixes of compiler helpers and of string.h's functions
+_NOT_MATH_PREFIXES = ("_", "mem", "str")  # prefixes of compiler helpers and of string.h's functions
 _TIMEOUT = 300.0
 # A position-independent image is linked at both addresses, and must have the same bytes at each.
 # The two differ in many bits.
@@ -201,7 +201,7 @@ def _calls_more_math(objects: Sequence[str]) -> bool:
             table = ELFFile(stream).get_section_by_name(".symtab")
             for symbol in table.iter_symbols() if table else ():
                 (called if symbol["st_shndx"] == "SHN_UNDEF" else defined).add(symbol.name)
-    return any(name and not name.startswith(_NOT_MATH) for name in called - defined)
+    return any(name and not name.startswith(_NOT_MATH_PREFIXES) for name in called - defined)
 
 
 def _align_code(objcopy: str, objects: Sequence[str]) -> None:

@@ -21,7 +21,7 @@ from tinymlaas.targets.esp32_chips import Esp32Board
 
 # These folders and files of the exported module are left out of the project.
 _EXAMPLES = ("examples/", "samples/")
-_OF_AN_ARDUINO_LIBRARY = ("library.properties", "keywords.txt")
+_ARDUINO_LIBRARY_FILES = ("library.properties", "keywords.txt")
 _FRAMING_BYTES = 1024  # beside an input, for its request and for repeated ones
 _ESP32 = re.compile(r"ESP32(?:-?([CHPS]\d+))?", re.IGNORECASE)
 # Their only port is the chip's own USB; Espressif's kits have a bridge to UART0.
@@ -123,7 +123,7 @@ def project_files(
     files = {
         f"{library}/{path}": content
         for path, content in make_files(archive, system, PackageMetadata()).items()
-        if not path.startswith((*_EXAMPLES, *_OF_AN_ARDUINO_LIBRARY, "README.md"))
+        if not path.startswith((*_EXAMPLES, *_ARDUINO_LIBRARY_FILES, "README.md"))
     }
     # The system's own timer is read instead of a counter, so the program suits any of its chips.
     harness = harness_sources(archive, Transport.UART, Counter.NONE)

@@ -27,7 +27,7 @@ _NPU = """
 The module runs on an {}: link Arm's ethos-u-core-driver, and call `ethosu_init` first.
 The NPU must reach the module's constants and the arena.
 """
-_COUNTED = {
+_COUNTER_DESCRIPTIONS = {
     Counter.STANDARD: "Instructions per inference are read from the core's `minstret`.",
     Counter.ESPRESSIF: "Cycles per inference are read from Espressif's counter, CSR 0x7e2.",
     Counter.NONE: "The harness reads no counter, so instructions and stack use are not reported.",
@@ -53,4 +53,4 @@ def generate_readme(manifest: ModuleManifest, file: str, *, uart: bool, counter:
     text = path.read_text(encoding="utf-8").format(name=manifest.name, file=shlex.quote(file))
     if manifest.target.accelerator:
         text += _NPU.format(manifest.target.accelerator)
-    return text + _NUMBERS.format(arena=manifest.arena.size, counted=_COUNTED[counter])
+    return text + _NUMBERS.format(arena=manifest.arena.size, counted=_COUNTER_DESCRIPTIONS[counter])

@@ -25,8 +25,8 @@ _ONE_ACCESS = (0x4, 0x9, 0xB)  # mov, cmp and bit do not both read and write the
 _PUSH = 4
 _CALL = 5
 # The cycles of an instruction, indexed by the addressing mode of its source.
-_TO_REGISTER = (1, 3, 2, 2)
-_SHIFT = (1, 4, 3, 3)
+_CYCLES_TO_REGISTER = (1, 3, 2, 2)
+_SHIFT_CYCLES = (1, 4, 3, 3)
 
 
 def count_cycles(word: int) -> int:
@@ -42,7 +42,7 @@ def count_cycles(word: int) -> int:
         return 3 + (mode == _INDEXED)
     if operation == _CALL:
         return 5 + (register == _SR) if mode == _INDEXED else 4
-    return _SHIFT[mode]
+    return _SHIFT_CYCLES[mode]
 
 
 def _two_operand_cycles(word: int) -> int:
@@ -51,10 +51,10 @@ def _two_operand_cycles(word: int) -> int:
     to_memory = word & 0x80
     mode = _addressing_mode(word, source)
     if to_memory:
-        return _TO_REGISTER[mode] + 3 - (word >> 12 in _ONE_ACCESS)
+        return _CYCLES_TO_REGISTER[mode] + 3 - (word >> 12 in _ONE_ACCESS)
     if word & 15 == _PC:
-        return 3 if (source, mode) == (_PC, _INCREMENT) else _TO_REGISTER[mode] + 2
-    return _TO_REGISTER[mode]
+        return 3 if (source, mode) == (_PC, _INCREMENT) else _CYCLES_TO_REGISTER[mode] + 2
+    return _CYCLES_TO_REGISTER[mode]
 
 
 def _addressing_mode(word: int, register: int) -> int:

@@ -37,7 +37,7 @@ _OPERATIONS = _names_by_code({2: "CONV DEPTHWISE - POOL ELEMENTWISE", 0x10: "DMA
 _U85_OPERATIONS = _OPERATIONS | {7: "RESIZE"}
 _STOP = 0
 # An interrupt, two waits and the counters' mask. Here each operation ends before the next begins.
-_TIMING = (0x01, 0x11, 0x12, 0x13)
+_TIMING_COMMANDS = (0x01, 0x11, 0x12, 0x13)
 _REGISTERS = _names_by_code(
     {
         0x100: "PAD_TOP PAD_LEFT PAD_RIGHT PAD_BOTTOM IFM_DEPTH_M1 IFM_PRECISION - IFM_UPSCALE",
@@ -215,6 +215,6 @@ def _decode_operations(words: tuple[int, ...], npu: Npu) -> Iterator[Operation]:
             # A long command takes its second word from the iterator, so the loop skips that word.
             long = code & _LONG
             registers[names[code]] = value << 32 | next(numbered, (0, 0))[1] if long else value
-        elif code not in _TIMING:
+        elif code not in _TIMING_COMMANDS:
             raise UnsupportedCommand(f"command {code:#06x} at byte {4 * position}")
     raise BadStream("it does not end with a stop command for the NPU")

@@ -19,7 +19,7 @@ _ROUNDINGS = ("double", "to zero", "natural")
 _U85_ROUNDINGS = ("double", "natural", "double up", "symmetric", "to zero", "down")
 _FIRST_TABLE = 16  # before the U85, the activation function 16 + n is the lookup table n
 # The NumPy type that a result is limited to before its table, by bits 12-15 of ACTIVATION.
-_FORCED = {2: "u1", 3: "i1", 5: "i2"}
+_FORCED_TYPES = {2: "u1", 3: "i1", 5: "i2"}
 # The U85's activation functions that are lookup tables, each with the NumPy type of its index.
 _U85_TABLES = {1: "u1", 4: "i1", 5: "i1", 7: "i1", 8: "i2", 9: "i2"}
 
@@ -115,5 +115,5 @@ def _lookup_table_settings(op: Operation) -> tuple[str | None, int]:
     if op.npu.is_u85 and function in _U85_TABLES:
         return _U85_TABLES[function], op.bits("ACTIVATION", 5, 3) * 256 * stored.itemsize
     if not op.npu.is_u85 and function >= _FIRST_TABLE:
-        return _FORCED.get(forced, stored.str), (function - _FIRST_TABLE) * 256
+        return _FORCED_TYPES.get(forced, stored.str), (function - _FIRST_TABLE) * 256
     raise UnsupportedCommand(f"the NPU's built-in activation {function}")

@@ -24,10 +24,10 @@ _RESHAPES = ("Dropout", "Flatten", "Identity", "Reshape", "Squeeze", "Unsqueeze"
 # These operators move elements in a way that is not followed, so only their values stay known.
 _MOVES = ("DepthToSpace", "Expand", "Pad", "Slice", "SpaceToDepth", "Tile")
 _COMPARISONS = ("Clip", "Equal", "Greater", "GreaterOrEqual", "Less", "LessOrEqual", "Max", "Min")
-_INDEXED = ("Gather", "GatherElements", "GatherND", "ScatterElements", "ScatterND")
-_REAL = (1, 10, 11)  # onnx.TensorProto: FLOAT, FLOAT16, DOUBLE
+_INDEXING_OPERATORS = ("Gather", "GatherElements", "GatherND", "ScatterElements", "ScatterND")
+_FLOAT_TYPES = (1, 10, 11)  # onnx.TensorProto: FLOAT, FLOAT16, DOUBLE
 # What tracing raises for a node that it cannot follow.
-_UNUSABLE = (ArithmeticError, LookupError, RecursionError, TypeError, ValueError)
+_TRACING_ERRORS = (ArithmeticError, LookupError, RecursionError, TypeError, ValueError)
 
 
 def onnx_hints(static: bytes, summary: ModelSummary) -> Hints:
@@ -36,7 +36,7 @@ def onnx_hints(static: bytes, summary: ModelSummary) -> Hints:
     graph = _Graph(parse_onnx(static), tracer)
     with np.errstate(all="ignore"):
         for node in graph.nodes:
-            with contextlib.suppress(*_UNUSABLE):  # hints are optional, so skip this node
+            with contextlib.suppress(*_TRACING_ERRORS):  # hints are optional, so skip this node
                 graph.trace(node)
         if summary.trees is not None:
             _trace_ensembles(graph.nodes, tracer, summary, summary.trees.missing_values)
@@ -65,7 +65,7 @@ def _trace_ensembles(nodes: Any, tracer: Tracer, summary: ModelSummary, missing:
                     is_integral=integer_mask,
                     nan=nan,
                 )
-            except _UNUSABLE:
+            except _TRACING_ERRORS:
                 tracer.hints.all_leaves = False
 
 
@@ -105,7 +105,7 @@ class _Graph:
                 self._constants[node.output[0]] = self._constants[node.input[0]]
         elif not any(name in tracer.traced for name in node.input):
             return
-        elif kind in _INDEXED and node.input[1] in tracer.traced:
+        elif kind in _INDEXING_OPERATORS and node.input[1] in tracer.traced:
             self._trace_index_bounds(node)
         elif kind == "OneHot":
             tracer.set_range(node.input[0], 0, self._constant(node.input[1]).item() - 1, index=True)
@@ -144,7 +144,7 @@ class _Graph:
         result = node.output[0]
         source = node.input[0]
         if kind == "Cast":
-            tracer.trace_cast(result, source, real=attributes["to"] in _REAL)
+            tracer.trace_cast(result, source, real=attributes["to"] in _FLOAT_TYPES)
         elif kind in _RESHAPES or (kind == "Expand" and self._has_same_size(source, result)):
             shape = self._shapes.get(result)
             tracer.rearrange(result, source, None if shape is None else lambda x: x.reshape(shape))

@@ -18,10 +18,21 @@ from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.module.verify.reference.runners import ModelFiles, RuntimeFactory
 
 # Parts of operators' names in either format, in lower case.
-_TO_INTEGERS = ("cast", "quantize")
-_SUMMING = ("average", "conv", "fully", "gemm", "gru", "lstm", "matmul", "mean", "sum", "while")
-_COMPARING = ("clip", "max", "min", "relu", "sigmoid", "sign", "tanh", "topk")
-_GROWING = ("mul", "square")
+_ROUNDING_NAMES = ("cast", "quantize")
+_SUMMING_NAMES = (
+    "average",
+    "conv",
+    "fully",
+    "gemm",
+    "gru",
+    "lstm",
+    "matmul",
+    "mean",
+    "sum",
+    "while",
+)
+_COMPARING_NAMES = ("clip", "max", "min", "relu", "sigmoid", "sign", "tanh", "topk")
+_GROWING_NAMES = ("mul", "square")
 
 
 class Singularity(IntEnum):
@@ -89,11 +100,13 @@ def _rate(operator: _Operator, huge: set[object], nan: set[object]) -> Singulari
 
     reads_huge = not huge.isdisjoint(operator.inputs)
     writes_huge = not huge.isdisjoint(operator.outputs)
-    if not nan.isdisjoint(operator.inputs) and is_one_of(*_COMPARING, *_TO_INTEGERS, *_SUMMING):
+    if not nan.isdisjoint(operator.inputs) and is_one_of(
+        *_COMPARING_NAMES, *_ROUNDING_NAMES, *_SUMMING_NAMES
+    ):
         return Singularity.UNDEFINED
-    if writes_huge and not reads_huge and is_one_of(*_GROWING):
+    if writes_huge and not reads_huge and is_one_of(*_GROWING_NAMES):
         return Singularity.UNDEFINED
-    if reads_huge and is_one_of(*_SUMMING, *_TO_INTEGERS):
+    if reads_huge and is_one_of(*_SUMMING_NAMES, *_ROUNDING_NAMES):
         return Singularity.OVERFLOW
     return Singularity.SATURATED if writes_huge else Singularity.NONE
 

@@ -19,7 +19,7 @@ _RESHAPES = ("EXPAND_DIMS", "RESHAPE", "SQUEEZE")
 # These operators move elements in a way that is not followed, so only their values stay known.
 _MOVES = ("PAD", "PADV2", "TILE", "UNPACK")
 # What tracing raises for an operator that it cannot follow.
-_UNUSABLE = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
+_TRACING_ERRORS = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError)
 _COMPARISONS = (
     *("EQUAL", "GREATER", "GREATER_EQUAL", "LESS", "LESS_EQUAL"),
     *("MAXIMUM", "MINIMUM", "NOT_EQUAL"),
@@ -32,7 +32,7 @@ def tflite_hints(static: bytes, summary: ModelSummary) -> Hints:
     with np.errstate(all="ignore"):
         for operator_index, operator in enumerate(graph.graph.operators):
             if any(index in graph.tracer.traced for index in operator.inputs):
-                with contextlib.suppress(*_UNUSABLE):
+                with contextlib.suppress(*_TRACING_ERRORS):
                     graph.trace(
                         operator_index, operator
                     )  # hints are optional, so errors are ignored

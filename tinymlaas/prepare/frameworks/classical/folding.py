@@ -30,8 +30,8 @@ _SCALERS = (
     *("PowerTransformer", "QuantileTransformer"),
 )
 # These steps only output inputs or constants, so float32 adds no error.
-_COPYING = ("SimpleImputer", "OneHotEncoder", "OrdinalEncoder")
-_BOOSTING = ("GradientBoosting", "AdaBoost")
+_COPYING_STEPS = ("SimpleImputer", "OneHotEncoder", "OrdinalEncoder")
+_BOOSTING_MODELS = ("GradientBoosting", "AdaBoost")
 # The attribute in which `fold_scalers` leaves its record on a tree model.
 _INPUTS = "_tinymlaas_inputs"
 
@@ -71,7 +71,7 @@ def _can_fold(model: Any) -> bool:
         trees = tree_estimators.read_trees(model)
         return not (trees.linear or trees.categories) and trees.missing is None
     return (
-        type(model).__name__.startswith(_BOOSTING)
+        type(model).__name__.startswith(_BOOSTING_MODELS)
         and getattr(model, "init", None) in (None, "zero")
         and all(hasattr(member, "tree_") for member in _list_members(model))
     )
@@ -251,4 +251,4 @@ def _only_copies(step: Any) -> bool:
     kind = type(step).__name__
     if kind == "FunctionTransformer":
         return step.func is None
-    return isinstance(step, str) or kind in _COPYING or hasattr(step, "get_support")
+    return isinstance(step, str) or kind in _COPYING_STEPS or hasattr(step, "get_support")

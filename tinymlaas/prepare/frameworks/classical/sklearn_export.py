@@ -29,7 +29,7 @@ _TEXT = 8
 _CONVERTER_TABLES_LOCK = threading.Lock()  # skl2onnx keeps its converters in global tables
 
 # skl2onnx 1.20 imports these only to list their converters, and scikit-learn 1.10 has removed them.
-_REMOVED = ("PassiveAggressiveClassifier", "PassiveAggressiveRegressor")
+_REMOVED_ESTIMATORS = ("PassiveAggressiveClassifier", "PassiveAggressiveRegressor")
 
 
 def import_skl2onnx() -> None:
@@ -42,7 +42,11 @@ def import_skl2onnx() -> None:
     from sklearn import linear_model
 
     with _CONVERTER_TABLES_LOCK:
-        lent = {name: type(name, (), {}) for name in _REMOVED if not hasattr(linear_model, name)}
+        lent = {
+            name: type(name, (), {})
+            for name in _REMOVED_ESTIMATORS
+            if not hasattr(linear_model, name)
+        }
         vars(linear_model).update(lent)
         try:
             import skl2onnx  # noqa: F401

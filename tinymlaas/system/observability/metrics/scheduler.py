@@ -25,14 +25,17 @@ from tinymlaas.system.observability.metrics.worker import task_outcome_label
 
 PUBLISHES = ("task", "result", "reply", "dead_letter")
 STAGES = ("planning", "compiling", "publishing")
-_UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
+_UNFINISHED_STATES = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 _BUILD_OUTCOMES = tuple(
     status.value for status in CandidateStatus if status is not CandidateStatus.SKIPPED
 )
 _PREPARE_KINDS = ("inspect", "quantise", "compress", "train")
 _FINISHER_WORK = ("uploads", "inputs", "result", "race", "history")
 _TASK_OUTCOMES = ("done", "refused", "failed")
-_WORKED = (TaskStatus.DONE, TaskStatus.FAILED)  # with any other status, no whole task was done
+_WHOLE_TASK_STATUSES = (
+    TaskStatus.DONE,
+    TaskStatus.FAILED,
+)  # with any other status, no whole task was done
 _VARIABLE = re.compile(r"TINYMLAAS_[A-Z0-9_]+")
 
 ClassOf = Callable[[str], str]
@@ -119,9 +122,9 @@ class SchedulerMetrics(FarmMetrics):
             self._busy.labels(name)
             self._wait.labels(name)
             self._total_wait.labels(name)
-            self._seen |= {(state.value, name) for state in _UNFINISHED}
+            self._seen |= {(state.value, name) for state in _UNFINISHED_STATES}
             for state in JobState:
-                if state not in _UNFINISHED:
+                if state not in _UNFINISHED_STATES:
                     self._ended.labels(state.value, name)
 
     def _init_pool_labels(self, pool: str) -> None:
@@ -196,7 +199,7 @@ class SchedulerMetrics(FarmMetrics):
             self._quarantines.labels(end.pool).inc()
         elif end.cached:
             self._hits.labels("worker").inc()
-        elif end.status not in _WORKED or kind in ("measure", "finish"):
+        elif end.status not in _WHOLE_TASK_STATUSES or kind in ("measure", "finish"):
             return
         elif kind == "build":
             self._compile.labels(end.pool, task_outcome_label(end)).observe(end.seconds)
@@ -220,7 +223,7 @@ class SchedulerMetrics(FarmMetrics):
         job_counts: Count[tuple[str, str]] = Count()
         oldest: dict[tuple[str, str], float] = {}
         for (tenant, state), load in jobs.items():
-            if state in _UNFINISHED:
+            if state in _UNFINISHED_STATES:
                 labels = state.value, self._class(tenant)
                 job_counts[labels] += load.number
                 oldest[labels] = max(oldest.get(labels, 0.0), load.oldest)

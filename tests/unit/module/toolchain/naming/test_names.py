@@ -12,7 +12,7 @@ from pydantic import TypeAdapter
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.compiler import CIdentifier
-from tinymlaas.contract.names import TAKEN, module_name, symbol_prefix, to_identifier
+from tinymlaas.contract.names import RESERVED_NAMES, module_name, symbol_prefix, to_identifier
 
 IDENTIFIER = TypeAdapter(CIdentifier)
 
@@ -51,7 +51,7 @@ def test_long_non_latin_names_stay_distinct() -> None:
 def test_any_file_name_gives_a_module_name(stem: str) -> None:
     name = symbol_prefix(module_name(stem))
     assert IDENTIFIER.validate_python(name) == name
-    assert name not in TAKEN
+    assert name not in RESERVED_NAMES
 
 
 def test_explicit_module_name_is_kept() -> None:

@@ -18,7 +18,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 from tinymlaas.models.onnx.graph import names_read_by, remove_unused_nodes
 from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
-from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
+from tinymlaas.models.onnx.node_evaluation import UNFOLDED_OPERATORS, evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 ROLLED_BODY = "rolled_body"
@@ -159,7 +159,7 @@ def _evaluate_counters(
 def _fold_known_nodes(body: Any, known_values: _Known, rewriter: Rewriter) -> _Known:
     """Constant-fold the loop `body`: add each computable tensor to `known_values`; return it."""
     for node in body.node:
-        is_new = node.op_type not in NOT_FOLDED and node.output[0] not in known_values
+        is_new = node.op_type not in UNFOLDED_OPERATORS and node.output[0] not in known_values
         if is_new and all(name in known_values for name in node.input if name):
             results = evaluate(
                 node, [known_values.get(name) for name in node.input], rewriter.opsets

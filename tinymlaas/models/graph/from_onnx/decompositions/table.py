@@ -45,12 +45,12 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at, operat
 QLINEAR = tuple(qlinear.REWRITES)
 TREES = tuple(trees.REWRITES)
 # These are replaced by the function with which ONNX itself defines them.
-_BY_DEFINITION = ("CenterCropPad", "RMSNormalization", "RotaryEmbedding", "Swish")
+_FUNCTION_OPERATORS = ("CenterCropPad", "RMSNormalization", "RotaryEmbedding", "Swish")
 
 DECOMPOSITIONS: dict[str, Rewrite] = {
     **qlinear.REWRITES,
     **trees.REWRITES,
-    **dict.fromkeys(_BY_DEFINITION, expand_by_definition),
+    **dict.fromkeys(_FUNCTION_OPERATORS, expand_by_definition),
     **dict.fromkeys(("Abs", "Neg"), elementwise.negate_integers),
     **dict.fromkeys(("GlobalAveragePool", "GlobalMaxPool"), reductions.global_pool),
     **dict.fromkeys(("GlobalLpPool", "LpPool"), windows.lp_pool),
@@ -162,7 +162,7 @@ _KEPT_FOR_TFLITE = (
     *("AveragePool", "Clip", "DequantizeLinear", "DynamicQuantizeLinear", "IsInf"),
     *("LogSoftmax", "LpNormalization", "LRN", "QuantizeLinear", "ReduceProd"),
 )
-FOR_TFLITE: dict[str, Rewrite] = {
+TFLITE_DECOMPOSITIONS: dict[str, Rewrite] = {
     **{name: rule for name, rule in DECOMPOSITIONS.items() if name not in _KEPT_FOR_TFLITE},
     **_COMPARISONS,
     "Conv": _only_if(windows.has_computed_bias),
@@ -175,11 +175,11 @@ FOR_TFLITE: dict[str, Rewrite] = {
 """The rewrites for the quantiser and for format conversion, which need TFLite's operators."""
 
 # Operators that classical models use, as opposed to neural networks.
-_CLASSICAL = ("ai.onnx.ml.Binarizer", "CumSum", "ReduceL1", "ReduceLogSumExp", "Sign")
-FOR_KERNELS: dict[str, Rewrite] = {
+_CLASSICAL_OPERATORS = ("ai.onnx.ml.Binarizer", "CumSum", "ReduceL1", "ReduceLogSumExp", "Sign")
+KERNEL_DECOMPOSITIONS: dict[str, Rewrite] = {
     **qlinear.REWRITES,
     **_COMPARISONS,
-    **dict.fromkeys(_CLASSICAL, _only_if(_is_float)),
+    **dict.fromkeys(_CLASSICAL_OPERATORS, _only_if(_is_float)),
     "ConvTranspose": _first_of(
         windows.explicit_transposed_pads, _only_if(_is_float, windows.is_sparse_without_stride)
     ),
@@ -202,7 +202,7 @@ Most are for what skl2onnx writes for naive Bayes, mixtures, k-means, AdaBoost a
 def for_missing_kernels(
     readable: Collection[str], refused: Collection[tuple[int, str]], failures: dict[int, str]
 ) -> dict[str, Rewrite]:
-    """Return `FOR_KERNELS`, and the decompositions of all nodes that our compiler cannot take.
+    """Return `KERNEL_DECOMPOSITIONS`, and those of all nodes that our compiler cannot take.
 
     Args:
         readable: The operators that have a reader. All others are decomposed.
@@ -229,8 +229,8 @@ def for_missing_kernels(
             with suppress(UnsupportedModel):  # unrolling says what is wrong
                 counted_loops.roll_loop(node, rewriter, for_missing_kernels(readable, (), {}))
 
-    preferred = FOR_KERNELS | {"Loop": roll}
-    return FOR_KERNELS | {
+    preferred = KERNEL_DECOMPOSITIONS | {"Loop": roll}
+    return KERNEL_DECOMPOSITIONS | {
         name: _first_of(preferred[name], decompose) if name in preferred else decompose
         for name in DECOMPOSITIONS
     }

@@ -74,9 +74,13 @@ class _Node:
         node = self._node
         attributes = self._given
         has_explicit_padding = attributes.get("auto_pad", b"NOTSET") in (b"NOTSET", b"VALID")
-        if node.op_type in _IN_NUMPY and has_explicit_padding and not attributes.get("ceil_mode"):
+        if (
+            node.op_type in _NUMPY_OPERATORS
+            and has_explicit_padding
+            and not attributes.get("ceil_mode")
+        ):
             operands = (values[name] for name in node.input if name)
-            return [np.asarray(_IN_NUMPY[node.op_type](attributes, *operands))]
+            return [np.asarray(_NUMPY_OPERATORS[node.op_type](attributes, *operands))]
         feeds = {name: values[name] for name in sorted(self.reads) if name in values}
         if not self._in_float32:
             try:
@@ -143,7 +147,7 @@ def _normalise_groups(attributes: _Attributes, x: Array, scale: Array, bias: Arr
     return np.asarray(rows * scale[:, None] + bias[:, None]).reshape(x.shape)
 
 
-_IN_NUMPY: dict[str, Callable[..., Any]] = {
+_NUMPY_OPERATORS: dict[str, Callable[..., Any]] = {
     "AveragePool": _average_pool,
     "Conv": _conv,
     "Erf": lambda _, x: np.vectorize(math.erf, otypes=[x.dtype])(x),

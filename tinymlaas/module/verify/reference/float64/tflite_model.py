@@ -20,8 +20,8 @@ from tinymlaas.models.tflite.model import constant_bytes, read_tflite
 from tinymlaas.module.verify.reference.float64 import widen, windows
 
 # By the numbers of ActivationFunctionType in schema.fbs: none, ReLU, ReLU from -1 to 1, ReLU6.
-_FUSED = {1: (0.0, np.inf), 2: (-1.0, 1.0), 3: (0.0, 6.0)}
-_SATURATING = {
+_ACTIVATION_BOUNDS = {1: (0.0, np.inf), 2: (-1.0, 1.0), 3: (0.0, 6.0)}
+_SATURATING_OPERATORS = {
     *("ADD", "AVERAGE_POOL_2D", "CONV_2D", "DEPTHWISE_CONV_2D", "DIV", "FULLY_CONNECTED"),
     *("MAX_POOL_2D", "MUL", "SUB"),
 }
@@ -48,7 +48,7 @@ class Float64TfliteInterpreter:
         Raises:
             UnsupportedModel: it has an operator that is not written here, or quantised tensors.
         """
-        self._saturating = _SATURATING if saturates else set()
+        self._saturating = _SATURATING_OPERATORS if saturates else set()
         self._graph = graph = read_tflite(data).graphs[0]
         if unknown := {operator.name for operator in graph.operators} - _OPERATORS.keys():
             raise UnsupportedModel(f"the float64 reference does not implement {min(unknown)}")
@@ -77,7 +77,7 @@ class Float64TfliteInterpreter:
             operands = (values[number] for number in operator.inputs if number >= 0)
             results = _OPERATORS[operator.name](_Node(options, shapes[0]), *operands)
             if fused := getattr(options, "fusedActivationFunction", 0):
-                results = np.clip(results, *_FUSED[fused])
+                results = np.clip(results, *_ACTIVATION_BOUNDS[fused])
             if operator.name in self._saturating and results.dtype.kind == "f":
                 results = np.clip(results, -FLOAT_MAX, FLOAT_MAX)
             several = results if isinstance(results, list) else [results]
@@ -182,7 +182,7 @@ def _make_reduction_handler(function: Callable[..., Any]) -> Callable[..., Any]:
     return lambda _, x, axes: function(x, axis=tuple({int(n) % x.ndim for n in axes.ravel()}))
 
 
-_WITHOUT_OPTIONS: dict[str, Callable[..., Any]] = {
+_OPERATORS_WITHOUT_OPTIONS: dict[str, Callable[..., Any]] = {
     "ABS": np.abs,
     "ADD": np.add,
     "ARG_MAX": lambda x, axis: x.argmax(axis.item()),
@@ -222,7 +222,10 @@ _WITHOUT_OPTIONS: dict[str, Callable[..., Any]] = {
     **dict.fromkeys(("EXPAND_DIMS", "RESHAPE", "SQUEEZE"), lambda x, *_: x),
 }
 _OPERATORS: dict[str, Callable[..., Any]] = {
-    **{name: _make_optionless_handler(function) for name, function in _WITHOUT_OPTIONS.items()},
+    **{
+        name: _make_optionless_handler(function)
+        for name, function in _OPERATORS_WITHOUT_OPTIONS.items()
+    },
     "AVERAGE_POOL_2D": _make_pool_handler(windows.average_pool),
     "BATCH_MATMUL": _batch_matmul,
     "CONCATENATION": lambda node, *parts: np.concatenate(parts, node.options.axis),

@@ -36,8 +36,17 @@ from tinymlaas.module.verify.reference.streams import StreamReference
 _ONE_STEP = 1.5  # one step from the rounded value is up to 1.5 from the unrounded one
 # Operators that sum products, that only move or select values, and that onnxruntime approximates.
 _PRODUCTS = ("Conv", "Gemm", "MatMul")
-_SELECTING = ("Flatten", "MaxPool", "Relu", "Reshape", "Slice", "Squeeze", "Transpose", "Unsqueeze")
-_APPROXIMATED = ("Erf", "GRU", "LSTM", "Sigmoid", "Tanh")
+_SELECTING_OPERATORS = (
+    "Flatten",
+    "MaxPool",
+    "Relu",
+    "Reshape",
+    "Slice",
+    "Squeeze",
+    "Transpose",
+    "Unsqueeze",
+)
+_APPROXIMATED_OPERATORS = ("Erf", "GRU", "LSTM", "Sigmoid", "Tanh")
 _APPROXIMATION_ERROR = 1e-6  # of those functions in onnxruntime, also for results near 0
 
 
@@ -133,7 +142,7 @@ class OnnxStretches:
         def make_rule(name: str, allowed: float) -> ToleranceRule:
             return ToleranceRule(Precision.LOOSE if name in loose else Precision.CLOSE, allowed)
 
-        approximates = any(node.op_type in _APPROXIMATED for node in graph.node)
+        approximates = any(node.op_type in _APPROXIMATED_OPERATORS for node in graph.node)
         approximation_error = _APPROXIMATION_ERROR if approximates else 0.0
         # The outputs. A streaming module shows only those that are not its state.
         exposed = self._stream.shown if self._stream else range(len(outputs))
@@ -184,7 +193,7 @@ class OnnxStretches:
         Nodes in between may only move or select values, so quantising them again needs no rounding.
         """
         node = self._writers.get(name)
-        while node is not None and node.op_type in _SELECTING:
+        while node is not None and node.op_type in _SELECTING_OPERATORS:
             node = self._writers.get(node.input[0])
         if node is None or node.op_type != "DequantizeLinear":
             return False

@@ -34,7 +34,15 @@ from tinymlaas.module.verify.reference.streams import StreamReference, find_stat
 Promises = Collection[tuple[str, str]]
 """The type and name of each operator for which a compiler promises TFLM's bits."""
 
-_SELECTING = ("GATHER", "GATHER_ND", "REDUCE_MAX", "REDUCE_MIN", "SELECT", "SELECT_V2", "TOPK_V2")
+_SELECTING_OPERATORS = (
+    "GATHER",
+    "GATHER_ND",
+    "REDUCE_MAX",
+    "REDUCE_MIN",
+    "SELECT",
+    "SELECT_V2",
+    "TOPK_V2",
+)
 # By how many steps an integer layer may differ if the compiler does not promise TFLM's bits.
 _UNPROMISED_STEPS = {
     "INT8": QUANTIZED_STEPS,
@@ -262,4 +270,6 @@ def _keeps_values(operator: TfliteOperator, graph: TfliteGraph) -> bool:
     """Return whether an operator only moves or selects values, and rescales none."""
     tensors = (graph.tensors[n] for n in (*operator.inputs, *operator.outputs) if n >= 0)
     scales = {tensor.quantization for tensor in tensors if _is_quantised(tensor)}
-    return len(scales) <= 1 and (only_moves_data(operator.name) or operator.name in _SELECTING)
+    return len(scales) <= 1 and (
+        only_moves_data(operator.name) or operator.name in _SELECTING_OPERATORS
+    )
