@@ -54,7 +54,7 @@ class MemoryPlan:
         outputs: Sequence[int],
         debug_tensors: set[int],
     ) -> None:
-        """Plan for the `groups`; the tensors `debug_tensors` are read right after they are complete."""
+        """Plan for the `groups`. The `debug_tensors` are read as soon as they are complete."""
         self._values = program.values
         self._packed = {*program.inputs, *self._list_packed(groups)}
         self.starts: dict[int, int] = {}
