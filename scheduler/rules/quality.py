@@ -24,6 +24,7 @@ from tinymlaas.data.evaluate.limits import (
     check_user_limits,
     describe_unproven_damage,
 )
+from tinymlaas.data.evaluate.mistakes import stop_quantising_at_chance
 from tinymlaas.data.evaluate.text import headline
 
 # The metrics that compare a module's outputs with the original model's, and not with labels.
@@ -49,7 +50,12 @@ class QualityChecks:
     ) -> QualityChecks | None:
         """Return the quality checks for the original or quantised model, or None if none apply."""
         compared = quantisation.evaluation if quantisation else None
-        if limits.loss is not None or not (limits.metrics or (quantised and compared)):
+        if limits.loss is not None:
+            # That job checks the other limits itself, but cannot see a loss on such samples.
+            if quantised and compared and stop_quantising_at_chance(compared):
+                return QualityChecks(Limits(accept_loss=limits.accept_loss), quantised, compared)
+            return None
+        if not (limits.metrics or (quantised and compared)):
             return None
         return QualityChecks(
             limits, quantised, compared, quantisation.warnings if quantisation else ()
@@ -102,7 +108,6 @@ class QualityChecks:
             )
             compared, quantiser_evaluation = None, compared and _original_metrics(compared)
         # An anomaly detector raises an alarm when its score exceeds `threshold`.
-        is_threshold_untested = False
         if threshold is not None:
             # The quantiser's alarms are at another threshold than the one that the device will use.
             quantiser_evaluation = quantiser_evaluation and quantiser_evaluation.with_metrics(
@@ -113,20 +118,16 @@ class QualityChecks:
                 ]
             )
             # Without a run on samples, only the alarms on those that set the threshold are known.
-            if is_threshold_untested := evaluation is None:
-                evaluation = _evaluation_of_threshold(threshold, quantiser_evaluation)
-        findings = check_by_default(
+            limits_alarms = any(limit.name is MetricName.FALSE_ALARMS for limit in user_limits)
+            if evaluation is None and limits_alarms:
+                return Findings(broken=(Code.THRESHOLD_NOT_TESTED(),), unmeasured=True)
+        return check_by_default(
             compared,
             _merge(evaluation, quantiser_evaluation),
             user_limits,
             accept_loss=self.limits.accept_loss,
             warnings=self.warnings,
         )
-        if is_threshold_untested and any(
-            limit.name is MetricName.FALSE_ALARMS for limit in user_limits
-        ):
-            return replace(findings, doubts=(*findings.doubts, Code.THRESHOLD_NOT_TESTED()))
-        return findings
 
 
 def _is_of_alarms(metric: Metric, evaluation: Evaluation) -> bool:
@@ -140,19 +141,6 @@ def _is_of_alarms(metric: Metric, evaluation: Evaluation) -> bool:
         metric.name in (MetricName.FALSE_ALARMS, MetricName.RECALL)
         and metric.output in outputs_with_threshold
     )
-
-
-def _evaluation_of_threshold(threshold: AnomalyThreshold, other: Evaluation | None) -> Evaluation:
-    """Return the false alarms of a module on the samples that have set its threshold."""
-    outputs = other.outputs if other else ()
-    alarms = Metric(
-        name=MetricName.FALSE_ALARMS,
-        output=outputs[threshold.output].output if outputs else "",
-        samples=threshold.samples,
-        module=threshold.false_alarms,
-        threshold=threshold.value,
-    )
-    return Evaluation(samples=threshold.samples, labelled=False, outputs=outputs, metrics=(alarms,))
 
 
 def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateReport:

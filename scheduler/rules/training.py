@@ -11,7 +11,7 @@ from tinymlaas.contract.job.training import TrainedModel, Training, TrainingGoal
 from tinymlaas.contract.levels import find_stops
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT
 from tinymlaas.contract.module.module_record import ModuleRecord
-from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.module.training_report import MAX_FALSE_ALARMS, TrainingReport
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.requests.race import Limits
 
@@ -85,14 +85,17 @@ def list_recorded_shortfalls(record: ModuleRecord) -> tuple[str, ...]:
 
 
 def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, ...]:
-    """Return why a trained model is rejected: it learnt nothing, too little, or is worse.
+    """Return why a trained model is rejected: it learnt too little, alarms or is worse.
 
     `least` is the minimum accuracy, from 0 to 1. For a stream, it applies to the events found.
     """
     if report.untested:
         return () if least is None else (Code.NO_ACCURACY_TO_MEET(),)
     reasons = list[str]()
-    if not report.learnt:
+    # The AUC of a detector ignores the threshold that devices use, so it does not excuse alarms.
+    if report.false_alarms is not None and report.false_alarms.value >= MAX_FALSE_ALARMS:
+        reasons.append(Code.MOSTLY_FALSE_ALARMS(share=report.false_alarms.value))
+    elif not report.learnt:
         # The score of a classifier, of an anomaly detector, or of a regression.
         score = report.balanced_accuracy or report.auc or report.r2
         seems_good = score is not None and score.value >= _PROMISING_SCORE

@@ -51,6 +51,8 @@ def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
 
 def with_unpacked_file(order: CompileOrder, role: FileRole, file: UnpackedFile) -> CompileOrder:
     """Return `order` with the unpacked `file` in place of the upload that has this `role`."""
+    if file.is_known:
+        return order.model_copy(update={"data": None, "index": None})
     if file.digest is None:
         return order
     upload = _files_by_role(order)[role]

@@ -132,7 +132,6 @@ _YES = RequiresOptionRule("--yes", _PROBE)
 _DETAILS = ConflictRule("--details", "--json")
 _RULES: Mapping[str, Sequence[Rule]] = {
     "compile": (_YES, _DETAILS, _warn_about_farm_only_options, _warn_about_label_mixup),
-    "compress": (ConflictRule("--accept-loss", "--max-loss"),),
     "run": (_YES, RequiresOptionRule("--timeout", ("--serial", *_PROBE))),
     "detect": (RequiresOptionRule("--model", ("--output",)), _warn_about_detect_limits),
     "verify": (

@@ -125,9 +125,9 @@ class Code(Enum):
         "--meaning {meaning}"
     )
     BLIND_CAMERA = _Stops(
-        "the model would hardly see the picture: mean and deviation give values from {low:.3g} to "
-        "{high:.3g}, but its input holds {input_low:.3g} to {input_high:.3g}. If it was trained on "
-        "that range, set mean = {mean:.4g} and deviation = {deviation:.4g} in the features; or "
+        "the model would miss much of the picture: mean and deviation give values from {low:.3g} "
+        "to {high:.3g}, but its input holds {input_low:.3g} to {input_high:.3g}. If it was trained "
+        "on that range, set mean = {mean:.4g} and deviation = {deviation:.4g} in the features; or "
         "allow the loss with --accept-loss"
     )
     PIXEL_RANGE_DIFFERS = _Warns(
@@ -287,6 +287,11 @@ class Code(Enum):
         "the held-out recordings are too few to tell this model from one that has learnt nothing: "
         "record more"
     )
+    MOSTLY_FALSE_ALARMS = _Stops(
+        "the detector raises an alarm for {share:.1%} of the held-out normal windows, so do not "
+        "use it. Train it on normal recordings of all usual conditions, or add --untested to "
+        "train on all that you gave and get no figures"
+    )
     BELOW_MIN_ACCURACY = _Stops(
         "the accuracy is {accuracy:.1%}, and --min-accuracy asks for {least:.1%}"
     )
@@ -395,6 +400,11 @@ class Code(Enum):
         "{metric} is {value}, which is no better than chance: check that {check}, and that the "
         "samples are scaled as in training"
     )
+    QUANTISED_AT_CHANCE = _Stops(
+        "the float model is no better than chance on these samples, so they cannot serve to "
+        "quantise it: {metric} is {value}. Check that they are scaled as in training, and that "
+        "{check}; or quantise anyway with --accept-loss"
+    )
     OTHER_SCALE = _Warns(
         "the calibration samples have another scale than --data: their values typically reach "
         "{calibration:.3g}, and those of --data {data:.3g}; scale both as in training"
@@ -438,9 +448,9 @@ class Code(Enum):
         "the loss was measured on single calls, but {pairs} looks like state, in which errors add "
         "up: compile the float model with --state and --calibration to measure that"
     )
-    THRESHOLD_NOT_TESTED = _Warns(
-        "cannot tell whether the limit on false alarms holds, as the threshold was set on the same "
-        "samples: give other normal ones with --data"
+    THRESHOLD_NOT_TESTED = _Stops(
+        "the limit on false alarms cannot be checked on the samples that have set the threshold: "
+        "give other normal ones with --data, or leave the limit out"
     )
     DOUBTFUL_LOGIT = _Warns(
         "output {output!r} was taken for a logit, but a threshold of 0 separates its classes "
@@ -471,6 +481,10 @@ class Code(Enum):
     TEST_ON_KNOWN_RECORDINGS = _Stops(
         "{file}: the model has learnt from these recordings, so their figure would be too good: "
         "test it on those of another day or person"
+    )
+    KNOWN_SAMPLES = _Warns(
+        "no accuracy is stated, since the model has learnt from these samples: test it on those "
+        "of another day or person"
     )
     CLASS_WITHOUT_FILES = _Stops(
         "there is no usable recording or sample of {classes}, but only of {others}: add some, or "
@@ -594,9 +608,10 @@ class Code(Enum):
         "lasting event, like a walk: a single hit finds it. If they hold several short events, "
         "save each as a take of its own"
     )
-    LOOKS_LIKE_TABLE = _Warns(
-        "the rows were read as a signal, but successive ones are unrelated: if each row is a "
-        "sample of its own, give --table"
+    LOOKS_LIKE_TABLE = _Stops(
+        "the rows would be trained as a signal, but successive ones are unrelated. If each row is "
+        "a sample of its own, give --table; if they are a signal that is like noise, give its "
+        "--rate"
     )
     LOOKS_LIKE_VALUES = _Warns(
         "the {count:,} classes are numbers: to predict a quantity, give --regression its column"

@@ -1,4 +1,4 @@
-"""Defines the patterns for names of tenants, pools, jobs, boards, rollouts and devices."""
+"""Defines the patterns for names, such as of tenants, jobs, boards and devices, and for base64."""
 
 TENANT = "[a-z0-9][a-z0-9-]{0,31}"
 POOL = "[a-z][a-z0-9-]{0,31}"
@@ -18,3 +18,4 @@ MAX_LABEL_CHARS = 200
 MAX_LABELS = 16
 PREPARE_POOL = "prepare"  # inspects and quantises models; the other pools are named as compilers
 LOCAL_TENANT = "local"  # of all jobs and devices on the user's own machine
+BASE64 = r"^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}(==|[A-Za-z0-9+/]=))?$"

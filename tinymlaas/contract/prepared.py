@@ -28,6 +28,7 @@ class Prepared(Model):
     - `address`: where the client downloaded the model.
     - `trained_windows`: how its training cut recordings, if the model is from a trained module.
     - `known_recordings`: those that have trained it, if the job tests it on new ones.
+    - `data_was_known`: the client has left the test data out, since it has trained the model.
     - `user_files`: the SHA-256 of each file or folder of samples that the client has packed.
     - `farm_judges`: no client will reject a poor training of packed recordings, so the farm does.
     """
@@ -38,5 +39,6 @@ class Prepared(Model):
     address: ModelAddress | None = omittable(None)
     trained_windows: TrainedWindows | None = omittable(None)
     known_recordings: KnownRecordings | None = omittable(None)
+    data_was_known: bool = omittable(False)
     user_files: dict[SampleRole, Sha256] = omittable({})
     farm_judges: bool = omittable(False)

@@ -15,6 +15,7 @@ from tests.fuzz.data_sets.commands import list_command_faults
 from tests.fuzz.data_sets.layouts import Case, write_files
 from tinymlaas.contract.codes import code_of
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import KnownRecordings
 from tinymlaas.contract.job.training import Training
 from tinymlaas.data.samples.folders.index_files import IndexFile
 from tinymlaas.data.samples.training_sets.given_recordings import read_for_training
@@ -22,6 +23,8 @@ from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions, R
 from tinymlaas.data.samples.training_sets.whole_data_set import DataSet
 from tinymlaas.data.samples.training_sets.written_index import write_index
 from tinymlaas.prepare.training.data_checks import split_recordings
+from tinymlaas.prepare.training.fingerprints import encode_fingerprints, has_learnt_from
+from tinymlaas.prepare.training.packing import pack_data_set, unpack_data_set
 from tinymlaas.prepare.training.request import TrainingRequest
 from tinymlaas.targets import catalog
 
@@ -64,6 +67,7 @@ def _list_stop_faults(case: Case, folder: Path) -> Iterator[tuple[str, str]]:
 def _follow_advice(case: Case) -> ReadOptions:
     return ReadOptions(
         columns=case.columns,
+        rate=1000 / case.session.period_ms if _has_way_on(case, "--rate") else None,
         leaves_out_classes=_has_way_on(case, "--leave-out-classes"),
         averages_channels=_has_way_on(case, "--average-channels"),
         label_column=case.advice.removeprefix("--label-column ") or None,
@@ -93,6 +97,7 @@ def check_case(case: Case, folder: Path) -> tuple[str, str]:
         _list_stop_faults(case, folder),
         _list_advice_faults(case, folder),
         _list_index_faults(case, data, folder),
+        _list_memory_faults(case, data, folder),
         # These commands read only one split.
         ()
         if _has_way_on(case, "--ignore-split")
@@ -111,6 +116,19 @@ def _list_index_faults(case: Case, data: DataSet, folder: Path) -> Iterator[tupl
         return
     if describe_takes(again) != describe_takes(data):
         yield "its index gives other takes", index.data.decode()
+
+
+def _list_memory_faults(case: Case, data: DataSet, folder: Path) -> Iterator[tuple[str, str]]:
+    """Yield a fault if a module that was trained on `data` would not know its folder again."""
+    known = KnownRecordings(
+        fingerprints=encode_fingerprints(unpack_data_set(pack_data_set(data))),
+        rate=data.rate,
+        columns=data.axes,
+        axes=data.recordings[0].readings.shape[1],
+    )
+    has_test = any(take.is_for_testing for take in data.recordings)
+    if has_learnt_from(known, folder, _follow_advice(case)) == has_test:
+        yield "a test is taken for known" if has_test else "its own takes are not known", ""
 
 
 def describe_takes(data: DataSet) -> list[object]:
@@ -185,4 +203,5 @@ def claims_to_learn(case: Case, folder: Path) -> bool:
     """Run the search at a tenth of its effort, and return whether it says that it beats chance."""
     from tinymlaas.prepare.training.train_and_test import train_model
 
-    return train_model(_make_request(read_case(case, folder))).report.learnt
+    data = replace(read_case(case, folder), notes=())  # a worker has none; noise is like a table
+    return train_model(_make_request(data)).report.learnt

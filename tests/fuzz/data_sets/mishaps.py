@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from random import Random
 
+import numpy as np
+
 from tests.fuzz.data_sets import layouts, oddities
 from tests.fuzz.data_sets.layouts import Case, Line
 from tests.fuzz.data_sets.takes import draw_session
@@ -193,6 +195,22 @@ def record_more_channels(case: Case, random: Random) -> bool:
     return True
 
 
+def record_unrelated_rows(case: Case, random: Random) -> bool:
+    """Draw each row by itself, as in a table of samples, and keep no time."""
+    axes = case.session.axes
+    other_columns = case.layout.columns.keys() - {*axes, "label", "person", "take"}
+    if other_columns or len(case.files) > 3 or len(axes) < 2:
+        return False
+    numbers = np.random.default_rng(random.getrandbits(32))
+    centres = {take.label: numbers.normal(0, 300, len(axes)) for take in case.session.takes}
+    for take in case.session.takes:
+        counts = numbers.normal(centres[take.label], 100, take.readings.shape)
+        take.readings = np.rint(counts) / 10**case.session.decimals + 0.0
+    case.files = {x: layouts.render(case, own) for x, own in layouts.sort_into_files(case).items()}
+    case.stop = ("looks-like-table", "--rate")
+    return True
+
+
 STOPPING = (forget_class, copy_as_test, record_more_channels)
 Mishap = Callable[[Case, str, Random], bool]
 OF_ONE_FILE: tuple[Mishap, ...] = (
@@ -218,6 +236,9 @@ def draw_case(seed: int, *, is_noise: bool = False) -> Case:
         oddities.add_label_files(case, random)
         if case.layout.oddity in layouts.PRINTED:
             random.choice((print_boot_text, reset_board))(case, min(case.files), random)
+        return case
+    if seed % 4 == 0 and record_unrelated_rows(case, Random(f"rows {seed}")):
+        case.mishaps.append(record_unrelated_rows.__name__)
         return case
     for mistake in random.sample(STOPPING, len(STOPPING)) if seed % 10 == 8 else ():
         if mistake(case, random):

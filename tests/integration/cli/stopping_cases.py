@@ -49,10 +49,6 @@ TESTED_ELSEWHERE = {
         "test_a_lost_module_is_built_again_a_few_times",
     ),
     Code.NEEDS_UNPACKING: ("unit/scheduler/test_unpacking.py", "test_a_file_is_unpacked_only_once"),
-    Code.TEST_ON_KNOWN_RECORDINGS: (
-        "integration/web/test_page_new_recordings.py",
-        "test_the_files_of_the_training_are_no_test",
-    ),
     Code.FAR_BEYOND_KEPT_RANGE: (
         "unit/prepare/training/test_units.py",
         "test_readings_that_the_module_would_clip_are_refused",
@@ -257,3 +253,61 @@ def record_three_channels(cli: Cli) -> Case:
         path.parent.mkdir(parents=True, exist_ok=True)
         wavfile.write(path, 50, np.random.default_rng(take).integers(-999, 999, (128, 3), np.int16))
     return Case(TRAIN_ON_LOGS)
+
+
+@provokes(Code.MOSTLY_FALSE_ALARMS)
+def run_the_machine_faster_in_the_test(cli: Cli) -> Case:
+    generator = np.random.default_rng(0)
+    folders = {"train/good": (0.3, 0.05), "test/good": (0.9, 0.05), "test/worn": (0.9, 2)}
+    for folder, (frequency, noise) in folders.items():
+        (cli.home / "logs" / folder).mkdir(parents=True)
+        for take in range(10):
+            tones = np.sin(frequency * np.arange(128)[:, None] + generator.uniform(0, 6, 2))
+            path = cli.home / "logs" / folder / f"{take}.csv"
+            np.savetxt(path, generator.normal(tones, noise), "%.5g", ",", header="x,z", comments="")
+    return Case((*TRAIN_ON_LOGS, "--normal", "good"), ("--untested",))
+
+
+@provokes(Code.QUANTISED_AT_CHANCE)
+def calibrate_in_other_units(cli: Cli) -> Case:
+    # The bias outweighs samples that are a thousand times too small.
+    steps = [("Gemm", 4 * np.eye(3), np.arange(3.0)), ("Softmax",)]
+    (cli.home / "net.onnx").write_bytes(chain_model(steps, 3, 3))
+    labels = np.arange(90) % 3
+    samples = np.eye(3)[labels] + np.random.default_rng(0).uniform(0, 0.2, (90, 3))
+    for name in ("fit.npz", "test.npz"):
+        np.savez(cli.home / name, x=np.float32(samples / 1000), labels=labels)
+    return Case(INT8_ONLY, ("--accept-loss",))
+
+
+@provokes(Code.THRESHOLD_NOT_TESTED)
+def limit_false_alarms_without_other_samples(cli: Cli) -> Case:
+    write_dense_layer(cli, 4)
+    generator = np.random.default_rng(0)
+    for name in ("fit.npz", "test.npz"):
+        np.savez(cli.home / name, x=generator.normal(size=(400, 4)).astype(np.float32))
+    options = ("--calibration", "fit.npz", "--anomaly-score", "--limit", "false-alarms=5%")
+    return Case(("compile", "net.onnx", *HOST, *options), ("--data", "test.npz"))
+
+
+def write_table(cli: Cli, name: str = "rows.csv", seed: int = 0) -> None:
+    """Write unrelated rows, sorted by their class."""
+    labels = np.arange(300) // 100
+    rows = np.random.default_rng(seed).normal(3 * np.eye(3)[labels])
+    lines = (
+        f"{a:.3f},{b:.3f},{c:.3f},{'xyz'[n]}" for (a, b, c), n in zip(rows, labels, strict=True)
+    )
+    (cli.home / name).write_text("\n".join(("ash,fat,salt,label", *lines)))
+
+
+@provokes(Code.LOOKS_LIKE_TABLE)
+def forget_to_call_it_a_table(cli: Cli) -> Case:
+    write_table(cli)
+    return Case(("train", "rows.csv", *HOST, "--effort", "0.1"), ("--table",))
+
+
+@provokes(Code.TEST_ON_KNOWN_RECORDINGS)
+def measure_a_trained_model_on_its_own_table(cli: Cli) -> Case:
+    write_table(cli)
+    model = cli("train", "rows.csv", "--table", *HOST, "--effort", "0.1", "--json").json["model"]
+    return Case(("compile", model, *HOST, "--data", "rows.csv", "--min-accuracy", "90%"))

@@ -27,8 +27,10 @@ def make_tone(hertz: float, random: np.random.Generator) -> np.ndarray:
     return np.sin(phases) + random.normal(0, 0.3, phases.shape)
 
 
-def write_tones(folder: Path, hertz: dict[str, float], *, has_stamps: bool = False) -> str:
-    random = np.random.default_rng(0)
+def write_tones(
+    folder: Path, hertz: dict[str, float], *, has_stamps: bool = False, seed: int = 0
+) -> str:
+    random = np.random.default_rng(seed)
     for name, frequency in hertz.items():
         for number in range(6):
             tone = make_tone(frequency, random)
@@ -61,7 +63,9 @@ def test_a_copied_test_is_refused_and_can_be_ignored(cli: Cli, tmp_path: Path) -
 
     # The features have a nominal 100 Hz, at which a fast tone would be a slow one.
     assert training.design["features"]["sample_rate"] == 100
-    stamped = write_tones(tmp_path / "new", {"slow": 3, "fast": 6, "fsat": 6}, has_stamps=True)
+    stamped = write_tones(
+        tmp_path / "new", {"slow": 3, "fast": 6, "fsat": 6}, has_stamps=True, seed=1
+    )
     refused = cli("run", "net-host.zip", stamped)
     assert (refused.status, "no class 'fsat'" in refused.err) == (2, True)
     figure = find_line(cli("run", "net-host.zip", stamped, "--leave-out-classes").out, "accuracy")

@@ -147,7 +147,8 @@ def test_limit_on_false_alarms_is_judged_on_other_samples_than_set_the_threshold
     _, x, truth = write_task(cli, "anomaly", gain=1.3)
     limit = ("--anomaly-score", "--limit", "false-alarms=5%")
     said = cli("compile", *FILES[:3], *HOST, *limit)
-    assert "the threshold was set on the same samples" in " ".join((said.out + said.err).split())
+    assert "the samples that have set the threshold" in " ".join((said.out + said.err).split())
+    assert (said.status, cli("compile", *FILES[:3], *HOST, limit[0]).status) == (2, 0)
     alarms = run_firmware(cli.home / "net-host.zip", x[truth == 0])[:, 1]
     ran = cli("run", "net-host.zip", "data.npz", "--json")
     assert list_stated(ran.json["evaluation"])["false-alarms"] == pytest.approx(alarms.mean())

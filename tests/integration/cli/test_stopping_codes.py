@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,7 +11,15 @@ from typing import Any
 
 import pytest
 
-from tests.integration.cli.stopping_cases import CASES, INT8_ONLY, PLUGIN, TESTED_ELSEWHERE, Case
+from tests.integration.cli.stopping_cases import (
+    CASES,
+    HOST,
+    INT8_ONLY,
+    PLUGIN,
+    TESTED_ELSEWHERE,
+    Case,
+    write_table,
+)
 from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tests.support.http_api import Http
@@ -20,7 +29,7 @@ from tinymlaas.contract.levels import LEVELS
 from tinymlaas.targets import catalog
 
 TOKEN = "the-token-of-tenant-acme"
-LOSSES = (Code.DOUBTFUL_LOSS, Code.LIKELY_LOSS, Code.UNPROVEN_DAMAGE)
+LOSSES = (Code.DOUBTFUL_LOSS, Code.LIKELY_LOSS, Code.UNPROVEN_DAMAGE, Code.QUANTISED_AT_CHANCE)
 QUICK_CODES = (Code.DOUBTFUL_LOSS, Code.BLIND_CAMERA)
 # The options of `train` that the HTTP API takes in its field `training`.
 TRAINING_FIELDS = ("effort", "window", "untested")
@@ -67,6 +76,7 @@ def post_job(http: Http, home: Path, command: tuple[str, ...]) -> Any:
         fields["classes"] = fields.pop("labels")
     if verb == "train":
         goal = {name: json.loads(fields.pop(name)) for name in TRAINING_FIELDS if name in fields}
+        goal |= {"normal": fields.pop("normal")} if "normal" in fields else {}
         fields["training"] = json.dumps(goal)
     if fields["board"].endswith(".toml"):
         fields["device"] = catalog.get(fields.pop("board")).model_dump_json()
@@ -119,3 +129,42 @@ def test_a_loss_lets_the_float_module_win_and_stops_quantize(code: Code, cli: Cl
     command = ("quantize", "net.onnx", "--calibration", "fit.npz", "--data", "test.npz")
     assert (cli(*command).status, (cli.home / "net_int8.tflite").exists()) == (2, False)
     assert_command_stops(cli, Case(command, ("--accept-loss",)), code)
+
+
+@pytest.mark.slow
+def test_samples_at_chance_stop_a_compression_but_not_the_float_module(cli: Cli) -> None:
+    CASES[Code.QUANTISED_AT_CHANCE](cli)
+    limit = ("--calibration", "fit.npz", "--max-loss", "2%")
+    result = cli("compile", "net.onnx", *HOST, *limit, "--json").json
+    assert not result["candidates"][result["chosen"]]["quantised"]
+    command = ("compress", "net.onnx", "--board", "nucleo-f446re", *limit)
+    assert_command_stops(cli, Case(command), Code.QUANTISED_AT_CHANCE)
+    assert "compressing makes it no smaller" in cli(*command, "--accept-loss").err
+
+
+@pytest.mark.slow
+def test_no_entrance_states_an_accuracy_on_the_table_of_the_training(
+    cli: Cli, farm_url: str
+) -> None:
+    model = CASES[Code.TEST_ON_KNOWN_RECORDINGS](cli).command[1]
+    write_table(cli, "new.csv", seed=1)
+    known = cli("run", "rows-host.zip", "rows.csv", "--json")
+    assert (known.status, known.json["accuracy"], len(known.json["outputs"])) == (0, None, 300)
+    assert "known-samples" in [entry["code"] for entry in known.json["codes"]]
+    beside = cli("run", "rows-host.zip", "rows.csv", "--original", model, "--json").json
+    assert (beside["accuracy"], beside["evaluation"]["labelled"]) == (None, False)
+
+    command = ("compile", model, *HOST, "--data", "rows.csv")
+    http = Http(farm_url, TOKEN)
+    for job in (cli(*command, "-o", "own", "--json").json, post_job(http, cli.home, command)):
+        assert job["candidates"][job["chosen"]].get("accuracy") is None
+        assert "known-samples" in [entry["code"] for entry in job["codes"]]
+
+    lines = (cli.home / "new.csv").read_text().splitlines()
+    (cli.home / "two.csv").write_text("\n".join(lines[:201]))
+    command = ("compile", model, *HOST, "--data", "two.csv", "-o", "again")
+    for words in (("run", "rows-host.zip", "two.csv"), command):
+        shown = cli(*words, COLUMNS="200").out
+        assert re.search(r"accuracy +9\d\.\d+%.*the test has no sample of 'z'", shown), shown
+    job = post_job(http, cli.home, command[:-2])
+    assert job["candidates"][job["chosen"]]["accuracy"] > 0.9

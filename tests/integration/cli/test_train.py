@@ -225,7 +225,8 @@ def test_a_tables_regression_finds_its_columns_by_name_and_gets_new_weights(
     (cli.home / "new.csv").write_text("celsius,ppm,volts\n1,573,2\n2,386,0\n")
     module = tinymlaas.load(cli.home / f"gas-{BOARD}.zip")
     assert module.predict(cli.home / "new.csv") == pytest.approx([573, 386], abs=0.1)
-    assert "MAE" in cli("run", f"gas-{BOARD}.zip", "gas.csv").out
+    assert "MAE" in cli("run", f"gas-{BOARD}.zip", "new.csv").out
+    assert "MAE" not in cli("run", f"gas-{BOARD}.zip", "gas.csv").out
 
     again = cli("train", "gas.csv", "--for", f"gas-{BOARD}.zip", "--json")
     assert again.status == 0, again.err

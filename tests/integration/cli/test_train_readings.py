@@ -41,8 +41,8 @@ def make_window(name: str, random: np.random.Generator) -> np.ndarray:
     return (np.sin(2 * np.pi * turns) + random.normal(0, 0.2, (32, 4))) * [0.4, 0.4, 200, 200]
 
 
-def write_logs(folder: Path, order: tuple[int, ...] = (0, 1, 2, 3)) -> None:
-    random = np.random.default_rng(0)
+def write_logs(folder: Path, order: tuple[int, ...] = (0, 1, 2, 3), seed: int = 0) -> None:
+    random = np.random.default_rng(seed)
     header = ",".join(HEADINGS[[*order]])
     for name in HERTZ:
         (folder / name).mkdir(parents=True)
@@ -84,7 +84,7 @@ def test_the_header_is_enough_to_feed_a_trained_module(cli: Cli) -> None:
         steps = image.scales(image.decode((cli.home / "imu.tmi").read_bytes())).split("->")[2]
         assert [*map(float, steps.split(","))] == pytest.approx([2**-14] * 2 + [2**-5] * 2)
 
-    write_logs(cli.home / "swapped", (2, 3, 0, 1))
+    write_logs(cli.home / "swapped", (2, 3, 0, 1), seed=1)
     refused = cli("train", "swapped", "--for", MODULE)
     assert (refused.status, "in another order" in refused.err) == (2, True), refused.err
 

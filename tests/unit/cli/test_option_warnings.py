@@ -28,7 +28,6 @@ def no_farm(monkeypatch):
         (f"{COMPILE} --label a=b --farm none", "--label has no effect on this machine"),
         (f"{COMPILE} --label a,b", "--label has no NAME=VALUE, so it is read as --labels"),
         ("submit m --board host --details", "--details has no effect without --wait"),
-        ("compress m --max-loss 1% --calibration c --accept-loss", "--accept-loss has no effect"),
         ("run m.zip d --timeout 1s", "--timeout has no effect without --serial"),
         ("verify m.zip --model m --rerun", "--model has no effect without --layers"),
         ("detect m.zip r --model m", "--model has no effect without --output"),

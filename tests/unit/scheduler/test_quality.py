@@ -54,6 +54,38 @@ def test_float_model_beats_a_damaged_quantised_model(labels: np.ndarray | None) 
     assert damaged.lost.endswith("--accept-loss allows that")
 
 
+def evaluate_guesses(count: int, right: int) -> Evaluation:
+    """Compare two equal models of two classes, which are `right` in so many of `count` samples."""
+    labels = np.arange(count) % 2
+    answers = np.eye(2)[np.where(np.arange(count) < right, labels, 1 - labels)]
+    return evaluate([answers], [answers], Context(["y"], labels=labels))
+
+
+def test_float_model_beats_one_that_was_quantised_on_samples_that_it_cannot_read() -> None:
+    _, chosen, (plain, quantised) = raced(world_with(evaluate_guesses(200, 104)))
+    assert chosen == plain
+    assert [reason.code for reason in quantised.shortfalls or ()] == ["quantised-at-chance"]
+
+
+@pytest.mark.parametrize(
+    ("count", "right", "limits", "stops"),
+    [
+        (200, 104, {}, True),
+        (200, 104, {"loss": 0.01}, True),
+        (200, 104, {"accept_loss": True}, False),
+        (200, 104, {"accept_loss": True, "loss": 0.01}, False),
+        (200, 130, {}, False),
+        (10, 6, {}, False),  # a model with 80% gets that on one in eight such sets
+    ],
+)
+def test_only_evidence_of_guessing_stops_a_quantisation(
+    count: int, right: int, limits: dict[str, Any], stops: bool
+) -> None:
+    report = quantisation(0.03).model_copy(update={"evaluation": evaluate_guesses(count, right)})
+    checks = QualityChecks.from_limits(Limits(**limits), report, quantised=True)
+    assert bool(checks and checks.check_evaluation(None, None).broken) == stops
+
+
 @pytest.mark.parametrize("first", [False, True])
 def test_damaged_quantised_only_model_is_rejected_without_accept_loss(first: bool) -> None:
     end, _, _ = raced(world_with(compared(0, 60)), only=True, first=first)

@@ -10,6 +10,8 @@ from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.job.training import TrainingOutcome
+from tinymlaas.contract.models.evaluation import Interval
+from tinymlaas.scheduler.rules.training import list_shortfalls
 
 
 def test_the_trained_model_is_compiled_and_the_record_keeps_the_order_as_given() -> None:
@@ -73,3 +75,17 @@ def test_a_useless_model_is_delivered_only_to_a_client_that_judges_it(
     farm.submit(request("a", "1", training={}, prepared={"farm_judges": farm_judges}))
     end, _ = ended(farm)
     assert (end.state, "has learnt nothing" in end.reasons[0]) == (state, True)
+
+
+@pytest.mark.parametrize("auc", [None, 1.0])
+@pytest.mark.parametrize(("alarms", "codes"), [(0.49, []), (0.5, ["mostly-false-alarms"])])
+def test_a_detector_with_half_false_alarms_is_rejected_whatever_its_auc(
+    auc: float | None, alarms: float, codes: list[str]
+) -> None:
+    figures = {
+        "false_alarms": Interval(value=alarms, low=0.3, high=0.7),
+        "auc": auc and Interval(value=auc, low=0.9, high=1),
+        "learnt": bool(auc) or not codes,
+    }
+    reasons = list_shortfalls(TRAINED.report.model_copy(update=figures), None)
+    assert [reason.code for reason in reasons] == codes

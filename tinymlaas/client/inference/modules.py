@@ -18,14 +18,16 @@ from tinymlaas.client.inference.batches import BatchRunner, RunOutcome
 from tinymlaas.client.inference.magnitudes import MagnitudeMeter
 from tinymlaas.client.inference.profiles import board_of
 from tinymlaas.client.orders.data_set_summary import load_index
+from tinymlaas.client.orders.known_samples import has_trained_on
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
 from tinymlaas.contract.front_ends.sensor import Sensor
-from tinymlaas.contract.front_ends.stream import Detector
-from tinymlaas.contract.models.evaluation import Evaluation, MetricName
+from tinymlaas.contract.front_ends.stream import Detector, Hit
+from tinymlaas.contract.models.evaluation import Evaluation, Meaning, MetricName
 from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.module.export_check import ExportCheck
-from tinymlaas.contract.module.manifest import Verification
+from tinymlaas.contract.module.manifest import ModuleManifest, Verification
+from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.python_interface import python_interface
 from tinymlaas.contract.requests.options import Options, Samples
@@ -41,6 +43,7 @@ from tinymlaas.data.evaluate.limits import (
 from tinymlaas.data.evaluate.mistakes import warn_of_chance
 from tinymlaas.data.evaluate.text import headline
 from tinymlaas.data.samples import ModelTensors, pack_for_module
+from tinymlaas.data.samples import Samples as LoadedSamples
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.predicted_classes import UNJUDGED, class_warning, predictions
 from tinymlaas.module.archive import Archive
@@ -474,9 +477,9 @@ def run_samples(
     `average_channels` are as for `compile`.
     A folder of sound files or pictures is run piece by piece, which `progress` is told.
 
-    The result has an evaluation if the samples have labels. With the file of the `original` model,
-    which is run in the sandbox, it compares the two, also without labels. `meanings` say what the
-    outputs are, as for `compile` (see docs/accuracy.md).
+    The result has an evaluation if the samples have labels, and have not trained the module.
+    With the file of the `original` model, which is run in the sandbox, it compares the two, also
+    without labels. `meanings` say what the outputs are, as for `compile` (see docs/accuracy.md).
 
     The result has an object detector's `boxes`, as its C function gives them for `min_score`
     (0.25), `max_iou` (0.45) and room for `max_boxes` (100).
@@ -538,7 +541,6 @@ def run_samples(
     outcome = runner.run_on_data(packed.file if packed else Path(data), limit)
     loaded = outcome.loaded
     module_run = outcome.ran
-    expected = outcome.expected
     # Compare the outputs with the labels and with the original's outputs.
     judged_outputs, reading_remarks = pick_peaks(manifest, tensors, loaded, module_run.outputs)
     remarks = list[str | None]((*reading_remarks, *meter.list_warnings(loaded.labels)))
@@ -547,48 +549,35 @@ def run_samples(
         judged_outputs = [*compress(judged_outputs, labels != UNJUDGED)]
         labels = labels[labels != UNJUDGED]
     remarks += packed.remarks if packed else ()
-    evaluation = accuracy_metric = hits = None
-    if (
-        loaded.labels is not None
-        or loaded.truth is not None
-        or expected is not None
-        or stated_meanings
-    ):
-        evaluation = evaluate_outputs(
-            manifest,
-            tensors,
-            loaded,
-            module_run.outputs,
-            original=expected,
-            meanings=stated_meanings or record.meanings,
-            threshold=record.anomaly_threshold,
-            box_layout=record.box_layout,
-            graph_facts=record.graph_facts,
-            box_words=record.box_words,
-        )
-        accuracy_metric = get_accuracy_metric(evaluation)
-        remarks += _evaluation_warnings(evaluation)
+    evaluate = partial(
+        _evaluate_run, manifest, record, tensors, outcome, stated_meanings=stated_meanings
+    )
+    evaluation = evaluate(loaded)
+    accuracy_metric = evaluation and get_accuracy_metric(evaluation)
     logit = is_logit(evaluation, loaded.output)
+    test = replace(reading, data=packed.source if packed else Path(data), index=index)
+    if evaluation and evaluation.labelled and has_trained_on(record, test):
+        remarks.append(Code.KNOWN_SAMPLES())
+        evaluation = evaluate(replace(loaded, labels=None, truth=None))
+    remarks += _evaluation_warnings(evaluation) if evaluation else ()
     if accuracy_metric is not None and not logit:
         remarks.append(class_warning(judged_outputs, labels, tensors.outputs[loaded.output]))
-    if detector is not None:
-        remarks += detection.detector_warnings(
-            module_run.outputs, detector, manifest, loaded.starts
-        )
-        hits = tuple(
-            detection.hits(module_run.outputs, detector, manifest, tensors.classes, loaded.starts)
-        )
+    hits, detector_remarks = _find_hits(detector, manifest, tensors, outcome)
+    remarks += detector_remarks
     remarks += _describe_how_it_ran(archive, module_run, sequence=sequence)
-    outputs = [[tensor.ravel().tolist() for tensor in sample] for sample in module_run.outputs]
     quantizations = tuple(spec.quantization for spec in tensors.outputs)
+    stated_accuracy = evaluation and get_accuracy_metric(evaluation)
     return RunReport(
         samples=len(module_run.outputs),
-        accuracy=None if accuracy_metric is None else accuracy_metric.module.value,
+        accuracy=stated_accuracy.module.value if stated_accuracy else None,
         instructions=module_run.instructions,
         stack_bytes=module_run.stack_bytes,
         machine=module_run.machine,
         level=module_run.level,
-        outputs=tuple(tuple(tuple(values) for values in sample) for sample in outputs),
+        outputs=tuple(
+            tuple(tuple(tensor.ravel().tolist()) for tensor in sample)
+            for sample in module_run.outputs
+        ),
         remarks=with_default_code(filter(None, remarks), "run-note"),
         hits=hits,
         boxes=decoder and tuple(decoder.decode(x, box_limits) for x in module_run.outputs),
@@ -606,6 +595,45 @@ def run_samples(
         timed_by=module_run.timed_by,
         measurement=module_run.measurement,
     )
+
+
+def _evaluate_run(
+    manifest: ModuleManifest,
+    record: ModuleRecord,
+    tensors: ModelTensors,
+    outcome: RunOutcome,
+    loaded: LoadedSamples,
+    *,
+    stated_meanings: Mapping[str, Meaning],
+) -> Evaluation | None:
+    """Evaluate a run by the labels of `loaded` and the original's outputs, if there are any."""
+    has_truth = loaded.labels is not None or loaded.truth is not None
+    if not (has_truth or outcome.expected is not None or stated_meanings):
+        return None
+    return evaluate_outputs(
+        manifest,
+        tensors,
+        loaded,
+        outcome.ran.outputs,
+        original=outcome.expected,
+        meanings=stated_meanings or record.meanings,
+        threshold=record.anomaly_threshold,
+        box_layout=record.box_layout,
+        graph_facts=record.graph_facts,
+        box_words=record.box_words,
+    )
+
+
+def _find_hits(
+    detector: Detector | None, manifest: ModuleManifest, tensors: ModelTensors, outcome: RunOutcome
+) -> tuple[tuple[Hit, ...] | None, Iterable[str]]:
+    """Return what a `detector` finds in a stream's outputs, and warnings; None without one."""
+    if detector is None:
+        return None, ()
+    outputs = outcome.ran.outputs
+    starts = outcome.loaded.starts
+    hits = tuple(detection.hits(outputs, detector, manifest, tensors.classes, starts))
+    return hits, detection.detector_warnings(outputs, detector, manifest, starts)
 
 
 def _choose_runner(

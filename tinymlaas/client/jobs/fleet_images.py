@@ -234,8 +234,8 @@ class ImageMaker:
         if samples is None or (data is None and not any(device.version for device in devices)):
             return plan
         from tinymlaas.client.fleet.fleet_preflight import check_before_start
-        from tinymlaas.client.fleet.weights.known_recordings import has_trained_on
         from tinymlaas.client.inference.former_module import CandidateImage
+        from tinymlaas.client.orders.known_samples import has_trained_on
         from tinymlaas.module.verify.replay.archive_run import get_io_tensors
 
         tensors = (get_io_tensors(archive) if archive else None for archive in archives)

@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 from pydantic import ValidationError
 
 from tinymlaas.client.orders.class_files import classes_of
+from tinymlaas.client.orders.known_samples import leave_out_known_data
 from tinymlaas.client.orders.model_files import (
     FILE_TYPES,
     Source,
@@ -87,8 +88,8 @@ def make_farm_order(
     Raises:
         UsageError: a file cannot be read, or an option is malformed; the message says which.
     """
-    options = _check_and_collect(model, options)
-    files = _collect_input_files(model, options, for_farm=True)
+    model_file, options = _check_and_collect(model, options)
+    files = _collect_input_files(model_file, options, for_farm=True)
     names = () if options.classes is None else classes_of(options.classes, options.classes_encoding)
     options = replace(options, classes=names or None)
 
@@ -112,8 +113,8 @@ def make_http_order(model: Source, options: Options) -> tuple[CompileOrder, list
     Raises:
         UsageError: see `make_farm_order`.
     """
-    options = _check_and_collect(model, options)
-    files = _collect_input_files(model, options, for_farm=True)
+    model_file, options = _check_and_collect(model, options)
+    files = _collect_input_files(model_file, options, for_farm=True)
     order = _build_order(_ANY_TENANT, options, files, functools.partial(_by_reference, _ANY_TENANT))
     return order, [file.data or b"" for file in files]
 
@@ -124,25 +125,26 @@ def make_order(tenant: str, model: Source, options: Options) -> tuple[CompileOrd
     Raises:
         UsageError: see `make_farm_order`.
     """
-    options = _check_and_collect(model, options)
-    files = _collect_input_files(model, options, for_farm=False)
+    model_file, options = _check_and_collect(model, options)
+    files = _collect_input_files(model_file, options, for_farm=False)
     return _build_order(tenant, options, files, functools.partial(_by_reference, tenant)), files
 
 
-def _check_and_collect(model: Source, options: Options) -> Options:
+def _check_and_collect(model: Source, options: Options) -> tuple[UserFile, Options]:
+    """Return the loaded model, and the checked options with the samples that the job may use."""
     options, notes = collect_samples_for(model, options.checked())
     for note in notes:
         warnings.warn(note, stacklevel=2)
-    return options
+    return leave_out_known_data(load_job_model(model, options), options)
 
 
 def _by_reference(tenant: str, file: UserFile, name: str) -> Payload:
     return Payload(digest=file.digest, reference=upload_key(tenant, file.digest), filename=name)
 
 
-def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> list[UserFile]:
+def _collect_input_files(model: UserFile, options: Options, *, for_farm: bool) -> list[UserFile]:
     """Return a job's files, in the order of `CompileOrder.payloads`."""
-    files = [load_job_model(model, options)]
+    files = [model]
     # Its flag says whether all samples are taken, and not only as many as calibration needs.
     open_samples: Callable[[Samples, str, bool, Options], UserFile] = open_job_samples
     if for_farm:

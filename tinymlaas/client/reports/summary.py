@@ -34,7 +34,6 @@ from tinymlaas.contract.compiler_names import (
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.models.evaluation import Evaluation
-from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.module.compressed_modules import loss_text
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.module.coverage import Coverage
@@ -49,7 +48,12 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     name_of,
 )
-from tinymlaas.data.evaluate.text import describe_alarms, describe_main_figures, headline
+from tinymlaas.data.evaluate.text import (
+    describe_alarms,
+    describe_gaps,
+    describe_main_figures,
+    headline,
+)
 
 # The notes that list candidates, or that repeat a line of the summary.
 _DETAIL_NOTES = (Code.DID_NOT_RACE.code, Code.COMPRESSED.code)
@@ -281,7 +285,7 @@ def _accuracy_rows(result: CompileResult, winner: CandidateReport) -> Iterator[t
     """Yield the accuracy, and what compressing or quantising has cost or why it was not chosen."""
     if result.training is not None:  # its figures begin the summary
         return
-    left_out = format_left_out(winner.evaluation.left_out if winner.evaluation else None)
+    left_out = describe_gaps(winner.evaluation)
     if winner.accuracy is not None:
         yield "accuracy", f"{winner.accuracy:.2%} of the labelled samples{left_out}"
     elif labelled := _labelled_evaluations(result, winner):

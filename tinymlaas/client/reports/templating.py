@@ -13,6 +13,7 @@ from tinymlaas.client.reports import report_text
 from tinymlaas.client.reports.report_text import sanitise
 from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.results.report import NOT_APPLICABLE, name_of
+from tinymlaas.data.evaluate.text import describe_gaps
 from tinymlaas.system.template_cache import TemplateCache
 
 FOLDER = Path(__file__).parent
@@ -67,6 +68,7 @@ class Templates:
             "duration": report_text.format_duration,
             "iso": format_iso_time,
             "left_out": format_left_out,
+            "gaps": describe_gaps,
             "name": name_of,
             "number": report_text.number,
             "reference": report_text.describe_reference,

@@ -358,8 +358,7 @@ def _check_split(
     try:
         parts = split_recordings(request)
     except UsageError as error:
-        codes = (Code.LOOKS_LIKE_TABLE, Code.LOOKS_LIKE_VALUES)
-        hints = [note for note in data.notes if any(code.matches(note) for code in codes)]
+        hints = filter(Code.LOOKS_LIKE_VALUES.matches, data.notes)
         raise UsageError(*error.reasons, *hints) from None
     if data.has_values and min_accuracy is not None:
         raise UsageError("a regression has no --min-accuracy to meet: leave it out")
@@ -572,6 +571,6 @@ def _warn_of_comparison(report: TrainingReport) -> list[str]:
         return [message] if level_of(message) is CodeLevel.WARNS else []
     if report.untested:
         return [Code.NOT_COMPARED(why="it is untested")]
-    if report.trained_on:
+    if report.known_recordings:
         return [Code.NOT_COMPARED(why="no held-out recording is new to it")]
     return [Code.NOT_COMPARED(why="the farm is of an earlier version")]

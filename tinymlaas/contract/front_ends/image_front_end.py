@@ -24,6 +24,7 @@ _WORK = {"nearest": 4, "bilinear": 20}  # the cost of one input value, in multip
 _RANGE_TOLERANCE = 0.1  # a mismatch beyond this share of the pixels' range is reported
 _WHITE = 255
 _MIN_KEPT_VALUES = _WHITE / 4  # of a pixel's; with fewer, the model counts as blind
+_MAX_CLIPPED_SHARE = 0.4  # of a channel's range; a confused offset clips half
 
 
 def image_schema() -> dict[str, Any]:
@@ -101,7 +102,8 @@ class ImageFrontEnd(Model):
     def check_pixel_range(self, *, accept_loss: bool = False) -> tuple[str, ...]:
         """Return a note if the scaled pixels overflow the input's range, or use little of it.
 
-        It stops if a channel keeps too few of a pixel's values, unless the user accepts that.
+        It stops if a channel has much of its range clipped, or keeps too few of a pixel's values,
+        unless the user accepts that.
         """
         keys = self.features
         quantization = self.feeds.quantization
@@ -115,10 +117,11 @@ class ImageFrontEnd(Model):
         input_low = (min_integer - zero_point) * scale
         input_high = (min_integer + levels - 1 - zero_point) * scale
 
-        def count_kept_values(low: float, high: float) -> float:
-            """Return how many pixel values the input tells apart after clipping and rounding."""
+        def is_blind(low: float, high: float) -> bool:
+            """Return whether clipping and rounding lose too much of a channel with this range."""
             inside = min(high, input_high) - max(low, input_low)
-            return min(_WHITE * inside / (high - low), inside / scale)
+            clipped_share = round(1 - inside / (high - low), 6)
+            return clipped_share >= _MAX_CLIPPED_SHARE or inside / scale < _MIN_KEPT_VALUES
 
         # Mean and deviation each have one number for all channels, or one for each.
         channel_ranges = [
@@ -129,8 +132,9 @@ class ImageFrontEnd(Model):
             )
             for channel in range(keys.depth)
         ]
-        low, high = min(channel_ranges, key=lambda ends: count_kept_values(*ends))
-        if count_kept_values(low, high) < _MIN_KEPT_VALUES and not accept_loss:
+        blind_range = next((ends for ends in channel_ranges if is_blind(*ends)), None)
+        if blind_range and not accept_loss:
+            low, high = blind_range
             deviation = _WHITE / (input_high - input_low)
             stop = Code.BLIND_CAMERA(
                 low=low,

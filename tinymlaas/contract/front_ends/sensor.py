@@ -6,12 +6,14 @@ as a single gesture.
 
 from __future__ import annotations
 
+import json
 from typing import Annotated, Any, ClassVar
 
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.front_ends.stream import Rate
+from tinymlaas.contract.patterns import BASE64
 
 USUAL_LABELS = "label"
 """As the column of a regression: whatever would be the labels otherwise."""
@@ -20,6 +22,7 @@ NO_COLUMN = "none"
 MAX_COLUMNS = 1024
 MAX_HEADING_CHARS = 200
 RATE_TOLERANCE = 0.02  # a sensor's clock may be off by this share
+_MAX_SENT_COLUMNS_BYTES = 3000
 
 Column = Annotated[str, Field(min_length=1, max_length=MAX_HEADING_CHARS)]
 _Heading = Annotated[str, Field(max_length=MAX_HEADING_CHARS)]
@@ -41,19 +44,57 @@ class TrainedWindows(Model):
     min_take_share: Annotated[float, Field(ge=0, le=1)] = 1
 
 
-class KnownRecordings(Model):
-    """The recordings that have trained a model, so that its test can refuse them.
+class KnownRows(Model):
+    """The rows of a table that have trained a model.
 
     Attributes:
-        fingerprints: The lowest of those in the training's report.
-        rate: The rate in hertz at which the training has read them.
+        run_rows: The number of successive rows that one hash covers.
+        hashes: Four bytes for each such run, in the table's order, as base64.
     """
 
-    # An order has 16 KiB, and a fingerprint takes four characters.
-    MAX_FINGERPRINTS: ClassVar[int] = 1024
+    MIN_RUN_ROWS: ClassVar[int] = 16
+    # So many hashes take 4,096 characters. A larger table gets longer runs.
+    MAX_RUNS: ClassVar[int] = 768
 
-    fingerprints: Annotated[str, Field(pattern="^([A-Za-z0-9+/]{4})+$", max_length=4096)]
+    run_rows: Annotated[int, Field(ge=16, le=1 << 16)]
+    hashes: Annotated[str, Field(pattern=BASE64, max_length=4096)]
+
+
+class KnownRecordings(Model):
+    """The recordings or rows that have trained a model, and how the training has read them.
+
+    Attributes:
+        fingerprints: Those of the recordings; of many, the lowest.
+        rate: The rate in hertz.
+        rows: Those of a table.
+        columns: The headings of the inputs, if they are known.
+        axes: The values of one reading.
+        window: The readings that one inference takes; None for a stream.
+        regression: The column that the model predicts.
+        drops_data: Whether a job goes on without test data that repeats them, and is not rejected.
+    """
+
+    # The lowest fingerprints are a random part of all. Each takes four characters.
+    MAX_FINGERPRINTS: ClassVar[int] = 8192
+    MAX_SENT_FINGERPRINTS: ClassVar[int] = 1024
+
+    fingerprints: Annotated[str, Field(pattern=BASE64, max_length=4 * 8192)] = omittable("")
     rate: Rate | None = None
+    rows: KnownRows | None = omittable(None)
+    columns: tuple[str, ...] = omittable(())
+    axes: Annotated[int, Field(ge=1, le=1 << 16)] | None = omittable(None)
+    window: Annotated[int, Field(ge=1)] | None = omittable(None)
+    regression: Column | None = omittable(None)
+    drops_data: bool = omittable(False)
+
+    def shorten(self) -> KnownRecordings:
+        """Return as much as fits into an order, which has 16 KiB."""
+        are_columns_short = len(json.dumps(self.columns)) <= _MAX_SENT_COLUMNS_BYTES
+        changes = {
+            "fingerprints": self.fingerprints[: 4 * self.MAX_SENT_FINGERPRINTS],
+            "columns": self.columns if are_columns_short else (),
+        }
+        return self.model_copy(update=changes)
 
 
 class Sensor(Model):

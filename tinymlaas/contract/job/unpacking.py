@@ -53,9 +53,11 @@ class UnpackedFile(CodedModel):
         is_keras: Whether it is a model of Keras or TensorFlow.
         notes: How recordings were read, and what was left out.
         data_set: The classes, takes and columns of recordings.
+        is_known: Whether the job goes on without this test data, which has trained its model.
     """
 
     digest: Sha256 | None = None
     is_keras: bool = False
     notes: Sentences = ()
     data_set: DataSetSummary | None = omittable(None)
+    is_known: bool = omittable(False)

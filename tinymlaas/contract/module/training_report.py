@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 from pydantic import Field, JsonValue
 
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.front_ends.sensor import TrainedWindows
+from tinymlaas.contract.front_ends.sensor import KnownRecordings, KnownRows, TrainedWindows
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Interval
 from tinymlaas.contract.models.left_out import LeftOut
@@ -21,6 +21,8 @@ from tinymlaas.contract.module.retraining_comparison import FormerComparison
 # A small drawing of a recording, as hexadecimal bytes; see `DataPreview`.
 _Sketch = Annotated[str, Field(pattern=r"^([0-9a-f]{2} ?)*$")]
 
+MAX_FALSE_ALARMS = 0.5
+"""An anomaly detector is rejected if at least this share of its normal test windows alarm."""
 SHARED_GROUPS_DOUBT = "may be too good: some groups are in both training and test"
 # The same doubt from workers before 0.6.0, which named the groups.
 _NAMED_GROUPS_DOUBT = re.compile(r"may be too good: .* are in both training and test", re.DOTALL)
@@ -28,7 +30,7 @@ _NAMED_GROUPS_DOUBT = re.compile(r"may be too good: .* are in both training and 
 _ABOUT_MODEL = (
     *("training_windows", "training_groups", "classes", "design", "rate", "resolution", "columns"),
     *("normal", "rms", "padding", "regression", "whole_takes", "left_out", "trained_on", "preview"),
-    "ignored_split",
+    *("ignored_split", "trained_rows"),
 )
 _NO_STREAM_FIGURES = {"classes": (), "found": None, "false_alarms_per_hour": None, "repeats": 0}
 _NO_STREAM_FIGURES |= {"delay": None, "delay_after_end": None}
@@ -168,8 +170,9 @@ class TrainingReport(Model):
     - `padding`: what fills a window after a short recording: zeros, or the last reading.
     - `whole_takes`: short takes were trained and tested with simulated rest around them.
     - `comparison`: how it did beside the module that it is to replace (``--for``).
-    - `trained_on`: fingerprints of its recordings outside a test split, by which a later training
-      tells the new ones. Tables have none, and neither have reports before 0.8.0.
+    - `trained_on`: fingerprints of its recordings outside a test split, by which a later test
+      tells the new ones. Reports before 0.8.0 have none.
+    - `trained_rows`: the same for a table, by runs of rows. Reports before 0.9.0 have none.
     - `left_out`: what the user gave, and neither the training nor the test has used.
     - `ignored_split`: the user's own split into training and test did not count.
     - `untested`: the user has asked for no test, so there are no figures, and `learnt` is false.
@@ -213,6 +216,7 @@ class TrainingReport(Model):
     record_next: str = omittable("")
     comparison: FormerComparison | None = omittable(None)
     trained_on: str = omittable("")
+    trained_rows: KnownRows | None = omittable(None)
     left_out: LeftOut | None = omittable(None)
     ignored_split: bool = omittable(False)
     untested: bool = omittable(False)
@@ -279,6 +283,22 @@ class TrainingReport(Model):
         min_take_share = 0 if self.whole_takes else 0.5 if is_padded else 1
         rate = self.rate if is_raw else None
         return TrainedWindows(is_raw=is_raw, rate=rate, min_take_share=min_take_share)
+
+    @property
+    def known_recordings(self) -> KnownRecordings | None:
+        """What the model has learnt from, and how that was read; None if it is not recorded."""
+        if not (self.trained_on or self.trained_rows):
+            return None
+        fields = {
+            "fingerprints": self.trained_on,
+            "rate": self.rate,
+            "rows": self.trained_rows,
+            "columns": self.columns,
+            "axes": self.design.get("axes"),
+            "window": None if self.stream else self.design.get("window"),
+            "regression": self.regression,
+        }
+        return KnownRecordings.model_validate(fields)
 
     @property
     def is_table(self) -> bool:

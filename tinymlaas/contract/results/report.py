@@ -584,7 +584,8 @@ class RunReport(CodedModel):
 
     `accuracy` is the share of samples whose class is the label: that of the largest score, the
     class number that the model gives, or class 1 from a single probability of 0.5 up. It is None
-    without labels, and for a model that is no classifier. `instructions` is the largest count of
+    without labels, for samples that have trained the module, and for a model that is no
+    classifier. `instructions` is the largest count of
     one sample. `remarks` are lines that a user should read, and are left out if there are none.
     For a stream, `samples` are hops, and `hits` is set if a detector was given. `labelled` counts
     the clips or samples that `accuracy` is about, if each took several hops or some have a label

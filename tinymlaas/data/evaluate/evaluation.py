@@ -461,7 +461,9 @@ def _keep_worst_metrics(metrics: list[Metric], limited_parts: set[str]) -> list[
     for group in groups.values():
         if len(group) > _MAX_PARTS:
             worst = (sorted(group, key=key, reverse=True)[:_WORST_PARTS] for key in badness)
-            worst_ids = {id(figure) for figure in chain.from_iterable(worst)}
+            # A figure's line names some of the classes that have no sample.
+            absent = [figure for figure in group if not figure.samples][:_WORST_PARTS]
+            worst_ids = {id(figure) for figure in chain(absent, *worst)}
             dropped |= {
                 id(figure) for figure in group if not any(map(figure.answers_to, limited_parts))
             } - worst_ids

@@ -32,6 +32,7 @@ from tinymlaas.contract.models.evaluation import (
     MetricName,
 )
 from tinymlaas.contract.text import respell
+from tinymlaas.data.evaluate.mistakes import stop_quantising_at_chance
 from tinymlaas.data.evaluate.tasks import TASKS, damage_threshold
 from tinymlaas.data.evaluate.text import (
     count_text,
@@ -317,8 +318,8 @@ def check_by_default(
     """Return the reasons to reject a model's quality when ``--max-loss`` was not given.
 
     Args:
-        compared: Its evaluation against the original, which must pass `check_default_limits`.
-            None if it is the original.
+        compared: Its evaluation against the original, which must pass `check_default_limits`,
+            on samples on which the original beats chance. None if it is the original.
         figures: The evaluation that `limits` are for; None if nothing was measured.
         limits: The user's limits on single metrics.
         accept_loss: Whether the user accepts damage.
@@ -330,7 +331,9 @@ def check_by_default(
         return of_user_limits
     default_findings = check_default_limits(compared)
     broken = list(of_user_limits.broken)
-    if default_findings.broken:
+    if at_chance := stop_quantising_at_chance(compared):  # a loss on such samples says nothing
+        broken.append(at_chance)
+    elif default_findings.broken:
         broken.append(
             f"quantising has damaged the model: {headline(default_findings.broken)}; "
             "--accept-loss allows that"

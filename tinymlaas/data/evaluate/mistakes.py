@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.models.evaluation import Evaluation, Meaning, Metric, MetricName
+from tinymlaas.contract.models.evaluation import Evaluation, Interval, Meaning, Metric, MetricName
 from tinymlaas.data.evaluate.text import describe_metric, format_value
 
 _MIN_SAMPLES = 10
@@ -30,20 +30,44 @@ def warn_of_chance(evaluation: Evaluation | None) -> Iterator[str]:
     """Yield a warning if the original, or else the module, does no better than guessing."""
     if evaluation is None or not evaluation.labelled:
         return
-    for metric in evaluation.all_metrics:
+    for metric, figure, _ in _find_at_chance(evaluation):
+        yield Code.AT_CHANCE(
+            metric=describe_metric(metric, evaluation),
+            value=format_value(metric.name, figure.value),
+            check=_CHECKS.get(metric.name, _ORDER),
+        )
+        return
+    yield from _warn_of_wrong_split(evaluation)
+
+
+def stop_quantising_at_chance(evaluation: Evaluation) -> str | None:
+    """Return a message that stops if the samples show the float model to be guessing.
+
+    They are then probably scaled wrongly, and a quantised model would keep their range for good.
+    """
+    for metric, figure, chance in _find_at_chance(evaluation):
+        # On few samples a fair model may seem to guess. The figure's own interval cannot tell: it
+        # is wide for one constant answer to sorted classes. 1 / sqrt(n) bounds two standard errors.
+        is_poor = figure.value + metric.samples**-0.5 < (1 + chance) / 2
+        if metric.original is not None and is_poor:
+            return Code.QUANTISED_AT_CHANCE(
+                metric=describe_metric(metric, evaluation),
+                value=format_value(metric.name, figure.value),
+                check=_CHECKS.get(metric.name, _ORDER),
+            )
+    return None
+
+
+def _find_at_chance(evaluation: Evaluation) -> Iterator[tuple[Metric, Interval, float]]:
+    """Yield each metric that is no better than guessing, with its figure and that of guessing."""
+    for metric in evaluation.all_metrics if evaluation.labelled else ():
         # A loss without an original's figure means that the original served as the truth.
         figure = metric.original or (None if metric.loss else metric.module)
         chance = _chance_level(metric, evaluation)
         if figure is None or chance is None or metric.samples < _MIN_SAMPLES:
             continue
         if figure.low <= chance and figure.value <= _NEAR_CHANCE * chance:
-            yield Code.AT_CHANCE(
-                metric=describe_metric(metric, evaluation),
-                value=format_value(metric.name, figure.value),
-                check=_CHECKS.get(metric.name, _ORDER),
-            )
-            return
-    yield from _warn_of_wrong_split(evaluation)
+            yield metric, figure, chance
 
 
 def _chance_level(metric: Metric, evaluation: Evaluation) -> float | None:

@@ -140,6 +140,16 @@ def describe_main_figures(evaluation: Evaluation) -> str:
     return figure_list and f"{figure_list} on {evaluation.samples:,} labelled samples"
 
 
+def describe_gaps(evaluation: Evaluation | None) -> str:
+    """Return the end of a figure's line: what it leaves out, and the classes without a sample."""
+    if evaluation is None:
+        return ""
+    recalls = (metric for metric in evaluation.metrics if metric.name is MetricName.RECALL)
+    absent = [metric.part for metric in recalls if metric.part and not metric.samples]
+    lack = f"; the test has no sample of {name_list(absent)}" if absent else ""
+    return format_left_out(evaluation.left_out) + (lack if evaluation.labelled else "")
+
+
 def describe_error_change(evaluation: Evaluation | None) -> str:
     """Return how the MAE has changed, of the value for which it has grown most; empty without one.
 

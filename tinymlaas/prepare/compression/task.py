@@ -24,7 +24,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.data.evaluate.anomalies import find_original_threshold
 from tinymlaas.data.evaluate.evaluation import stack_outputs
 from tinymlaas.data.evaluate.meanings import Context, infer_meanings, squeeze_inner
-from tinymlaas.data.evaluate.mistakes import warn_of_chance
+from tinymlaas.data.evaluate.mistakes import stop_quantising_at_chance, warn_of_chance
 from tinymlaas.data.evaluate.runs import UNKNOWN, predicted_class_indices
 from tinymlaas.data.evaluate.scales import warn_of_other_scale
 from tinymlaas.data.evaluate.truth import take_truth
@@ -173,9 +173,13 @@ class _ModelAndSamples:
         return self.data or self.own
 
     def test_set(
-        self, request: CompressionRequest, graph: Graph | None
+        self, request: CompressionRequest, graph: Graph | None, *, refuses_chance: bool = False
     ) -> tuple[HeldOutSet, tuple[str, ...]]:
-        """Run the original on the checking samples, and infer what its outputs mean."""
+        """Run the original on the checking samples, and infer what its outputs mean.
+
+        Raises:
+            UsageError: with `refuses_chance`, if the original only guesses their labels.
+        """
         source_model = self.source_model
         data = self.data
         evaluation_samples = self.evaluation_samples
@@ -227,6 +231,9 @@ class _ModelAndSamples:
             notes += tuple(
                 warn_of_other_scale(self.own.inputs[0][:, None], data.inputs[0][:, None])
             )
+        evaluation = checking.original_loss.evaluation
+        if refuses_chance and evaluation and (stop := stop_quantising_at_chance(evaluation)):
+            raise UsageError(stop)
         if _is_at_chance_level(checking):
             notes += (f"the labels in {name} were not used: the model does no better than chance",)
             checking = _infer_output_meanings(checking, replace(context, labels=None, truth=None))
@@ -351,11 +358,14 @@ def _replay_sample_files(
     return calibration_replay.loaded, replay.loaded, replay, calibration_replay.raw
 
 
-def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
+def load_task(
+    request: CompressionRequest, scratch: Path, *, is_to_quantise: bool = True
+) -> CompressionTask:
     """Load the models and samples of a compression request; `scratch` is a folder for unpacking.
 
     Raises:
-        Rejection: a model or the samples are not accepted, or do not go together.
+        Rejection: a model or the samples are not accepted, or do not go together; or a float model
+            `is_to_quantise` on samples on which it is at chance.
     """
     loaded = _ModelAndSamples.from_request(request, scratch)
     source_model = loaded.source_model
@@ -367,7 +377,9 @@ def load_task(request: CompressionRequest, scratch: Path) -> CompressionTask:
     )
     fitting = running.take_rows(calibration_samples.inputs, rows := parts.fitting[:max_count])
     graph = source_model.quantisable_graph(fitting)
-    checking, notes = loaded.test_set(request, graph)
+    refuses_chance = is_to_quantise and source_model.integer is None
+    refuses_chance &= not request.criteria.accept_loss
+    checking, notes = loaded.test_set(request, graph, refuses_chance=refuses_chance)
     # Build the networks. An output of logits is compared by its classes, and not by its values.
     logits, guessed = _find_logit_outputs(checking, loaded.shown)
     student = None
@@ -448,7 +460,7 @@ def _read_student(
 def load_test_set(request: CompressionRequest, scratch: Path) -> tuple[HeldOutSet, tuple[str, ...]]:
     """Return a request's held-out samples and notes, even if the model cannot be quantised."""
     try:
-        task = load_task(request, scratch)
+        task = load_task(request, scratch, is_to_quantise=False)
     except UnsupportedModel:  # its float module may meet the limits
         (scratch / "float").mkdir(exist_ok=True)
         return _ModelAndSamples.from_request(request, scratch / "float").test_set(request, None)

@@ -260,8 +260,10 @@ def _describe_untested_classes(
 
 
 def _check_task(request: TrainingRequest) -> None:
-    """Refuse options that conflict, and a table or regression with nothing to tell apart."""
+    """Refuse conflicting options, a table as a signal, and one with nothing to tell apart."""
     data = request.data
+    if stop := next(filter(Code.LOOKS_LIKE_TABLE.matches, data.notes), None):  # a worker has none
+        raise UsageError(stop)
     if (data.is_table or data.has_values) and request.normal is not None:
         raise UsageError("--normal does not go with --table or --regression: leave it out")
     if data.is_table and not data.has_values and len(data.classes) < 2:

@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.models.evaluation import Interval, MetricName
+from tinymlaas.contract.module.training_report import MAX_FALSE_ALARMS
 from tinymlaas.data.evaluate import intervals
 from tinymlaas.data.evaluate.anomalies import auc_metric
 from tinymlaas.data.evaluate.classes import paired_metric
@@ -22,9 +23,6 @@ from tinymlaas.data.samples import Windows
 from tinymlaas.models.arrays import Array
 from tinymlaas.prepare.training.detectors import THRESHOLD
 from tinymlaas.prepare.training.windows import balance_weights
-
-# Without anomalies to test it, a detector counts as having learnt if it has fewer false alarms.
-_MAX_FALSE_ALARMS = 0.5
 
 
 def _share(hits: Array, rows: Array, dependence: Dependence) -> Interval | None:
@@ -124,7 +122,7 @@ def measure_model(outputs: Array, test: Windows) -> dict[str, Any]:
         alarms = _share(~right, labels == 0, dependence)
         # Without anomalies, only its silence on normal windows can be judged.
         if tested_classes == 1:
-            quiet = alarms is not None and alarms.value < _MAX_FALSE_ALARMS
+            quiet = alarms is not None and alarms.value < MAX_FALSE_ALARMS
             return fields | {"false_alarms": alarms, "learnt": quiet}
         auc = auc_metric("", None, outputs[:, 0], labels == 1, dependence).module
         return fields | {"false_alarms": alarms, "auc": auc, "learnt": auc.low > 0.5}

@@ -1,25 +1,116 @@
-"""Remembers which recordings have trained a module, so that a later test can leave them out.
+"""Remembers which recordings or rows have trained a model, and finds them in later data.
 
-A fingerprint is 24 bits of a hash of a recording's readings, which cannot be recovered from it. The
-rows of a table get none: a row may be a person, and is short enough to be guessed.
+A fingerprint is 24 bits of a hash of a recording's readings, which cannot be recovered from it. A
+single row of a table gets none: it may be a person, and is short enough to be guessed. Only runs of
+successive rows are hashed, so rows in another order are not found.
 """
 
 from __future__ import annotations
 
 import base64
 import hashlib
-from collections.abc import Callable
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from itertools import pairwise
+from typing import Any
 
 import numpy as np
 
-from tinymlaas.data.samples import DataSet, Recording
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import KnownRecordings, KnownRows
+from tinymlaas.contract.job.training import Training
+from tinymlaas.data.samples import DataSet, ReadOptions, Recording, read_for_training
+from tinymlaas.models.arrays import Array
 
 _FINGERPRINT_BYTES = 3
-# Of more recordings, the lowest fingerprints are kept. Those are a random part of all.
-MAX_FINGERPRINTS = 8192
 # Only the beginning is hashed, so that a log is still known after it has grown.
 _HASHED_READINGS = 256
+# A run is looked for at every row, so it needs a longer hash than a recording.
+_RUN_HASH_BYTES = 4
 _MAX_KNOWN_SHARE = 0.1
+
+
+@dataclass(frozen=True)
+class RowMatch:
+    """Which rows of a table have trained a model.
+
+    Attributes:
+        is_known: Marks the rows of the runs that were found.
+        is_new: Marks the other rows, except those that may remain of a run that was cut or changed.
+        has_holes: Whether runs are missing between those that were found. The table was then edited
+            in many places, so rows may be known although they seem new.
+    """
+
+    is_known: Array
+    is_new: Array
+    has_holes: bool
+
+
+def has_learnt_from(training_data: KnownRecordings, source: Any, options: ReadOptions) -> bool:
+    """Return whether over a tenth of the samples in `source` are among the `training_data`.
+
+    `source` is what `train` takes. Of a split data set only the test counts.
+    """
+    # A fingerprint matches only if the samples are read as they were for the training.
+    options = replace(
+        options,
+        rate=training_data.rate,
+        leaves_out_classes=True,
+        kept_columns=training_data.columns,
+    )
+    if training_data.rows is not None:
+        options = replace(options, columns=options.columns or training_data.columns or None)
+    training = Training(
+        table=training_data.rows is not None,
+        regression=training_data.regression,
+        design={"axes": training_data.axes, "window": training_data.window},
+    )
+    # Flat windows have their axes only by an option, which no other data set may be given.
+    for axes in dict.fromkeys((None, training_data.axes)):
+        try:
+            data = read_for_training(source, None, replace(options, axes=axes), training)
+        except UsageError:
+            continue  # samples that `train` refuses have trained nothing
+        if training_data.axes in (None, data.recordings[0].readings.shape[1]):
+            return _measure_known_share(data, training_data) > _MAX_KNOWN_SHARE
+    return False
+
+
+def _measure_known_share(data: DataSet, training_data: KnownRecordings) -> float:
+    is_counted = np.array([recording.is_for_testing for recording in data.recordings])
+    is_counted |= not is_counted.any()
+    if training_data.rows is not None:
+        is_known = match_rows(data, training_data.rows).is_known
+    else:
+        is_known, is_new = match_recordings(data.recordings, training_data.fingerprints)
+        is_counted &= is_known | is_new
+    return float(is_known[is_counted].sum() / max(is_counted.sum(), 1))
+
+
+def encode_fingerprints(data: DataSet) -> str:
+    """Return the fingerprints of the recordings outside the test split; nothing for a table."""
+    if data.is_table:
+        return ""
+    fingerprints = {
+        _fingerprint(recording) for recording in data.recordings if not recording.is_for_testing
+    }
+    lowest = sorted(fingerprints)[: KnownRecordings.MAX_FINGERPRINTS]
+    return base64.b64encode(b"".join(lowest)).decode()
+
+
+def match_recordings(recordings: Sequence[Recording], encoded: str) -> tuple[Array, Array]:
+    """Return which `recordings` are among the `encoded` fingerprints, and which are surely not.
+
+    A long list may hold only the lowest fingerprints, and says nothing about higher ones.
+    """
+    stored = set(_decode(encoded, _FINGERPRINT_BYTES))
+    highest = max(stored) if len(stored) >= KnownRecordings.MAX_SENT_FINGERPRINTS else None
+    fingerprints = [*map(_fingerprint, recordings)]
+    is_known = np.array([fingerprint in stored for fingerprint in fingerprints])
+    is_covered = np.array(
+        [highest is None or fingerprint < highest for fingerprint in fingerprints]
+    )
+    return is_known, is_covered & ~is_known
 
 
 def _fingerprint(recording: Recording) -> bytes:
@@ -30,43 +121,61 @@ def _fingerprint(recording: Recording) -> bytes:
     return hashlib.sha256(beginning.tobytes()).digest()[:_FINGERPRINT_BYTES]
 
 
-def encode_fingerprints(data: DataSet) -> str:
-    """Return the fingerprints of the recordings outside the test split; nothing for a table."""
-    if data.is_table:
-        return ""
-    fingerprints = {
-        _fingerprint(recording) for recording in data.recordings if not recording.is_for_testing
-    }
-    return base64.b64encode(b"".join(sorted(fingerprints)[:MAX_FINGERPRINTS])).decode()
+def encode_rows(data: DataSet) -> KnownRows | None:
+    """Return the hashes of a table's rows outside the test split; None if they fill no run."""
+    rows = [row for row in data.recordings if not row.is_for_testing]
+    if not data.is_table or len(rows) < KnownRows.MIN_RUN_ROWS:
+        return None
+    length = max(KnownRows.MIN_RUN_ROWS, -(-len(rows) // KnownRows.MAX_RUNS))
+    digests = _digest_rows(rows)
+    # The last run overlaps the one before it, so that it ends with the table.
+    starts = [*range(0, len(rows) - length, length), len(rows) - length]
+    runs = (digests[start : start + length] for start in starts)
+    # A run that repeats one row would be the hash of that row.
+    hashes = b"".join(_hash_run(run) for run in runs if (run != run[0]).any())
+    return KnownRows(run_rows=length, hashes=base64.b64encode(hashes).decode()) if hashes else None
 
 
-def _decode(encoded: str) -> set[bytes]:
+def match_rows(data: DataSet, training_data: KnownRows) -> RowMatch:
+    """Find the runs of the `training_data` in a table, wherever they begin."""
+    length = training_data.run_rows
+    hashes = _decode(training_data.hashes, _RUN_HASH_BYTES)
+    stored = set(hashes)
+    digests = _digest_rows(data.recordings)
+    is_test = np.array([row.is_for_testing for row in data.recordings])
+    # The training has either skipped the rows of a test split, or ignored the split.
+    orders = [np.flatnonzero(~is_test)]
+    orders += [np.flatnonzero(is_test), np.arange(len(is_test))] if is_test.any() else []
+    places = []
+    for order in orders:
+        ordered_digests = digests[order]
+        for start in range(len(order) - length + 1):
+            if (run_hash := _hash_run(ordered_digests[start : start + length])) in stored:
+                places.append((run_hash, order, start))
+    missing = stored - {run_hash for run_hash, _, _ in places}
+    after_missing = {later for earlier, later in pairwise(hashes) if earlier in missing}
+    before_missing = {earlier for earlier, later in pairwise(hashes) if later in missing}
+    is_known = np.zeros(len(is_test), bool)
+    is_new = np.ones(len(is_test), bool)
+    for run_hash, order, start in places:
+        is_known[order[start : start + length]] = True
+        first = max(start - length, 0) if run_hash in after_missing else start
+        end = start + (2 * length if run_hash in before_missing else length)
+        is_new[order[first:end]] = False
+    numbers = [number for number, run_hash in enumerate(hashes) if run_hash not in missing]
+    return RowMatch(is_known, is_new, has_holes=bool((np.diff(numbers) > 1).any()))
+
+
+def _digest_rows(rows: Sequence[Recording]) -> Array:
+    """Return 64 bits for each row, so that a run costs the same to hash however wide it is."""
+    contents = (np.ascontiguousarray(row.readings, "<f4").tobytes() for row in rows)
+    return np.frombuffer(b"".join(hashlib.sha256(row).digest()[:8] for row in contents), "<u8")
+
+
+def _hash_run(row_digests: Array) -> bytes:
+    return hashlib.sha256(row_digests.tobytes()).digest()[:_RUN_HASH_BYTES]
+
+
+def _decode(encoded: str, size: int) -> list[bytes]:
     content = base64.b64decode(encoded)
-    starts = range(0, len(content), _FINGERPRINT_BYTES)
-    return {content[start : start + _FINGERPRINT_BYTES] for start in starts}
-
-
-def repeats_training(data: DataSet, encoded: str, capacity: int = MAX_FINGERPRINTS) -> bool:
-    """Return whether over a tenth of `data`, or of its test split, is among the `encoded`.
-
-    If they fill their `capacity`, only the recordings with as low a fingerprint are counted.
-    """
-    fingerprints = _decode(encoded)
-    tests = [recording for recording in data.recordings if recording.is_for_testing]
-    sample = [*map(_fingerprint, tests or data.recordings)]
-    if len(fingerprints) >= capacity:
-        highest = max(fingerprints)
-        sample = [fingerprint for fingerprint in sample if fingerprint <= highest]
-    return sum(map(fingerprints.__contains__, sample)) > _MAX_KNOWN_SHARE * len(sample)
-
-
-def make_novelty_test(encoded: str) -> Callable[[Recording], bool]:
-    """Return a function that tells whether a recording is known not to be among the `encoded`."""
-    fingerprints = _decode(encoded)
-    highest = max(fingerprints) if len(fingerprints) >= MAX_FINGERPRINTS else None
-
-    def is_new(recording: Recording) -> bool:
-        fingerprint = _fingerprint(recording)
-        return fingerprint not in fingerprints and (highest is None or fingerprint < highest)
-
-    return is_new
+    return [content[start : start + size] for start in range(0, len(content), size)]

@@ -11,20 +11,20 @@ from typing import Annotated
 
 from pydantic import Field, ValidationError
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import KnownRows
 from tinymlaas.contract.front_ends.stream import HeaderDetector
+from tinymlaas.contract.patterns import BASE64
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.data.samples import DataSet, Recording
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 from tinymlaas.module.record import read_record
-from tinymlaas.prepare.training.fingerprints import make_novelty_test
+from tinymlaas.prepare.training.fingerprints import match_recordings, match_rows
 
 _MARK = b"\nthe former model follows: "
-_Base64 = Annotated[
-    str, Field(pattern=r"^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}(==|[A-Za-z0-9+/]=))?$")
-]
+_Base64 = Annotated[str, Field(pattern=BASE64)]
 
 
 class FormerModel(Model):
@@ -36,6 +36,7 @@ class FormerModel(Model):
         detector: The settings in the header of a stream.
         trained_on: The fingerprints of its recordings; empty if they are not known.
         accepts_worse: Whether the user takes the new model even if it is worse.
+        trained_rows: The rows of its table, if they are known.
     """
 
     encoded_file: _Base64
@@ -43,6 +44,7 @@ class FormerModel(Model):
     detector: HeaderDetector | None
     trained_on: _Base64
     accepts_worse: bool
+    trained_rows: KnownRows | None = omittable(None)
 
     @staticmethod
     def of(module: Archive, accepts_worse: bool) -> FormerModel:
@@ -55,6 +57,7 @@ class FormerModel(Model):
             detector=record.detector,
             trained_on=report.trained_on if report else "",
             accepts_worse=accepts_worse,
+            trained_rows=report.trained_rows if report else None,
         )
 
     @property
@@ -90,10 +93,13 @@ def split_off_former_model(file: bytes) -> tuple[bytes, FormerModel | None]:
 
 def mark_new_recordings(data: DataSet, former: FormerModel) -> DataSet:
     """Mark the recordings that `former` was not trained on, as far as that is known."""
-    is_new = make_novelty_test(former.trained_on)
+    if former.trained_rows is not None:
+        are_new = match_rows(data, former.trained_rows).is_new
+    else:
+        _, are_new = match_recordings(data.recordings, former.trained_on)
     recordings = [
-        _NewRecording(**vars(recording)) if is_new(recording) else recording
-        for recording in data.recordings
+        _NewRecording(**vars(recording)) if is_new else recording
+        for recording, is_new in zip(data.recordings, are_new, strict=True)
     ]
     return replace(data, recordings=recordings)
 

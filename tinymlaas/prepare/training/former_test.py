@@ -24,6 +24,7 @@ from tinymlaas.data.evaluate.truth import Truth, TruthKind
 from tinymlaas.data.samples import Windows
 from tinymlaas.models.arrays import Array
 from tinymlaas.prepare.training.figures import join_tests
+from tinymlaas.prepare.training.fingerprints import match_rows
 from tinymlaas.prepare.training.former_model import FormerModel
 from tinymlaas.prepare.training.model_files import TrainedModelFile
 from tinymlaas.prepare.training.request import TrainingRequest
@@ -91,14 +92,22 @@ def _describe(
     """Return the comparison; `new_share` of the held-out data is new to the former model."""
     former = request.former
     assert former is not None  # noqa: S101 - there is nothing to compare without one
-    if not former.trained_on:  # it may have learnt the very recordings of the test
-        comparison = verdict.to_comparison(basis, accepts_worse=former.accepts_worse)
-        return comparison.model_copy(update={"may_favour_former": not request.has_test})
     # The former model has learnt from recordings, and so perhaps from people, that were kept from
     # the tested one. The delivered model learns from them too.
-    has_head_start = not request.has_test and new_share < _MIN_NEW_SHARE
+    has_head_start = new_share < _MIN_NEW_SHARE
+    if former.trained_rows is not None:
+        match = match_rows(request.data, former.trained_rows)
+        # Known rows say nothing about new ones, unless both are of one person or machine.
+        has_head_start = match.has_holes or (has_head_start and request.data.has_named_groups)
+        basis += " that are new to both"
+        if not match.is_known.any():
+            basis += ", unless they are former rows in another order"
+    elif former.trained_on:
+        basis += " that are new to both"
+    else:
+        has_head_start = True  # it may have learnt the very recordings of the test
     return verdict.to_comparison(
-        f"{basis} that are new to both",
+        basis,
         accepts_worse=former.accepts_worse,
-        has_head_start=has_head_start,
+        has_head_start=has_head_start and not request.has_test,
     )

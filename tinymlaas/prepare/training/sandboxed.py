@@ -11,16 +11,22 @@ from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import DoesNotFit, UsageError, one_line
-from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS, MAX_HEADING_CHARS, Readings
+from tinymlaas.contract.front_ends.sensor import (
+    MAX_COLUMNS,
+    MAX_HEADING_CHARS,
+    KnownRecordings,
+    Readings,
+)
 from tinymlaas.contract.job.training import TrainedModel, TrainingGoal
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.progress import Progress
 from tinymlaas.data.samples import DataSet, encode_npz
 from tinymlaas.models import class_names
 from tinymlaas.models.column_names import join_names
+from tinymlaas.models.known_recordings import encode_known_recordings
 from tinymlaas.models.onnx.nodes import rename_in_graph
 from tinymlaas.models.readings import encode_readings
-from tinymlaas.prepare.training.fingerprints import encode_fingerprints
+from tinymlaas.prepare.training.fingerprints import encode_fingerprints, encode_rows
 from tinymlaas.prepare.training.former_model import mark_new_recordings, split_off_former_model
 from tinymlaas.prepare.training.packing import unpack_data_set
 from tinymlaas.prepare.training.request import Design, TrainingRequest, TrainingResult
@@ -139,7 +145,6 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
         result = search(replace(make_request(data, goal), former=former), show)
     except DoesNotFit as error:  # which would count as a crash outside the sandbox
         raise UsageError(*error.reasons) from None
-    model = seal_model(_with_names(result, data))
     test_windows = result.test.x
     # A stream's samples are successive calls, so none may be skipped.
     step = 1 if goal.asked.stream else -(-len(test_windows) // _VERIFIED_WINDOWS)
@@ -150,12 +155,14 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     report_fields |= {"held_out": _find_held_out(data, result), "regression": goal.asked.regression}
     report_fields |= {"normal": goal.asked.normal, "design": result.design.model_dump(mode="json")}
     report_fields["trained_on"] = encode_fingerprints(data)
+    report_fields["trained_rows"] = encode_rows(data)
     report_fields |= {"left_out": data.left_out or None, "ignored_split": goal.asked.ignore_split}
     wrong_answers = () if goal.asked.untested else result.wrong_answers
     report_fields["preview"] = make_preview(data, result.design.window, wrong_answers)
     report = add_verdict(
         result.report.model_copy(update=report_fields), result.notes, data.test_overlap
     )
+    model = seal_model(_with_names(result, data, report.known_recordings))
     facts = {
         "model": sha256(model),
         "filename": f"trained.{result.format}",
@@ -177,8 +184,11 @@ def _find_held_out(data: DataSet, result: TrainingResult) -> str:
     return "files" if are_files else "groups"
 
 
-def _with_names(result: TrainingResult, data: DataSet) -> bytes:
-    """Return the model's file with its class names, axes and rate embedded, for the C header."""
+def _with_names(
+    result: TrainingResult, data: DataSet, training_data: KnownRecordings | None
+) -> bytes:
+    """Return the model's file with its class names, axes, rate and fingerprints embedded."""
+    known_mark = encode_known_recordings(training_data)
     readings = Readings(
         axes=result.design.axes,
         count=result.design.window,
@@ -194,6 +204,8 @@ def _with_names(result: TrainingResult, data: DataSet) -> bytes:
 
         graph = onnx.load_from_string(result.model)
         graph.doc_string = names
+        if known_mark:
+            graph.metadata_props.add(key=known_mark.decode())
         if columns:
             (graph_input,) = graph.graph.input
             rename_in_graph(graph.graph, {graph_input.name: columns})
@@ -205,4 +217,4 @@ def _with_names(result: TrainingResult, data: DataSet) -> bytes:
     if columns:
         main = model.subgraphs[0]
         main.tensors[main.inputs[0]].name = columns
-    return editing.pack(model)
+    return editing.pack(model) + known_mark  # TFLite's readers ignore bytes at the end

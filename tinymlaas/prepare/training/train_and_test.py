@@ -17,7 +17,7 @@ from threadpoolctl import threadpool_limits
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Interval, Meaning
-from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.module.training_report import MAX_FALSE_ALARMS, TrainingReport
 from tinymlaas.data.evaluate.anomalies import FALSE_ALARMS
 from tinymlaas.data.samples import Windows
 from tinymlaas.models.arrays import Array
@@ -252,7 +252,7 @@ def _list_notes(
         if design.features is not None:
             notes.append(Code.RATE_ASSUMED(rate=ASSUMED_RATE))
     alarms = None if request.may_leak else report.false_alarms
-    if alarms is not None and alarms.low > FALSE_ALARMS:
+    if alarms is not None and alarms.low > FALSE_ALARMS and alarms.value < MAX_FALSE_ALARMS:
         notes.append(Code.MANY_FALSE_ALARMS(share=alarms.value, wanted=FALSE_ALARMS))
     has_anomalies = parts.is_detector and any(take.class_number for take in parts.test.recordings)
     if report.auc is None and has_anomalies:

@@ -6,7 +6,7 @@ Python client uploads for such an input.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -43,6 +43,7 @@ class _Content:
     data: bytes
     notes: tuple[str, ...] = ()
     data_set: DataSetSummary | None = None
+    is_known: bool = False
 
 
 def needs_unpacking(data: bytes, role: str, name: str = "") -> bool:
@@ -85,6 +86,9 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
         what=f"unpacking {task.file.filename}",
         files=_SCRATCH_BYTES,
     )
+    if content.is_known:
+        tools.progress.end(step, "left out")
+        return UnpackedFile(is_known=True, notes=(Code.KNOWN_SAMPLES(),))
     tools.store.put(keys.blob_of(content.data), content.data)
     tools.progress.end(step, "unpacked")
     is_keras = task.role in _MODEL_ROLES and is_tensorflow_model(content.data)
@@ -114,8 +118,9 @@ def read_upload(data: bytes, task: UnpackTask, index: bytes = b"") -> _Content:
         content = _read_model(path, name)
     elif task.role == "recordings":
         content = _read_recordings(path, task, index)
+    elif _is_known_and_dropped(path, task, index):
+        content = _Content(b"", is_known=True)
     else:
-        _refuse_known_recordings(path, task, index)
         content = _read_samples(path, task, index)
     if len(content.data) > MAX_FILE_BYTES:
         raise UsageError(
@@ -183,23 +188,20 @@ def _read_samples(path: Path, task: UnpackTask, index: bytes) -> _Content:
     return _Content(packed.data or path.read_bytes())  # a single file is not packed
 
 
-def _refuse_known_recordings(path: Path, task: UnpackTask, index: bytes) -> None:
-    """Raise UsageError if the recordings of a test have trained its model."""
-    if (training_data := task.known_recordings) is None:
-        return
-    from tinymlaas.data.samples import read_for_training
-    from tinymlaas.prepare.training.fingerprints import repeats_training
+def _is_known_and_dropped(path: Path, task: UnpackTask, index: bytes) -> bool:
+    """Return whether test data has trained the job's model, so that the job goes on without it.
 
-    # A fingerprint matches only if the recordings are read as they were for the training.
-    options = replace(
-        _to_read_options(task, index), rate=training_data.rate, leaves_out_classes=True
-    )
-    try:
-        data = read_for_training(path, None, options, Training())
-    except UsageError:
-        return  # samples that `train` refuses have trained nothing
-    if repeats_training(data, training_data.fingerprints, training_data.MAX_FINGERPRINTS):
+    Raises:
+        UsageError: it has, and the job needs a figure.
+    """
+    if (training_data := task.known_recordings) is None:
+        return False
+    from tinymlaas.prepare.training.fingerprints import has_learnt_from
+
+    is_known = has_learnt_from(training_data, path, _to_read_options(task, index))
+    if is_known and not training_data.drops_data:
         raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=task.file.filename))
+    return is_known
 
 
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:

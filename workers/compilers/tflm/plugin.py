@@ -28,6 +28,7 @@ from tinymlaas.contract.module.compiler import (
     Unlinked,
 )
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.known_recordings import without_known_recordings
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.models.tflite.tflm_operators import (
@@ -179,7 +180,7 @@ def _plan_module(task: CompileTask, data: bytes) -> TflmModule:
     runtime_bytes = _align_up(_INTERPRETER_BYTES + _OPERATOR_BYTES * len(methods))
     return TflmModule(
         name=task.name,
-        model=data,
+        model=without_known_recordings(data),
         methods=methods,
         inputs=inputs,
         outputs=outputs,

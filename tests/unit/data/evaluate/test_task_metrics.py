@@ -20,6 +20,7 @@ from tinymlaas.data.evaluate.evaluation import evaluate
 from tinymlaas.data.evaluate.meanings import Context
 from tinymlaas.data.evaluate.mistakes import warn_of_chance
 from tinymlaas.data.evaluate.scales import warn_of_other_scale
+from tinymlaas.data.evaluate.text import describe_gaps
 from tinymlaas.data.evaluate.truth import Truth, TruthKind
 
 
@@ -285,3 +286,15 @@ def test_boxes_that_cost_five_points_of_map_are_damage_without_truth(rng):
         known = of(rows[:, None], moved[:, None], truth=Truth(TruthKind.BOXES, truth))
         assert limits.rules_out_damage(known) != damaged
         assert not limits.rules_out_damage(alone)
+
+
+@pytest.mark.parametrize(
+    ("class_count", "gap"),
+    [(2, ""), (4, "'2', '3'"), (50, "'2', '3', '4', '5', '6' and more")],
+)
+def test_a_figure_names_the_classes_that_the_test_lacks(class_count, gap):
+    labels = np.arange(20) % 2
+    scores = np.eye(class_count)[labels]
+    line = gap and f"; the test has no sample of {gap}"
+    assert describe_gaps(of(None, scores, labels=labels)) == line
+    assert describe_gaps(of(scores, scores)) == ""

@@ -29,6 +29,7 @@ def test_a_generated_set_is_read_rightly_or_refused_with_the_cause(seed, tmp_pat
         ("tables.takes.find_joined_takes", lambda _: (), "takes are joined"),
         ("training_sets.data_set_files.apply_label_lists", lambda *_, **__: None, "wrong takes"),
         ("folders.index_files._parse_row_number", lambda _: 3, "its index is refused"),
+        ("training_sets.given_recordings._is_signal", lambda _: True, "does not stop"),
         ("folders.omissions._may_be_class", lambda *_: False, "does not stop"),
         (
             "training_sets.recording_reader.RecordingReader.yields_to_paths",

@@ -213,7 +213,12 @@ UNIT_RANGE = Quantization(scale=1 / 255, zero_point=-128)
     ("keys", "code"),
     [
         ({"deviation": 255}, None),
-        ({"mean": 127.5, "deviation": 127.5}, "pixel-range-differs"),
+        ({"mean": 127.5, "deviation": 127.5}, "blind-camera"),
+        ({"mean": 101, "deviation": 255}, "pixel-range-differs"),
+        ({"mean": 102, "deviation": 255}, "blind-camera"),
+        ({"mean": 55, "deviation": 145}, "blind-camera"),  # a fifth at each end
+        ({"mean": [0, 0, -110], "deviation": 255}, "blind-camera"),
+        ({"deviation": 510}, "pixel-range-differs"),
         ({"deviation": 1}, "blind-camera"),
         ({"deviation": 2550}, "blind-camera"),
         ({"mean": 255, "deviation": 255}, "blind-camera"),

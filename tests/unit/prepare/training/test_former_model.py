@@ -13,7 +13,9 @@ from tinymlaas.client.reports.training import hide_detail_lines, list_training_f
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training, TrainingGoal
-from tinymlaas.prepare.training import fingerprints
+from tinymlaas.data.evaluate.sample_verdict import SampleVerdict
+from tinymlaas.data.samples import Recording
+from tinymlaas.prepare.training import former_test
 from tinymlaas.prepare.training.former_model import FormerModel, append_former_model
 from tinymlaas.prepare.training.packing import pack_data_set, unpack_data_set
 from tinymlaas.prepare.training.sandboxed import train_in_process
@@ -24,7 +26,7 @@ LINEAR = {"window": 32, "axes": 1, "outputs": 2, "family": "linear"}
 
 def train(recordings, former=None, changes=None, **settings):
     request = make_request(recordings)
-    packed = pack_data_set(request.data)
+    packed = pack_data_set(replace(request.data, is_table=settings.get("table", False)))
     if former is not None:
         report = former.facts.report
         settings["design"] = report.design
@@ -34,6 +36,7 @@ def train(recordings, former=None, changes=None, **settings):
             detector=report.stream and report.stream.detector,
             trained_on=report.trained_on,
             accepts_worse=False,
+            trained_rows=report.trained_rows,
         )
         packed = append_former_model(packed, model.model_copy(update=changes))
     goal = TrainingGoal(asked=Training(effort=0.1, **settings), target=request.target)
@@ -131,18 +134,65 @@ def test_a_stream_states_its_delay_and_pause_and_is_compared_by_events():
     assert not comparison.is_worse
 
 
-def test_fingerprints_know_a_log_that_has_grown_and_nothing_of_a_table(monkeypatch):
-    data = make_request(make_windows(40, steps=300)).data
-    is_new = fingerprints.make_novelty_test(fingerprints.encode_fingerprints(data))
-    log = data.recordings[0]
-    assert not is_new(replace(log, readings=np.concatenate([log.readings, log.readings])))
-    assert is_new(replace(log, readings=log.readings[::-1]))
-    assert fingerprints.encode_fingerprints(replace(data, is_table=True)) == ""
+@pytest.mark.parametrize(
+    ("loss", "code"), [(0.1, "maybe-worse-than-former"), (0.5, "worse-than-former")]
+)
+def test_a_head_start_excuses_only_a_small_loss(loss, code):
+    verdict = SampleVerdict("figures", "worse", least_loss=loss)
+    comparison = verdict.to_comparison("samples", accepts_worse=False, has_head_start=True)
+    assert comparison.to_message().code == code
 
-    monkeypatch.setattr(fingerprints, "MAX_FINGERPRINTS", 20)
-    is_new = fingerprints.make_novelty_test(fingerprints.encode_fingerprints(data))
-    assert not any(map(is_new, data.recordings))
-    assert any(map(is_new, make_windows(40, seed=1)))
+
+def make_rows(count, seed):
+    """Return rows whose first value tells their class."""
+    random = np.random.default_rng(seed)
+    labels = np.arange(count) % 2
+    rows = random.normal(size=(count, 1, 3)).astype("f4")
+    rows[:, 0, 0] += 2 * labels
+    return [
+        Recording("rows.csv", row, np.int32([label]), ("a", "b"), "rows.csv", is_window=True)
+        for row, label in zip(rows, labels, strict=True)
+    ]
+
+
+@pytest.fixture(scope="module")
+def first_of_table():
+    design = {"window": 1, "axes": 3, "outputs": 2, "family": "linear"}
+    return train(make_rows(600, seed=0), design=design, table=True)
+
+
+def test_a_grown_table_is_compared_on_its_new_rows_only(first_of_table):
+    old = make_rows(600, seed=0)
+    report = train(old + make_rows(90, seed=1), first_of_table, table=True).facts.report
+    assert report.comparison.basis == "90 held-out rows that are new to both"
+    assert not list_shortfalls(report, None)
+    assert train(old, first_of_table, table=True).facts.report.comparison is None
+
+
+@pytest.mark.parametrize(
+    ("has_fingerprints", "loss", "code"),
+    [
+        (True, 0.1, "worse-than-former"),
+        (False, 0.1, "maybe-worse-than-former"),
+        (False, 0.3, "worse-than-former"),
+    ],
+)
+def test_a_loss_on_a_grown_table_stops(first_of_table, monkeypatch, has_fingerprints, loss, code):
+    verdict = SampleVerdict("figures", "worse", least_loss=loss)
+    monkeypatch.setattr(former_test, "judge_samples", lambda *_: verdict)
+    changes = {} if has_fingerprints else {"trained_rows": None}
+    rows = make_rows(600, seed=0) + make_rows(90, seed=1)
+    report = train(rows, first_of_table, changes, table=True).facts.report
+    assert report.comparison.to_message().code == code
+
+
+def test_a_table_whose_old_labels_were_spoilt_gives_no_weights(first_of_table):
+    rows = make_rows(600, seed=0)
+    for index, row in enumerate(rows):
+        if row.readings[0, 1] > 0:
+            rows[index] = replace(row, labels=np.int32([0]))
+    report = train(rows + make_rows(300, seed=1), first_of_table, table=True).facts.report
+    assert [reason.code for reason in list_shortfalls(report, None)] == ["worse-than-former"]
 
 
 def test_a_reader_of_recordings_skips_the_former_model_and_a_damaged_one_is_refused():

@@ -9,7 +9,8 @@ from sklearn.metrics import mean_absolute_error, r2_score
 from tests.unit.prepare.training.trained_files import run_file
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.data.samples.training_sets.given_recordings import read_recordings
+from tinymlaas.contract.job.training import Training
+from tinymlaas.data.samples.training_sets.given_recordings import read_for_training, read_recordings
 from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.prepare.training.data_checks import split_recordings
 from tinymlaas.prepare.training.packing import pack_data_set, unpack_data_set
@@ -113,6 +114,31 @@ def test_data_that_looks_like_a_table_or_like_values_gets_a_hint():
     assert Code.LOOKS_LIKE_VALUES in list_hints(X, Y.astype(int))
     with pytest.raises(UsageError, match="regression"):
         read((X, Y))
+
+
+def test_a_table_is_not_trained_as_a_signal_unless_it_has_a_rate_or_a_design():
+    labels = np.arange(900) // 300
+    source = (np.random.default_rng(0).normal(labels[:, None], 1, (900, 2)), labels)
+    target = catalog.get("nucleo-l4r5zi").capability_class()
+
+    def split(training, **options):
+        data = read_for_training(source, None, ReadOptions(**options), training)
+        return split_recordings(TrainingRequest(data, target))
+
+    with pytest.raises(UsageError, match=r"unrelated.*--table.*--rate"):
+        split(Training())
+    assert split(Training(table=True)).training.is_table
+    assert split(Training(), rate=50).training.rate == 50
+    assert split(Training(design={"window": 8, "axes": 2})).training.recordings
+
+
+@pytest.mark.parametrize("turns", [0.02, 0.25, 0.45])
+def test_a_log_that_is_mostly_rest_is_a_signal(turns):
+    noise = np.random.default_rng(0).normal(size=(2600, 3))
+    labels = np.arange(2600) // 2400
+    tone = 3 * np.sin(2 * np.pi * turns * np.arange(2600))[:, None] * labels[:, None]
+    with_dead_axes = np.pad(noise + tone, ((0, 0), (0, 4)))
+    assert not any(map(Code.LOOKS_LIKE_TABLE.matches, read((with_dead_axes, labels)).notes))
 
 
 @pytest.mark.parametrize(

@@ -13,7 +13,6 @@ from typing import Any
 
 from tinymlaas.client.delivery.module_files import check_directory
 from tinymlaas.client.fleet import images
-from tinymlaas.client.fleet.weights.known_recordings import has_trained_on
 from tinymlaas.client.fleet.weights.weights_limits import (
     WeightsFigures,
     evaluate_weights,
@@ -31,6 +30,7 @@ from tinymlaas.client.inference.former_module import (
 )
 from tinymlaas.client.inference.modules import CheckedModule, list_training_shortfalls
 from tinymlaas.client.orders.compile_order import make_order
+from tinymlaas.client.orders.known_samples import has_trained_on
 from tinymlaas.client.orders.model_files import (
     Source,
     UserModelFile,
@@ -200,6 +200,8 @@ def make_weights(
     check_same_order(find_headings(options), record.headings, "the table", "the module")
     loaded = load_job_model(model, options, example)
     order, files = make_order(_TENANT, loaded, options)
+    if order.prepared and order.prepared.data_was_known:  # it would be compared on them too
+        raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=DATA))
     # As options, the limits would demand labels. The quantiser must know the classes they name.
     race = Race(limits=Limits(metrics=limits.metrics, accept_loss=limits.accept_loss))
     order = order.model_copy(update={"race": race, "sequence": limits.sequence})

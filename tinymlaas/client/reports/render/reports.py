@@ -31,7 +31,6 @@ from tinymlaas.client.reports.report_text import format_in_millions, number
 from tinymlaas.client.reports.terminal import printable
 from tinymlaas.contract.front_ends.stream import Hit
 from tinymlaas.contract.models.box_layout import DetectedBox
-from tinymlaas.contract.models.left_out import format_left_out
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.manifest import (
     IN_STRETCHES,
@@ -57,7 +56,7 @@ from tinymlaas.contract.results.report import (
     name_of,
 )
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.data.evaluate.text import describe_assumed_meanings
+from tinymlaas.data.evaluate.text import describe_assumed_meanings, describe_gaps
 
 _SAMPLES_SHOWN = 5
 _VALUES_SHOWN = 5
@@ -351,7 +350,7 @@ def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> UncutT
     if report.accuracy is not None:
         labelled_count = report.labelled or report.samples
         correct_count = round(report.accuracy * labelled_count)
-        left_out = format_left_out(report.evaluation.left_out if report.evaluation else None)
+        left_out = describe_gaps(report.evaluation)
         figure = f"{report.accuracy:.2%} ({correct_count} of {labelled_count})"
         table.add_row("accuracy", Text(figure + left_out))
     if wrong := [file for file in files if file.label != file.predicted]:

@@ -10,6 +10,7 @@ from tinymlaas.client.orders.class_files import classes_of
 from tinymlaas.client.orders.head_files import read_head_description
 from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.client.orders.sample_files import DATA, open_job_samples
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelSummary
@@ -119,7 +120,9 @@ def quantise_to_file(
     findings = check_quality_limits(done.report, criteria)
     report = done.report if findings.broken else write_quantised_model(done, target)
     warnings = warnings_beside_verdict(report.warnings, allows_loss=criteria.accept_loss)
-    warnings += (*findings.doubts, *warn_of_chance(report.evaluation))
+    warnings += findings.doubts
+    if not any(map(Code.QUANTISED_AT_CHANCE.matches, findings.broken)):
+        warnings += tuple(warn_of_chance(report.evaluation))
     return report.model_copy(update={"warnings": warnings}), findings.broken
 
 

@@ -5,8 +5,10 @@ A data set's resolution is the real value of one count of its sensor.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import filterfalse
 from os import PathLike
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -80,7 +82,7 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
                 "fill in missing values, or leave the recording out"
             )
     data_set = replace(
-        data_set, is_table=options.table, notes=(*data_set.notes, *_list_hints(data_set))
+        data_set, is_table=options.table, notes=(*_list_hints(data_set), *data_set.notes)
     )
     if options.table:
         return replace(data_set, rate=None)
@@ -111,6 +113,9 @@ def read_for_training(
         ignores_split=training.ignore_split or training.untested,
     )
     given_data = _read_for_window(source, groups, options, training)
+    if training.design:  # the first training has settled that they are a signal
+        notes = filterfalse(Code.LOOKS_LIKE_TABLE.matches, given_data.notes)
+        given_data = replace(given_data, notes=tuple(notes))
     data = remove_copies(ignore_split(given_data) if options.ignores_split else given_data)
     if data.test_overlap != "kept":  # or splitting it will refuse that, which comes first
         may_leave_out = options.leaves_out_classes
@@ -158,20 +163,38 @@ def _list_hints(data: DataSet) -> list[str]:
 
 
 def _has_unrelated_rows(data: DataSet) -> bool:
-    """Return whether a table's rows look like independent samples, and not like a signal."""
+    """Return whether a table's rows look like independent samples, and not like a signal.
+
+    A resting sensor gives only noise, so one class with related readings makes it a signal.
+    """
     longest = max(data.recordings, key=lambda recording: len(recording.readings))
-    rows = longest.readings[:_ROWS_LOOKED_AT].astype(np.float64)
-    if data.rate or longest.is_window or min(rows.shape) < 2:
+    if data.rate or longest.is_window or min(longest.readings.shape) < 2:
         return False
     if len({recording.file for recording in data.recordings}) > MAX_TABLE_FILES:
         return False
-    # The test is the autocorrelation at a lag of one row. Each class's mean is removed first, so
-    # that a table which is sorted by class does not look like a signal.
-    labels = np.zeros(len(rows)) if longest.labels is None else longest.labels[: len(rows)]
-    for label in np.unique(labels):
-        rows[labels == label] -= rows[labels == label].mean(axis=0)
-    correlations = (rows[1:] * rows[:-1]).sum(axis=0) / np.maximum((rows**2).sum(axis=0), 1e-30)
-    return bool(np.median(np.abs(correlations)) < _MIN_CORRELATION)
+    # Each class's mean is removed, so that a table which is sorted by class looks like no signal.
+    deviations_by_class = defaultdict[int, list[Array]](list)
+    for recording in data.recordings:
+        labels = np.zeros(len(recording.readings)) if recording.labels is None else recording.labels
+        order = np.argsort(labels, kind="stable")
+        for indices in np.split(order, np.flatnonzero(np.diff(labels[order])) + 1):
+            rows = recording.readings[indices[:_ROWS_LOOKED_AT]].astype(np.float64)
+            deviations_by_class[int(labels[indices[0]])].append(rows - rows.mean(axis=0))
+    return not any(_is_signal(np.concatenate(parts)) for parts in deviations_by_class.values())
+
+
+def _is_signal(deviations: Array) -> bool:
+    """Return whether most of the columns that vary are autocorrelated, at a lag of one row or two.
+
+    A tone at a quarter of the rate shows only at the second lag.
+    """
+    varying = deviations[:, deviations.any(axis=0)]
+    if not varying.size:
+        return False
+    products = [np.abs((varying[lag:] * varying[:-lag]).sum(axis=0)) for lag in (1, 2)]
+    correlations = np.max(products, axis=0) / (varying**2).sum(axis=0)
+    # Among n unrelated rows, a correlation has a standard deviation of 1 / sqrt(n).
+    return bool(np.median(correlations) >= max(_MIN_CORRELATION, 3 / len(varying) ** 0.5))
 
 
 def _find_resolution(data: DataSet) -> DataSet:

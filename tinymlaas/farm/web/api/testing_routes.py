@@ -12,7 +12,7 @@ from tinymlaas.client.jobs.module_download import module_digest
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection, UsageError
-from tinymlaas.contract.front_ends.sensor import KnownRecordings, Sensor
+from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.wire import format_error
@@ -67,13 +67,11 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         raise Rejection(f"a detector of events is tested on a long recording: {advice}")
     training_order = find_order(call, id)
     data = test.data.to_user_file()
-    if data.digest == training_order.model.digest:  # a table has no fingerprints
+    # A table of a release before 0.9.0 has no fingerprints.
+    if data.digest == training_order.model.digest:
         raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=data.name or "data"))
     test.data.as_stream().seek(0)
-    fingerprints = report.trained_on[: 4 * KnownRecordings.MAX_FINGERPRINTS]
-    training_data = (
-        KnownRecordings(fingerprints=fingerprints, rate=report.rate) if fingerprints else None
-    )
+    training_data = report.known_recordings and report.known_recordings.shorten()
     sensor = record.sensor or Sensor()
     fields = {
         "model": File(filename="trained", content=archive.members[TRAINED_MODEL_PATH]),

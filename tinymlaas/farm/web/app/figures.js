@@ -3,6 +3,8 @@
 import { capacity } from "./boards.js";
 import { cell, element, text } from "./dom.js";
 
+const NAMED_CLASSES = 5;
+
 export const bytes = (count) => (count == null ? "–" : `${count.toLocaleString("en")} B`);
 export const time = (ms) => (ms == null ? "–" : `${Number(ms.toPrecision(3)).toLocaleString("en", { maximumFractionDigits: 6 })} ms`);
 export const percent = (part) => (part == null ? "–" : `${(100 * part).toFixed(1)}%`);
@@ -14,6 +16,15 @@ export function leftOutLines(leftOut) {
   const classes = (leftOut.classes ?? []).map((name) => `the class “${name}”`);
   const parts = [...count(leftOut.files, "file"), ...count(leftOut.samples, "sample"), ...classes];
   return [element("small", "doubt", text(`left out: ${parts.join(", ")}`))];
+}
+
+// Returns the lines on what an evaluation's figure leaves out, and on the classes that have no sample.
+export function gapLines(evaluation) {
+  const metrics = evaluation?.labelled ? evaluation.metrics : [];
+  const absent = metrics.filter((each) => each.name === "recall" && each.part && !each.samples).map((each) => `“${each.part}”`);
+  const names = absent.slice(0, NAMED_CLASSES).join(", ") + (absent.length > NAMED_CLASSES ? " and more" : "");
+  const lack = absent.length ? [element("small", "doubt", text(`the test has no sample of ${names}`))] : [];
+  return [...leftOutLines(evaluation?.left_out), ...lack];
 }
 
 // Rounded up, so that a module which is a byte too large does not show as 100%.

@@ -3,7 +3,7 @@
 import { boardNamed, factsOf } from "./boards.js";
 import { drawDataSet } from "./data_set.js";
 import { $, badge, cell, element, fill, text } from "./dom.js";
-import { bytes, costCells, leftOutLines, percent, shareOfBoard, time } from "./figures.js";
+import { bytes, costCells, gapLines, leftOutLines, percent, shareOfBoard, time } from "./figures.js";
 import { hint } from "./hints.js";
 
 const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
@@ -85,7 +85,7 @@ function figures(report, board, training, doubts) {
   } else if (training?.r2) tiles.push(heldOut(training.r2, "R²"));
   else if (training?.accuracy) tiles.push(heldOut(training.accuracy, "accuracy"));
   else if (training?.false_alarms) tiles.push(heldOut(training.false_alarms, "false alarms"));
-  else if (report.accuracy != null) tiles.push(tile(percent(report.accuracy), "accuracy on your samples", report.level, ...leftOutLines(report.evaluation?.left_out)));
+  else if (report.accuracy != null) tiles.push(tile(percent(report.accuracy), "accuracy on your samples", report.level, ...gapLines(report.evaluation)));
   return tiles;
 }
 

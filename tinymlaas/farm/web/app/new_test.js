@@ -2,7 +2,7 @@
 
 import { get, jobPath } from "./api.js";
 import { $, element, fill, text } from "./dom.js";
-import { leftOutLines, percent } from "./figures.js";
+import { gapLines, percent } from "./figures.js";
 import { hint } from "./hints.js";
 import { isAnomalyDetector, isFinal } from "./job.js";
 import { listLatestJobs } from "./job_list.js";
@@ -49,7 +49,7 @@ function drawFigures(evaluation, fileName) {
   const anomalies = isAnomalyDetector(trained.training) && metrics.find((each) => each.name === "recall" && each.number === 1 && each.samples);
   const stated = trained.training[field];
   const tiles = [metric && measure(metric, title), anomalies && measure(anomalies, "anomalies found")].filter(Boolean);
-  tiles[0]?.append(...leftOutLines(evaluation.left_out));
+  tiles[0]?.append(...gapLines(evaluation));
   if (!metric || !stated) return tiles;
   const isWorse = field === "false_alarms" ? metric.module.low > stated.high : metric.module.high < stated.low;
   if (isWorse) tiles[0].append(element("small", "doubt", "worse than stated: add such recordings to the training"));

@@ -1,0 +1,85 @@
+"""Fingerprints find a model's recordings, and runs of its rows, but never a single row."""
+
+from __future__ import annotations
+
+import base64
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tests.unit.prepare.training.recordings import make_request, make_windows
+from tinymlaas.contract.front_ends.sensor import KnownRecordings
+from tinymlaas.data.samples import DataSet, Recording
+from tinymlaas.prepare.training.fingerprints import (
+    encode_fingerprints,
+    encode_rows,
+    match_recordings,
+    match_rows,
+)
+
+ROWS = np.random.default_rng(0).normal(size=(400, 4)).astype("f4")
+
+
+def make_table(*parts: np.ndarray) -> DataSet:
+    rows = [Recording("table.csv", row[None], is_window=True) for row in np.concatenate(parts)]
+    return DataSet(rows, (), (), None, is_table=True)
+
+
+def test_a_log_that_has_grown_is_known():
+    data = make_request(make_windows(40, steps=300)).data
+    log = data.recordings[0]
+    grown = replace(log, readings=np.concatenate([log.readings, log.readings]))
+    other = replace(log, readings=log.readings[::-1])
+    is_known, is_new = match_recordings([grown, other], encode_fingerprints(data))
+    assert (is_known.tolist(), is_new.tolist()) == ([True, False], [False, True])
+
+
+def test_the_lowest_fingerprints_call_no_known_recording_new():
+    data = make_request(make_windows(3000, steps=4)).data
+    lowest = KnownRecordings(fingerprints=encode_fingerprints(data)).shorten().fingerprints
+    is_known, is_new = match_recordings(data.recordings, lowest)
+    assert (is_known.sum(), is_new.sum()) == (1024, 0)
+    is_known, is_new = match_recordings(make_windows(300, seed=1, steps=4), lowest)
+    assert not is_known.any()
+    assert 70 < is_new.sum() < 140  # about a third
+
+
+def test_no_hash_stands_for_a_single_row():
+    assert encode_fingerprints(make_table(ROWS)) == ""
+    assert encode_rows(make_table(ROWS[:15])) is None
+    assert encode_rows(make_table(ROWS[:1].repeat(64, axis=0))) is None
+    known = encode_rows(make_table(ROWS))
+    assert (known.run_rows, len(base64.b64decode(known.hashes))) == (16, 4 * 25)
+    assert not match_rows(make_table(ROWS[:15], ROWS[17:32]), known).is_known.any()
+
+
+def test_a_large_table_gets_longer_runs():
+    rows = np.random.default_rng(1).normal(size=(13_000, 2))
+    known = encode_rows(make_table(rows))
+    assert known.run_rows == 17
+    assert match_rows(make_table(rows[-200:]), known).is_known.mean() > 0.9
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_rows_that_were_added_in_one_place_are_told_from_the_old_ones(seed):
+    random = np.random.default_rng(seed)
+    old, added = ROWS[: random.integers(100, 300)], ROWS[300:]
+    start, place = sorted(random.integers(0, len(old) - 40, 2))
+    if seed % 2:
+        start, place = 0, len(old)
+    match = match_rows(
+        make_table(old[start:place], added, old[place:]), encode_rows(make_table(old))
+    )
+    is_added = np.isin(np.arange(len(match.is_new)), place - start + np.arange(100))
+    assert not (match.is_known & is_added).any()
+    if place - start > 32:  # a shorter piece may hold no whole run
+        assert not (match.is_new & ~is_added).any()
+    assert match.is_new[is_added].sum() >= (100 if seed % 2 else 68)
+
+
+def test_rows_that_were_added_all_over_leave_holes():
+    known = encode_rows(make_table(ROWS[:300]))
+    scattered = np.insert(ROWS[:300], np.random.default_rng(0).integers(0, 300, 15), ROWS[-15:], 0)
+    assert match_rows(make_table(scattered), known).has_holes
+    assert not match_rows(make_table(ROWS[50:]), known).has_holes
