@@ -22,8 +22,8 @@ COSTLY_UNIT_FILES = {
     "client/orders": "class_files orders",
     "client/reports": "render_catalog",
     "compiler": (
-        "banded benchmark_networks compact_weights float_layers fourier functions large_arrays "
-        "long_sums loop_weights slow_layers"
+        "banded benchmark_networks binary_weights compact_weights float_layers fourier functions "
+        "large_arrays long_sums loop_weights slow_layers"
     ),
     "compiler/kernels": (
         "any_weights any_window fast_kernels fitted_scales groups_pools_and_products "

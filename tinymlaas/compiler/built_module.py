@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 
+from tinymlaas.compiler.emit.binary_weights import pack_binary_weights
 from tinymlaas.compiler.emit.layer_list import layer_list
 from tinymlaas.compiler.emit.source import ModuleSource, emit, emit_weights
 from tinymlaas.compiler.kernels.common.isa import isa_of
@@ -224,7 +225,14 @@ class BuiltModule:
 
     def write(self, folder: Path) -> Path:
         """Write the C file and the weights into `folder`; return the C file."""
-        (folder / self.module.weights_file).write_text(emit_weights(self.module), newline="\n")
+        header = self.module.weights_file
+        binary = None
+        if family_of(self.core) is CoreFamily.LINUX:
+            name = self.module.entry.removesuffix("_run")
+            binary = pack_binary_weights(name, self.module.header_constants().values())
+        if binary:
+            (folder / f"{header}.bin").write_bytes(binary.content)
+        (folder / header).write_text(emit_weights(self.module, binary), newline="\n")
         (folder / MODEL_FILE).write_text(self.source, newline="\n")
         if block := self.module.block:
             (folder / LAYOUT_FILE).write_text(block.layout.model_dump_json(), newline="\n")

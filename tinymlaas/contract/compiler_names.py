@@ -121,6 +121,13 @@ OWN_KERNELS_MARK = "/* All kernels in this file are tinymlaas's own. */"
 WITH_CODE_MARK = "/* stays with the code */ "
 """In a header of weights, it begins a definition that ``--weights-section`` must not move."""
 WITH_CODE_SECTION = ".rodata.tinymlaas_with_code"
+BINARY_WEIGHTS_SUFFIX = "_weights.h.bin"
+"""It ends the name of a file that the header of the same name, without ``.bin``, includes."""
+
+
+def weights_path_macro(name: str) -> str:
+    """Return the C macro by which a build may give the path of module `name`'s binary weights."""
+    return f"{name.upper()}_WEIGHTS_PATH"
 
 
 def has_weights_block(options: Mapping[str, str]) -> bool:

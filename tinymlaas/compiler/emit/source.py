@@ -19,6 +19,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
+from tinymlaas.compiler.emit.binary_weights import BinaryWeights
 from tinymlaas.compiler.emit.large_arrays import PREAMBLE, define_large, is_large
 from tinymlaas.compiler.emit.tensor_types import name_element_type, type_parameters
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, define_c_array
@@ -182,6 +183,14 @@ class ModuleSource:
             for c in self.constants()
         }
 
+    def header_constants(self) -> dict[str, Constant]:
+        """Return the arrays that the header of weights defines: the block, or all constants."""
+        if not self.block:
+            return self.unique_constants()
+        content = np.frombuffer(self.block.content, np.uint8)
+        block = Constant(f"{self.entry}_linked", content, alignment=CONSTANTS_ALIGNMENT)
+        return {block.name: block}
+
     @property
     def copied_weights(self) -> list[int]:
         """The weights that setup copies into RAM. The `last` resident value is only a pointer."""
@@ -260,14 +269,13 @@ def _has_only_own_kernels(module: ModuleSource) -> bool:
     )
 
 
-def emit_weights(module: ModuleSource) -> str:
-    """Return the header that defines all constants."""
-    stored = module.unique_constants()
-    if module.block:
-        content = np.frombuffer(module.block.content, np.uint8)
-        block = Constant(f"{module.entry}_linked", content, alignment=CONSTANTS_ALIGNMENT)
-        stored = {block.name: block}
+def emit_weights(module: ModuleSource, binary: BinaryWeights | None = None) -> str:
+    """Return the header that defines all constants; it takes those in `binary` from that file."""
+    stored = module.header_constants()
     head = f"/* The constants of {module.entry}(), for its C file alone. */\n"
+    if binary:
+        head += binary.definition
+        stored = {name: array for name, array in stored.items() if name not in binary.array_names}
     return head + _define(stored, module.constants_with_code())
 
 

@@ -11,7 +11,13 @@ from pathlib import Path
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from tinymlaas.contract.accelerators import ETHOS_U, FPGA, GPU
-from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_SECTION, INSTEAD_OF_TFLM
+from tinymlaas.contract.compiler_names import (
+    ALIGNED_ONLY_FLAG,
+    BINARY_WEIGHTS_SUFFIX,
+    FAST_SECTION,
+    INSTEAD_OF_TFLM,
+    weights_path_macro,
+)
 from tinymlaas.contract.device import ESP32_P4
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import differing_steps
@@ -99,6 +105,7 @@ def make_files(
     names = path_placeholders(archive, system, release)
     _check_exportable(archive, system)
     sources = teensy.place_weights(manifest, c_files(archive))
+    weights = _take_binary_weights(sources, system)
     extras = non_code_files(archive)
     if not sources:
         _check_library(manifest, system)
@@ -106,7 +113,6 @@ def make_files(
     all_libraries = {} if manifest.compiler.calls_users_cmsis_nn else files_under(archive, "lib/")
     libraries = all_libraries if system.takes_library or not sources else {}
     core = record_of(manifest.target.core)
-    symbols = symbols_header(manifest.name)
     calls_esp_nn = system.name in ("esp-idf", "tflm") and any(
         ESP_NN_MACRO.encode() in content for content in sources.values()
     )
@@ -131,8 +137,12 @@ def make_files(
         "box_test": read_box_test(archive),
         "units": [f"{system.sources}/{file}" for file in sources if file.endswith(".c")],
         "private": [f"{system.sources}/{file}" for file in sources if not file.endswith(".c")],
+        "binary_weights": next(iter(weights), None),
+        "weights_macro": weights_path_macro(manifest.name),
         "extras": [f"extras/{path}" for path in extras],
-        "symbols": next((file for file in sources if file.endswith(symbols)), None),
+        "symbols": next(
+            (file for file in sources if file.endswith(symbols_header(manifest.name))), None
+        ),
         "form": "plain C" if sources else "a compiled library",
         "external": describe_external_memory(manifest, on_esp_idf=on_esp_idf),
         "esp32": esp32,
@@ -171,7 +181,7 @@ def make_files(
         files |= make_common_files() | {NOTICE_PATH: add_micro_notice(files[NOTICE_PATH])}
     headers = _make_headers(archive, facts)
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}
-    files |= {f"lib/{path}": content for path, content in libraries.items()}
+    files |= {f"lib/{path}": content for path, content in libraries.items()} | weights
     files |= {f"extras/{path}": content for path, content in extras.items()}
     files |= _make_sources(manifest.name, sources, system, facts)
     return dict(sorted(files.items()))
@@ -223,6 +233,12 @@ def _make_sources(
                 text = skip_if_agent_has_unit(text, name)
         files[f"{system.sources}/{file}"] = text
     return files
+
+
+def _take_binary_weights(sources: dict[str, bytes], system: BuildSystem) -> dict[str, bytes]:
+    """Remove the files that are not text from `sources`; return them by their package paths."""
+    files = [file for file in sources if file.endswith(BINARY_WEIGHTS_SUFFIX)]
+    return {f"{system.sources}/{file}": sources.pop(file) for file in files}
 
 
 def _make_headers(archive: Archive, facts: Mapping[str, object]) -> dict[str, bytes]:

@@ -9,15 +9,16 @@ from collections.abc import Mapping
 
 from pydantic import ValidationError
 
+from tinymlaas.contract.compiler_names import BINARY_WEIGHTS_SUFFIX
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.stand_in import VECTOR_UNIT_MACRO
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import library_path
-from tinymlaas.module.source_list import SOURCE_LIST_PATH, SourceList
+from tinymlaas.module.source_list import SOURCE_LIST_PATH, SourceList, is_plain_c
 
 _HEADERS = (".h", ".hh", ".hpp", ".inc", ".def")
-_CODE = (*_HEADERS, ".c", ".cc", ".cpp", ".S")
+_CODE = (*_HEADERS, ".c", ".cc", ".cpp", ".S", BINARY_WEIGHTS_SUFFIX)
 # The groups are the directive, the opening quote or bracket, and the file's name.
 _INCLUDE = re.compile(rb'^([ \t]*#[ \t]*include[ \t]*)(["<])([^">\n]+)[">]', re.MULTILINE)
 _BY_MACRO = re.compile(rb"^[ \t]*#[ \t]*include[ \t]+\w", re.MULTILINE)
@@ -47,7 +48,7 @@ def has_vector_kernels(archive: Archive) -> bool:
 
 
 def c_files(archive: Archive) -> dict[str, bytes]:
-    """Return a module's C sources and headers, renamed to live in a single folder.
+    """Return a module's C sources, headers and binary weights, renamed to live in a single folder.
 
     Each file name gets the module's name as a prefix, because several modules may share the folder.
     The files that end in ``.c`` are to be compiled. The result is empty if the module needs more
@@ -102,7 +103,13 @@ def c_files(archive: Archive) -> dict[str, bytes]:
 
         return _INCLUDE.sub(renamed, texts[path])
 
-    return {name: rewritten(path) for path, name in new_names.items()}
+    # A header finds its binary weights by its own name.
+    weights = {
+        f"{name}.bin": files[f"{path}.bin"]
+        for path, name in new_names.items()
+        if f"{path}.bin".endswith(BINARY_WEIGHTS_SUFFIX) and f"{path}.bin" in files
+    }
+    return {name: rewritten(path) for path, name in new_names.items()} | weights
 
 
 def _flat_names(paths: list[str], source_list: SourceList, prefix: str) -> dict[str, str] | None:
@@ -139,8 +146,7 @@ def _read_source_list(archive: Archive, files: Mapping[str, bytes]) -> SourceLis
         except ValidationError:
             raise VerificationError(f"the module's {SOURCE_LIST_PATH} is malformed") from None
     library = archive.members.get(library_path(archive.manifest.name), b"")
-    plain = all("/" not in path and path.endswith((".c", ".h")) for path in files)
-    has_all_sources = plain and not _GIVEN_OBJECT.search(library)
+    has_all_sources = is_plain_c(files) and not _GIVEN_OBJECT.search(library)
     return SourceList(
         sources=tuple(path for path in files if has_all_sources and path.endswith(".c")),
         extras=tuple(path for path in files if not path.endswith(_CODE)),

@@ -13,10 +13,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
+from tinymlaas.contract.compiler_names import BINARY_WEIGHTS_SUFFIX
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.contract.module.compiler import Compiled
-from tinymlaas.module.source_list import SourceList, symbols_header
+from tinymlaas.module.source_list import SourceList, is_plain_c, symbols_header
 from tinymlaas.module.toolchain import c_interface, cflags, float_abi, isolation
 from tinymlaas.module.toolchain.cross_compilers import archiver_for, why_cannot_link
 from tinymlaas.module.toolchain.kernel_objects import Compilation, KernelLibrary, load_or_compile
@@ -167,7 +168,7 @@ def _build(
         objects=compiled.objects,
         extras=_extra_files(files, compiled),
     )
-    is_plain_c = all("/" not in path and path.endswith((".c", ".h")) for path in renamed_sources)
+    needs_list = not is_plain_c(renamed_sources) or source_list.objects or source_list.extras
     return Library(
         library=archive.library,
         header=header,
@@ -180,9 +181,7 @@ def _build(
         other=archive.other,
         renamed=archive.renamed,
         variables=archive.variables,
-        listed=None
-        if is_plain_c and not (source_list.objects or source_list.extras)
-        else source_list,
+        listed=source_list if needs_list else None,
     )
 
 
@@ -252,11 +251,12 @@ def _select_module_files(files: Files, compiled: Compiled, glue: str) -> Files:
 
 def _extra_files(files: Files, compiled: Compiled) -> tuple[str, ...]:
     """Return a compiler's listed extra files, plus any licence and notice files that it wrote."""
-    code_suffixes = {*_HEADERS, *cflags.LANGUAGE, ".o"}
+    code_suffixes = {*cflags.LANGUAGE, ".o"}
     licence_files = (
         path
         for path in sorted(files)
         if PurePosixPath(path).suffix not in code_suffixes
+        and not _is_header(path)
         and any(map(_LICENCE_NAME.fullmatch, path.split("/")))
     )
     return tuple(dict.fromkeys((*compiled.extras, *licence_files)))
@@ -276,7 +276,8 @@ def _list_headers(files: Files, compiled: Compiled) -> Iterator[str]:
 
 
 def _is_header(path: str) -> bool:
-    return PurePosixPath(path).suffix in _HEADERS
+    """Return whether sources may include the file `path`, as text or as binary weights."""
+    return PurePosixPath(path).suffix in _HEADERS or path.endswith(BINARY_WEIGHTS_SUFFIX)
 
 
 def _compilable_sources(compiled: Compiled, glue: str, target: CapabilityClass) -> list[str]:
