@@ -102,17 +102,28 @@ def pack_binary_weights(name: str, constants: Iterable[Constant]) -> BinaryWeigh
             pieces.append(bytes(padding_bytes))
             members.append(f"  char {array.name}_padding[{padding_bytes}];")
     content = b"".join(pieces)
-    file = name + BINARY_WEIGHTS_SUFFIX
-    symbol = f"{name}_weights_data"
-    definition = _DEFINITION.format(
+    definition = embed_file(name, name + BINARY_WEIGHTS_SUFFIX, content, members)
+    symbol = _name_symbol(name)
+    macros = "".join(f"#define {array.name} ({symbol}.{array.name})\n" for array in arrays)
+    return BinaryWeights(content, definition + macros, frozenset(array.name for array in arrays))
+
+
+def _name_symbol(name: str) -> str:
+    return f"{name}_weights_data"
+
+
+def embed_file(name: str, file: str, content: bytes, members: Iterable[str]) -> str:
+    """Return C that defines ``NAME_weights_data``, a struct of `members` with a file's `content`.
+
+    The `file` must be called as the header that has this text, with ``.bin`` added.
+    """
+    return _DEFINITION.format(
         file=file,
         wrong_size=f"{file} does not belong to this module",
         digest=sha256(content),
         macro=weights_path_macro(name),
-        symbol=symbol,
+        symbol=_name_symbol(name),
         size=len(content),
         line_bytes=_LINE_BYTES,
         members="\n".join(members),
     )
-    macros = "".join(f"#define {array.name} ({symbol}.{array.name})\n" for array in arrays)
-    return BinaryWeights(content, definition + macros, frozenset(array.name for array in arrays))

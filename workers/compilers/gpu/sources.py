@@ -10,6 +10,7 @@ from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
+from tinymlaas.compiler.emit.binary_weights import embed_file
 from tinymlaas.module.verify import gpu_runner
 from tinymlaas.workers.compilers.gpu.kernels.float_elements import C_FUNCTIONS, WGSL_FUNCTIONS
 from tinymlaas.workers.compilers.gpu.language.expressions import WORD_BYTES
@@ -54,11 +55,15 @@ def generate_files(
     cuda = render("functions.h", c_names=C_FUNCTIONS) + "\n".join(map(print_cuda, kernels))
     shader = render("functions.wgsl", builtin_functions=WGSL_FUNCTIONS)
     shader += "\n".join(map(print_wgsl, kernels))
+    members = [f"  int words[{len(constants) // WORD_BYTES}];"]
+    embedded_file = embed_file(name, "constants.bin", constants, members)
     texts = {
         f"{name}_kernels.h": cuda,
         f"{name}_plan.h": render("plan.h", kernels=kernels),
         f"{name}_cpu.c": render("cpu.c"),
-        "gpu/constants": render("constants", constant_bytes=len(constants)),
+        "gpu/constants": render(
+            "constants", constant_bytes=len(constants), embedded_file=embedded_file
+        ),
         "gpu/cuda.cu": render("cuda.cu"),
         "gpu/webgpu.c": render(
             "webgpu.c",

@@ -14,8 +14,27 @@ from tinymlaas.workers.compilers.gpu.language.kernel import (
     MAX_THREADS,
 )
 
-WARP_THREADS = 32
+# The estimate is for NVIDIA's H100 and H200. Other GPUs get the same tiles.
 _MULTIPROCESSORS = 132
+_WARP_THREADS = 32
+_WARP_SCHEDULERS = 4
+_RESIDENT_WARPS = 24  # as many as have room for their registers, with tiles of a usual size
+_LINE_WORDS = 32
+_CYCLES = {
+    "blocks": 15.0,
+    "warps": 60.0,
+    "products": 0.7,
+    "addresses": 3.0,
+    "loaded words": 0.5,
+    "cache lines": 0.5,
+    "fetched words": 0.07,
+    "waits": 300.0,
+    "barriers": 80.0,
+    "shared words": 4.0,
+    "serial sums": 6.0,
+    "outputs": 15.0,
+}
+"""The cycles for each unit of work. Kinds of work overlap, so most cost less than they do alone."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -172,19 +191,43 @@ def list_tilings(shape: ProductShape) -> Iterator[Tiling]:
                     )
 
 
-def estimate_cycles(tiling: Tiling) -> float:
-    """Estimate the cycles of a kernel."""
+def count_work(tiling: Tiling) -> dict[str, float]:
+    """Return the work of the busiest multiprocessor, by the kinds that `_CYCLES` prices."""
     shape = tiling.shape
     blocks = -(-tiling.blocks // _MULTIPROCESSORS)
-    warps = blocks * -(-tiling.threads // WARP_THREADS)
+    warps = blocks * -(-tiling.threads // _WARP_THREADS)
+    rounds = -(-warps // _WARP_SCHEDULERS)  # so many warps take turns to issue instructions
+    waves = -(-warps // _RESIDENT_WARPS)
     turns = tiling.tap_turns * tiling.chunk_turns
+    tile = tiling.rows * tiling.columns
+    is_shared = tiling.sharers > 1
+    finished_outputs = -(-tile // tiling.sharers)
     words = (tiling.rows + tiling.columns) * shape.chunk_words
-    issue = -(-warps // 4) * (turns * (tiling.products_per_turn + words / 2 + 4) + 100)
-    loads = warps * turns * words
-    traffic = blocks * (tiling.block_rows * shape.taps**0.5 + tiling.block_columns * shape.taps)
-    latency = 250 * -(-turns // tiling.unrolled_turns)
-    sums = tiling.sharers * 6 + 100 if tiling.sharers > 1 else 0
-    return float(max(issue, loads) + traffic * shape.depth / 12 + latency + sums + 10 * blocks)
+    row_loads = tiling.rows * (1 if shape.chunk_words == VECTOR_WORDS else shape.chunk_words)
+    # A load takes a cycle for each line of the cache that the threads of a warp touch.
+    places = max(min(tiling.threads, _WARP_THREADS) // tiling.column_threads, 1)
+    places_per_line = min(tiling.chunk_threads, -(-_LINE_WORDS // shape.chunk_words))
+    # The taps of neighbouring pixels overlap, so a block fetches far fewer than all of them.
+    fetched_lines = tiling.block_rows * shape.taps**0.5 + tiling.block_columns * shape.taps
+    return {
+        "blocks": blocks,
+        "warps": rounds,
+        "products": rounds * turns * tiling.products_per_turn,
+        "addresses": rounds * (tiling.tap_turns * tiling.rows + turns * row_loads),
+        "loaded words": warps * turns * words,
+        "cache lines": warps * turns * row_loads * -(-places // places_per_line),
+        "fetched words": blocks * fetched_lines * shape.depth,
+        "waits": waves * -(-turns // tiling.unrolled_turns),
+        "barriers": waves * is_shared,
+        "shared words": warps * tile * is_shared,
+        "serial sums": waves * finished_outputs * tiling.sharers * is_shared,
+        "outputs": rounds * finished_outputs,
+    }
+
+
+def estimate_cycles(tiling: Tiling) -> float:
+    """Estimate the cycles of a kernel, without those that any launch takes."""
+    return sum(_CYCLES[kind] * amount for kind, amount in count_work(tiling).items())
 
 
 @cache
