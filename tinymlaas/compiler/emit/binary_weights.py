@@ -68,7 +68,7 @@ __asm__(
 #else
     ".text");
 #endif
-extern const struct {{
+extern const struct {symbol}_layout {{
 {members}
 }} {symbol} __asm__("{symbol}")
 #if defined(__APPLE__) || defined(__ELF__)
