@@ -16,7 +16,7 @@ from tests.integration.devices.lives.dependent_firmware import (
     Player,
 )
 from tests.integration.devices.lives.device import NO_MODULE, Action, Cause, Device, list_chips
-from tests.integration.devices.lives.life import HOUR, MAX_RESETS, PRESSURE, Fault
+from tests.integration.devices.lives.life import HOUR, LINKED, MAX_RESETS, PRESSURE, Fault
 from tests.integration.devices.lives.product import Product
 from tests.integration.devices.lives.story import find_broken_properties
 from tests.support.optional import optional
@@ -121,6 +121,70 @@ def test_firmware_that_has_crashed_in_any_pause_gets_none_that_is_not_recorded(
     assert count_reported_crashes(device) == MAX_RECORDED_CRASHES
     device.start(Cause.CRASH)
     assert count_reported_crashes(device) == MAX_RECORDED_CRASHES + 1
+
+
+def start_idly(device: Device, count: int) -> None:
+    for _ in range(count):
+        device.start()
+        device.act(Action.TICK)
+
+
+def finish_self_test(device: Device) -> None:
+    while device.shared.is_testing:
+        infer(device)
+        device.act(Action.TICK)
+
+
+def activate(device: Device, image: bytes) -> None:
+    assert device.install(image) == 0
+    finish_self_test(device)
+
+
+def test_idle_starts_neither_erase_the_factorys_weights_nor_wear_the_journal(
+    products: Products,
+) -> None:
+    device = make_device(products("weights"))
+    start_idly(device, 300)
+    operations = device.shared.operations
+    start_idly(device, 50)
+    assert device.shared.operations == operations
+    assert infer(device) == 0
+    assert (device.shared.answering_version, device.shared.fault) == (VERSION, Fault.NONE)
+
+
+@pytest.mark.parametrize("way_back", ["idle starts", "a lost journal", "a request"])
+def test_factorys_weights_outlast_idle_starts_after_an_update_is_taken_back(
+    products: Products, way_back: str
+) -> None:
+    product = products("weights")
+    device = make_device(product, trial_inferences=200)
+    activate(device, product.sign_image(VERSION + 1))
+    assert device.shared.version == VERSION + 1
+    if way_back == "a lost journal":
+        device.erase(0, device.chip.slots[0])
+    elif way_back == "a request":
+        device.act(Action.RETURN)
+        finish_self_test(device)
+    start_idly(device, 12)
+    assert infer(device) == 0
+    assert device.shared.answering_version == VERSION
+
+
+def test_idle_starts_take_back_an_update_that_was_sent(products: Products) -> None:
+    product = products("weights")
+    device = Device(product.firmware, list_chips()["nucleo-l4r5zi"], trial_inferences=200)
+    device.start()
+    activate(device, product.sign_image(VERSION))
+    assert device.shared.version == VERSION
+    start_idly(device, 12)
+    assert device.shared.version == LINKED
+
+
+def test_known_crashes_take_back_the_factorys_weights(products: Products) -> None:
+    device = make_device(products("weights"), knows_crashes=1)
+    for _ in range(MAX_RESETS):
+        device.start(Cause.CRASH)
+    assert (device.shared.version, device.shared.fault) == (LINKED, Fault.CRASHED)
 
 
 def test_pause_outlasts_a_fast_loop_in_the_first_second_of_an_uptime(products: Products) -> None:

@@ -263,6 +263,9 @@ _MUTATIONS = {
         "true",
         "is lost|too early|has returned|another module",
     ),
+    "idle starts erase the factory's weights": Mutation(
+        "agent->is_found && !agent->knows_crashes ?", "false ?", "has returned|another|last module"
+    ),
     "the last module is erased": Mutation(
         "fault != TINYMLAAS_REVOKED",
         "fault == TINYMLAAS_ERRORS",

@@ -82,6 +82,7 @@ struct tinymlaas_agent {
     uint8_t suspension;          /* 0, or the fault for which the active module does not run for now */
     bool is_untested;            /* nothing shows that the module on trial has passed its self-test */
     bool is_found;               /* that module was found without a journal */
+    bool is_former_found;        /* so was the one to return to */
     bool knows_crashes;          /* the port has `crashed` */
     bool registered;             /* with the LwM2M server */
     uint8_t firmware_state;      /* State of object 5 */

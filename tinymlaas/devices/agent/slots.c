@@ -111,6 +111,7 @@ NOINLINE static void start_after_reset(struct tinymlaas_agent *agent, bool crash
         keeps_record = !crashed;
     }
     agent->is_found = (latest.state & FOUND_BIT) != 0;
+    agent->is_former_found = (latest.state & FORMER_FOUND_BIT) != 0;
     was_paused = (latest.state & SUSPENDED_BITS) != 0;
     latest.successes = was_paused ? 0 : latest.successes; /* the agent of 0.6.0 counted its waits there */
     latest.state &= STATE_BITS;

@@ -32,9 +32,10 @@ struct record {
 
 enum { COMPARED = UINT8_MAX };
 enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agents take for the initial one */
-/* The upper bits of a record's `state` say whether the active module is paused, and hold `is_found`. Agents that do not
- * know them take such a state for the initial one too. That of 0.6.0 set the two bits above STATE_BITS as well. */
-enum { STATE_BITS = 7, PAUSED_BIT = 0x40, SUSPENDED_BITS = 0x60, FOUND_BIT = 0x80 };
+/* The upper bits of a record's `state` say whether the active module is paused, and hold `is_found` and
+ * `is_former_found`. Agents that do not know them take such a state for the initial one too. That of 0.6.0 set the two
+ * bits above STATE_BITS while it suspected a module; after an upgrade, that can only spare a former module. */
+enum { STATE_BITS = 7, FORMER_FOUND_BIT = 0x10, PAUSED_BIT = 0x40, SUSPENDED_BITS = 0x60, FOUND_BIT = 0x80 };
 
 /* Puts the latest record into `latest`, which stays as it is if there is none. */
 INTERNAL void journal_read(struct tinymlaas_agent *agent, struct record *latest);

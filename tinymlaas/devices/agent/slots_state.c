@@ -55,7 +55,8 @@ bool save_state(struct tinymlaas_agent *agent)
         record.state = UNFINISHED;
         record.subject = agent->received - agent->received % TINYMLAAS_WRITE_BYTES;
     }
-    record.state |= (uint8_t)(is_pause_recorded(agent) * PAUSED_BIT | agent->is_found * FOUND_BIT);
+    record.state |= (uint8_t)(is_pause_recorded(agent) * PAUSED_BIT | agent->is_found * FOUND_BIT |
+                              agent->is_former_found * FORMER_FOUND_BIT);
     return journal_write_own(agent, &record);
 }
 
@@ -144,6 +145,7 @@ void switch_module(struct tinymlaas_agent *agent, uint8_t slot, bool on_trial)
 void fall_back(struct tinymlaas_agent *agent)
 {
     agent->trial = 0;
+    agent->is_found |= agent->is_former_found;
     switch_module(agent, slots_former(agent), (agent->flags & FORMER_ON_TRIAL) != 0);
     agent->former = 0;
     slots_fail(agent, RESULT_INITIAL);

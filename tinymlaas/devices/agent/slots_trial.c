@@ -92,11 +92,13 @@ void activate(struct tinymlaas_agent *agent)
     uint32_t version = slots_image(agent, agent->receiving)->version;
     bool returning = version == agent->former, on_trial = !returning || (agent->flags & FORMER_ON_TRIAL) != 0;
     uint8_t behind = !returning && (agent->flags & ON_TRIAL) != 0 ? FORMER_ON_TRIAL : 0;
+    const bool is_found = returning && on_trial && (agent->is_found || agent->is_former_found);
+    const bool is_former_found = !returning && agent->is_found;
     struct record next = {
         .floor = version > agent->floor ? version : agent->floor,
         .active = agent->receiving,
         .marks = (uint8_t)(agent->receiving | (on_trial ? ON_TRIAL | IDLE_ON_TRIAL : 0) | behind),
-        .state = INSTALLED,
+        .state = (uint8_t)(INSTALLED | is_found * FOUND_BIT | is_former_found * FORMER_FOUND_BIT),
         .result = SUCCESSFULLY_INSTALLED,
         .former = returning ? 0 : agent->counters.version,
         .subject = version,
@@ -109,6 +111,8 @@ void activate(struct tinymlaas_agent *agent)
     }
     switch_module(agent, agent->receiving, on_trial);
     agent->flags |= behind;
+    agent->is_found = is_found;
+    agent->is_former_found = is_former_found;
     agent->floor = next.floor;
     agent->former = next.former;
     agent->wanted = version;
@@ -120,6 +124,13 @@ void activate(struct tinymlaas_agent *agent)
 NOINLINE static bool has_fallback(const struct tinymlaas_agent *agent)
 {
     return slots_code(agent->port) != 0 || slots_former(agent) != SLOT_NONE;
+}
+
+/* Without `crashed`, an idle start looks like a hang. The oldest image that was found may be the factory's, which no
+ * server would send again, so it does not give way to the linked weights. */
+NOINLINE static bool may_resets_end_trial(const struct tinymlaas_agent *agent)
+{
+    return agent->is_found && !agent->knows_crashes ? slots_former(agent) < SLOT_LINKED : has_fallback(agent);
 }
 
 /* Keeps the only module from running for now; its trial begins anew afterwards. A download goes on. */
@@ -255,7 +266,7 @@ void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save)
     if (counters->crashes > (agent->knows_crashes ? 0 : 1)) {
         stop_comparing(agent, TINYMLAAS_OBSTACLE_CRASH);
     }
-    if (has_failed && has_fallback(agent)) {
+    if (has_failed && may_resets_end_trial(agent)) {
         end_trial(agent, TINYMLAAS_CRASHED);
         return;
     }
@@ -264,7 +275,7 @@ void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save)
     }
     if (must_save && !save_state(agent)) { /* neither crashes nor pauses would ever end without a record */
         agent->suspension = 0;
-        if (on_trial && is_suspicious && has_fallback(agent)) {
+        if (on_trial && is_suspicious && may_resets_end_trial(agent)) {
             end_trial(agent, TINYMLAAS_CRASHED);
         }
     }

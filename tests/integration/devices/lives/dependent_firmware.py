@@ -150,7 +150,7 @@ def _play_trial(life: Life, version: int, *, is_long: bool = False) -> None:
     for _ in range(ROUNDS):
         player.play_round(version, HANG_SHARES[flaw])
     shared.hanging_version = 0
-    if life.running == NONE:
+    if life.running == NONE or life.outlasts_resets(version):
         _check_only_module(life, player, version)
     else:
         _check_module_with_fallback(life, player, version)

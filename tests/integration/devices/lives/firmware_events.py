@@ -192,6 +192,7 @@ def write_factory_image(life: Life, image: bytes) -> None:
     life.note(f"from the factory, padded to {padded_bytes} bytes")
     life.device.program(start, image.ljust(padded_bytes, b"\xff"))
     life.allowed.add(life.newest)
+    life.factory_version = life.newest
 
 
 def start_often(life: Life) -> None:

@@ -82,6 +82,7 @@ class Life:
         running: The version that must answer once the device is at rest.
         former: The image that it must be able to return to, or NONE.
         allowed: The versions that may answer during the present event.
+        factory_version: That of the image which the factory has written, or NONE.
         newest: The highest version that the owner has signed.
         floor: The device must refuse this version, and all before it.
         floor_in_slots: The same without a journal; lower if a power cut may have hit a tombstone.
@@ -111,6 +112,7 @@ class Life:
         self.running = self.fallback
         self.former = NONE
         self.allowed = {self.fallback}
+        self.factory_version = NONE
         self.newest = LINKED
         self.floor = self.fallback
         self.floor_in_slots = self.fallback
@@ -156,7 +158,11 @@ class Life:
 
     def may_lose(self, version: int) -> bool:
         """Whether the resets of this event allow the device to give up a good `version`."""
-        return self.device.resets.count(version) >= MAX_RESETS
+        return not self.outlasts_resets(version) and self.device.resets.count(version) >= MAX_RESETS
+
+    def outlasts_resets(self, version: int) -> bool:
+        """Whether `version` is the factory's, on a port to which hangs look like idle starts."""
+        return version == self.factory_version and not self.shared.knows_crashes
 
     @property
     def crash_fault(self) -> Fault:

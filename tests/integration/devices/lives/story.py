@@ -105,6 +105,10 @@ def find_image_that_hangs(life: Life) -> None:
     firmware_events.build_in_keys(life, life.keyring)
     firmware_events.write_firmware(life)
     firmware_events.write_factory_image(life, life.sign_next_image())
+    if life.fallback != NONE and life.outlasts_resets(life.newest):  # a hang would not end
+        life.expect_update(life.newest)
+        firmware_events.start_on_production_line(life)
+        return
     life.shared.hanging_version = life.newest
     firmware_events.brown_out(life)
     life.settle()
