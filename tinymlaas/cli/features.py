@@ -132,6 +132,8 @@ def _check_report_rows(report: FeatureCheck, name: str) -> Iterator[tuple[str, s
         verdict = "match" if report.matches else "no match"
         limit = f"up to {report.tolerance:g} is a match"
         yield "result", f"{verdict}: they differ by {report.error:.2g} of their range; {limit}"
+    if report.layout:
+        yield "layout", f"your features are {report.layout}"
     if report.fixed_error not in (None, report.error):
         yield "fixed point", f"differs by {report.fixed_error:.2g}; cores without an FPU use it"
     remaining_error = "" if report.changed_error is None else f", to {report.changed_error:.2g}"

@@ -64,7 +64,7 @@ def _list_files(archive: Archive) -> dict[str, bytes]:
     model = archive.members[TRAINED_MODEL_PATH]
     # A TFLite file has its identifier in bytes 4 to 7.
     contents = {".tflite" if model[4:8] == b"TFL3" else ".onnx": model}
-    if isinstance(feature_keys := report.design.get("features"), dict):
+    if feature_keys := report.feature_keys:
         lines = [
             f"{name} = {json.dumps(value)}\n"
             for name, value in feature_keys.items()

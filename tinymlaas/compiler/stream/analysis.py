@@ -17,6 +17,7 @@ from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.stream.sliding import StreamPlan
 from tinymlaas.compiler.stream.timeline import Obstacle
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.features import ask_for_layout
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -178,6 +179,9 @@ def _frame_axes(spec: TensorSpec, request: StreamRequest, about: str, stride: in
             f"features: axis {request.axis} of {about} does not count {frames}: "
             "leave --time-axis out"
         )
+    is_square = len(axes) > 1 and length == request.frame != 1
+    if is_square and request.layout is None and request.axis is None:
+        raise ask_for_layout(about)
     if request.layout is None or spec.size == request.frame:
         return axes
     return axes[:1] if request.layout == "frames-first" else axes[-1:]

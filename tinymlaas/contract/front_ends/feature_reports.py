@@ -28,6 +28,7 @@ class FeatureCheck(CodedModel):
     - `error` is the largest difference as a share of the range of theirs, and None if the shapes
       differ. They match if it is at most `tolerance`.
     - `fixed_error` is the same for the fixed point of a core without an FPU, if they match.
+    - `layout` is the order in which they match, perhaps only with the `changes`.
     - `changes` are the settings that came closest to theirs, with the error `changed_error`.
       `explained` is true if that is a match, or if the `notes` name a cause in the training code.
     """
@@ -46,6 +47,8 @@ class FeatureCheck(CodedModel):
     shape: tuple[int, ...]
     # The shape of the training code's features.
     their_shape: tuple[int, ...]
+    # `frames-first` or `bands-first`: the order in which they match, if any.
+    layout: str | None = None
     # The settings that came closest to theirs.
     changes: tuple[FeatureChange, ...] = ()
     # The error with these settings.

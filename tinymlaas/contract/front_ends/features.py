@@ -182,8 +182,7 @@ def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: b
     if feeds.dtype not in _INPUT_DTYPES:
         raise UsageError(f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16")
     frames = feeds.size // definition.width
-    axis, plane_spec = _delta_axis(features, feeds, name)
-    width = definition.width if plane_spec is feeds else definition.plane
+    axis, plane_spec, width = _delta_axis(features, feeds, name)
     settled: dict[str, Any] = {
         "delta_axis": axis,
         "layout": _infer_input_layout(features, plane_spec, width, name),
@@ -205,8 +204,21 @@ def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: b
     return FrontEnd(features=features.model_copy(update=settled), frames=frames, feeds=feeds)
 
 
-def _delta_axis(features: Features, feeds: TensorSpec, name: str) -> tuple[str | None, TensorSpec]:
-    """Return where the input keeps the deltas, and the input's shape for one order of them.
+def settle_order(features: Features, feeds: TensorSpec) -> Features:
+    """Return `features` with the `layout` and `delta_axis` in which they fill the input `feeds`.
+
+    Raises:
+        UsageError: they cannot fill it, or the user must choose.
+    """
+    axis, plane_spec, width = _delta_axis(features, feeds, "the input")
+    layout = _infer_input_layout(features, plane_spec, width, "the input")
+    return features.model_copy(update={"delta_axis": axis, "layout": layout})
+
+
+def _delta_axis(
+    features: Features, feeds: TensorSpec, name: str
+) -> tuple[str | None, TensorSpec, int]:
+    """Return where the input keeps the deltas, and the shape and frame width of one order of them.
 
     The place is "first" or "last" for an axis of their own, "features" if they extend each frame,
     and None without deltas. In the last two cases `feeds` is returned unchanged.
@@ -214,7 +226,7 @@ def _delta_axis(features: Features, feeds: TensorSpec, name: str) -> tuple[str |
     planes = 1 + features.definition.deltas
     axis = features.delta_axis
     if planes == 1:
-        return None, feeds
+        return None, feeds, features.definition.width
     sizes = [size for size in feeds.shape if size != 1]
     if axis is None:
         ends = {"first": sizes[0], "last": sizes[-1]} if len(sizes) > 2 else {}
@@ -226,7 +238,7 @@ def _delta_axis(features: Features, feeds: TensorSpec, name: str) -> tuple[str |
             )
         axis = ("first" if "first" in fits else "last") if fits else "features"
     if axis == "features":
-        return axis, feeds
+        return axis, feeds, features.definition.width
     if feeds.size % features.definition.width or (
         len(sizes) > 2 and sizes[0 if axis == "first" else -1] != planes
     ):
@@ -237,7 +249,7 @@ def _delta_axis(features: Features, feeds: TensorSpec, name: str) -> tuple[str |
     plane_shape = (
         (sizes[1:] if axis == "first" else sizes[:-1]) if len(sizes) > 2 else [feeds.size // planes]
     )
-    return axis, feeds.model_copy(update={"shape": tuple(plane_shape)})
+    return axis, feeds.model_copy(update={"shape": tuple(plane_shape)}), features.definition.plane
 
 
 def _infer_input_layout(features: Features, feeds: TensorSpec, width: int, name: str) -> str:
@@ -260,14 +272,19 @@ def _infer_input_layout(features: Features, feeds: TensorSpec, width: int, name:
         raise UsageError(
             f"features: {name} does not hold frames of {width} features{layout_suffix}"
         )
-    # These two return bands first and `compute_features` frames first: either may have been used.
-    may_be_either = features.like in ("librosa", "torchaudio") and feeds.size > width > 1
-    if len(fits) > 1 and may_be_either and features.layout is None:
-        raise UsageError(
-            f'features: {name} can be read in two ways: set layout = "bands-first", as '
-            f'{features.like} returns them, or "frames-first"'
-        )
+    # A flat input has one frame after the other, unless the library returns the bands first.
+    may_be_either = len(sizes) > 1 or features.like in ("librosa", "torchaudio")
+    if len(fits) > 1 and may_be_either and feeds.size > width > 1 and features.layout is None:
+        raise ask_for_layout(name)
     return features.layout or fits[0]
+
+
+def ask_for_layout(input_name: str) -> UsageError:
+    """Return the error for a model's input that fits both layouts."""
+    return UsageError(
+        f'features: {input_name} can be read in two ways: set layout = "frames-first" or '
+        "\"bands-first\"; 'tinymlaas features check' tells which your training code gives"
+    )
 
 
 def _reject_extra_axes(feeds: TensorSpec, width: int, layout: str, name: str) -> None:

@@ -82,13 +82,19 @@ class Inspection(CodedModel):
             raise UsageError("features: a stream is continuous: take out continuous = false")
         # Variables are how converters keep a stream's state; an LSTM may well see whole clips.
         has_variables = any(use.name == "ASSIGN_VARIABLE" for use in summary.operators)
+        window = window_of(summary.stream, None)
+        width = features.definition.width
+        is_hop_square = window and window.hop == width and summary.inputs[0].size == width**2
+        if window and is_hop_square and features.layout is None:  # the axis of time tells it
+            is_time_first = max(summary.inputs[0].shape[: window.axis], default=1) == 1
+            layout = "frames-first" if is_time_first else "bands-first"
+            features = features.model_copy(update={"layout": layout})
         extraction = front_end(
             features,
             summary.inputs[0],
             continuous=has_variables or summary.stream is not None,
             fpu=target is None or target.core.hosted or target.fpu is not Fpu.NONE,
         )
-        window = window_of(summary.stream, None)
         # A flat input is one row of all frames, so its hop counts single features and not frames.
         is_flat = window is not None and window.hop == extraction.feeds.size != extraction.frames
         if is_flat and (stream := summary.stream) is not None:

@@ -7,7 +7,7 @@ person, machine or file that recordings come from. A *window* is the readings of
 from __future__ import annotations
 
 import re
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 
 from pydantic import Field, JsonValue
 
@@ -301,6 +301,17 @@ class TrainingReport(Model):
         return KnownRecordings.model_validate(fields)
 
     @property
+    def feature_keys(self) -> dict[str, Any] | None:
+        """The settings of the model's front end, if it has one."""
+        keys = self.design.get("features")
+        return with_layout(keys) if isinstance(keys, dict) else None
+
+    @property
     def is_table(self) -> bool:
         """Whether the model takes one row of a table, and not a window."""
         return self.design.get("window") == 1
+
+
+def with_layout(feature_keys: dict[str, Any]) -> dict[str, Any]:
+    """Add the layout of all trained models to their keys, since frames may be as many as bands."""
+    return feature_keys | {"layout": "frames-first"} if "bands" in feature_keys else feature_keys

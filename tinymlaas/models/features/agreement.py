@@ -1,4 +1,4 @@
-"""Measures how well our features of a clip agree with the user's, in any order of axes."""
+"""Measures how well our features of a clip agree with the user's."""
 
 from __future__ import annotations
 
@@ -8,6 +8,9 @@ from itertools import permutations
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.feature_keys import Features
+from tinymlaas.contract.front_ends.features import FrontEnd, settle_order
+from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 
 # Common numbers of features in a frame. They are tried on a flat array that ours does not divide.
@@ -73,6 +76,24 @@ def layouts(user_features: Array, width: int) -> list[Array]:
         f"your features have the shape {list(user_features.shape)}: give those of one clip, not a "
         "batch"
     )
+
+
+def read_as_fed(features: Features, user_features: Array) -> tuple[Features, Array]:
+    """Read the user's array as a module with these `features` fills a model's input of its shape.
+
+    Returns the `features` with their order settled, and the array as [frames, features].
+
+    Raises:
+        UsageError: they cannot fill such an input, or their order is open.
+    """
+    feeds = TensorSpec(name="features", shape=user_features.shape, dtype=DType.FLOAT32)
+    features = settle_order(features, feeds)
+    frames = feeds.size // features.definition.width
+    strides = FrontEnd(features=features, frames=frames, feeds=feeds).strides
+    planes = 1 + features.definition.deltas
+    indices = np.indices((frames, planes, features.definition.width // planes))
+    positions = np.tensordot(strides, indices, axes=1).reshape(frames, -1)
+    return features, user_features.astype(np.float64).ravel()[positions]
 
 
 def measure_agreement(our_features: Array, user_layouts: list[Array]) -> Agreement:

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cache
+from itertools import product
 from math import inf
 
 import numpy as np
@@ -22,7 +23,13 @@ from tinymlaas.contract.front_ends.feature_keys import Definition, Features
 from tinymlaas.contract.front_ends.feature_reports import TOLERANCE, FeatureChange, FeatureCheck
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.features import alternatives
-from tinymlaas.models.features.agreement import Agreement, fit_line, layouts, measure_agreement
+from tinymlaas.models.features.agreement import (
+    Agreement,
+    fit_line,
+    layouts,
+    measure_agreement,
+    read_as_fed,
+)
 from tinymlaas.models.features.alternatives import Keys
 from tinymlaas.models.features.extraction import extract_features, pad_or_trim
 
@@ -32,9 +39,11 @@ _PROGRESS = 0.98  # a change is pursued only if it shrinks the distance below th
 _BRANCHES = 3
 # The budget of a search, counted in FFT points. Each trial costs at least `_MIN_WORK`.
 _MAX_WORK, _MIN_WORK = 90e6, 60e3
-# The keys that only say how a compiled module arranges or streams its features. They are left out
-# of the comparison.
+# The keys that only say how a compiled module arranges or streams its features. The search leaves
+# them out, and takes the user's array in any order; the order is judged afterwards.
 _OF_THE_MODULE = {"layout", "continuous", "delta_axis"}
+_LAYOUTS = ("frames-first", "bands-first")
+_DELTA_AXES = ("features", "first", "last")
 # The default sample rates of libraries, and the argument that overrides each.
 _DEFAULT_RATES = {
     22050: "sr={:g} to librosa's feature function",
@@ -63,6 +72,15 @@ class _Trial:
         return inf if self.result.error is None else self.result.error
 
 
+@dataclass(frozen=True)
+class _Order:
+    """The `layout` in which a module would be fed after `changes`, and the `error` then."""
+
+    layout: str | None
+    changes: tuple[FeatureChange, ...]
+    error: float
+
+
 def diagnose(
     features: Features, clip_at: Callable[[float], Array], rate: float, user_features: Array
 ) -> FeatureCheck:
@@ -79,16 +97,23 @@ def diagnose(
         keys, cache(clip_at), rate, layouts(user_features, features.definition.width)
     )
     first = search.first
+    fed = next(_list_orders(features, first, user_features), None)
+    error = fed.error if fed and not fed.changes else None
     report = FeatureCheck(
-        matches=first.error <= TOLERANCE,
-        error=first.result.error,
+        matches=error is not None and error <= TOLERANCE,
+        error=error,
         shape=first.result.ours.shape,
         their_shape=user_features.shape,
     )
-    if report.matches:
+    if fed and report.matches:
         # Also tell the user how closely fixed-point arithmetic would match.
         fixed = search.try_change(keys, {"arithmetic": "fixed"})
-        return report.model_copy(update={"fixed_error": fixed.result.error if fixed else None})
+        fixed_order = fixed and next(_list_orders(features, fixed, user_features), None)
+        hints = _layout_hints(features, fed, first)
+        update = {"fixed_error": fixed_order.error if fixed_order else None, "notes": hints}
+        return report.model_copy(update=update | {"layout": fed.layout})
+    if first.error <= TOLERANCE:
+        return _explain_with_order(report, features, first, user_features)
     if rate_note := search.diagnose_default_rate():
         return report.model_copy(update={"explained": True, "notes": (rate_note,)})
     # Values that a wrong scale pushes beyond `clip` would give the search nothing to go by.
@@ -109,10 +134,58 @@ def diagnose(
                 f"resamplers differ: check with a clip that is at {best.found.sample_rate:,g} Hz"
             )
     changes = _diff(keys, best.keys)
-    update = {"changes": changes, "explained": best.error <= TOLERANCE, "notes": tuple(notes)}
-    return report.model_copy(
-        update=update | {"changed_error": best.result.error if changes else None}
+    changed_error = best.result.error if changes else None
+    report = report.model_copy(
+        update={"changes": changes, "changed_error": changed_error, "notes": tuple(notes)}
     )
+    if best.error > TOLERANCE:
+        return report
+    return _explain_with_order(report, features, best, user_features)
+
+
+def _list_orders(features: Features, trial: _Trial, user_features: Array) -> Iterator[_Order]:
+    """Yield each order in which the `trial`'s features can fill an input like the user's array.
+
+    The order of the file `features` comes first. Where that is open, frames come first.
+    """
+    stated = {"layout": features.layout, "delta_axis": features.delta_axis}
+    delta_axes = (features.delta_axis, *(_DELTA_AXES if trial.found.deltas else ()))
+    for delta_axis, layout in product(delta_axes, (features.layout, *_LAYOUTS)):
+        order = {"layout": layout, "delta_axis": delta_axis}
+        try:
+            settled, reading = read_as_fed(
+                Features.model_validate(trial.keys).model_copy(update=order), user_features
+            )
+        except UsageError:
+            continue
+        if (error := measure_agreement(trial.result.ours, [reading]).error) is not None:
+            is_default = layout == _LAYOUTS[0] and features.layout is None
+            changes = _diff(stated, order | {"layout": None} if is_default else order)
+            yield _Order(settled.layout, changes, error)
+
+
+def _explain_with_order(
+    report: FeatureCheck, features: Features, trial: _Trial, user_features: Array
+) -> FeatureCheck:
+    """Add to `report` the order in which the matching `trial` gives the user's array."""
+    orders = _list_orders(features, trial, user_features)
+    if order := next((order for order in orders if order.error <= TOLERANCE), None):
+        update = {"changes": (*report.changes, *order.changes), "changed_error": order.error}
+        return report.model_copy(update=update | {"explained": True, "layout": order.layout})
+    note = (
+        "your features have the right values, in an order that no layout gives: make the "
+        "transposition the model's first layer"
+    )
+    return report.model_copy(update={"explained": True, "notes": (*report.notes, note)})
+
+
+def _layout_hints(features: Features, order: _Order, trial: _Trial) -> tuple[str, ...]:
+    """Return a note if the file has no `layout`, and a model's shape may not tell the right one."""
+    frames, width = trial.result.ours.shape
+    is_square = frames > 1 and frames in (width, trial.found.plane)
+    if features.layout or not (is_square or order.layout == "bands-first"):
+        return ()
+    return (f'set layout = "{order.layout}": a square or flat input does not show the order',)
 
 
 class _SettingsSearch:

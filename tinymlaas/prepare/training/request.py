@@ -6,13 +6,13 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Annotated, Any, Literal
 
-from pydantic import Field
+from pydantic import Field, field_validator
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.device import CapabilityClass, Timing
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.module.training_report import TrainingReport, with_layout
 from tinymlaas.data.samples import DataSet
 from tinymlaas.models.arrays import Array
 from tinymlaas.prepare.training.former_model import FormerModel
@@ -53,6 +53,11 @@ class Design(Model):
     size: _Count = 1
     int8: bool = False
     hop: _Count | None = omittable(None)
+
+    @field_validator("features")
+    @classmethod
+    def _state_layout(cls, keys: dict[str, Any] | None) -> dict[str, Any] | None:
+        return keys and with_layout(keys)
 
     @property
     def name(self) -> str:

@@ -250,6 +250,29 @@ def test_a_flat_input_is_counted_in_frames_and_its_order_is_not_guessed() -> Non
     assert (window.hop, window.length) == (128, 19 * 128 + 256)
 
 
+def _inspect_plane(rows: int, columns: int):
+    n = Net(1, 1, rows, columns)
+    return inspect(n.model(n("GlobalAveragePool", n.conv("x", 4, 1, 3, 3))), "model")
+
+
+def test_a_square_window_needs_a_layout_or_an_axis_of_time() -> None:
+    with pytest.raises(UsageError, match="can be read in two ways"):
+        add_stream_summary(_inspect_plane(8, 8), StreamRequest(hop=2, frame=8))
+    for choice in ({"axis": 3}, {"layout": "bands-first"}):
+        request = StreamRequest(hop=2, frame=8, **choice)
+        summary = add_stream_summary(_inspect_plane(8, 8), request).summary
+        assert window_of(summary.stream, None).axis == 3
+
+
+@pytest.mark.parametrize(("shape", "layout"), [((24, 8), "frames-first"), ((8, 24), "bands-first")])
+def test_a_square_hop_has_the_layout_of_its_window(shape: tuple[int, int], layout: str) -> None:
+    summary = add_stream_summary(_inspect_plane(*shape), StreamRequest(hop=8, frame=8)).summary
+    stream = Inspection(source_digest=summary.digest, static_digest=summary.digest, summary=summary)
+    keys = {"kind": "log-mel", "like": "tf.signal", "sample_rate": 8000, "window": 256}
+    module = stream.with_features(read_features(keys | {"hop": 128, "bands": 8})).summary
+    assert module.front_end.features.layout == layout
+
+
 @pytest.mark.parametrize(("hop", "named"), [(5, "4 or 8"), (10, "8 or 12"), (1, "4")])
 def test_suggested_hops_suit_every_stride(hop: int, named: str) -> None:
     n = Net(1, 3, 64)

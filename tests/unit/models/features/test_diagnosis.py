@@ -7,8 +7,10 @@ import pytest
 from scipy.io import wavfile
 
 from tests.support.feature_libraries import CASES, RECORDED, signal_for, sound
+from tests.support.features.descriptions import fitted
 from tinymlaas import UsageError, check_features, compute_features, read_features
 from tinymlaas.models.features import diagnosis
+from tinymlaas.models.features.extraction import Extractor
 
 MEL = {"kind": "log-mel", "like": "tf.signal", "sample_rate": 8000, "window": 128, "hop": 128}
 CLIP = sound(4000)
@@ -32,16 +34,57 @@ def applied(keys: dict, report) -> dict:
         lambda x: x,
         lambda x: x.T[None],
         np.ravel,
-        lambda x: x.T.ravel(),
         lambda x: x.reshape(-1, 3, 13).transpose(0, 2, 1),
         lambda x: x.reshape(-1, 3, 13).transpose(1, 2, 0),
     ],
 )
-def test_correct_feature_settings_match_in_any_axis_order(arranged) -> None:
+def test_correct_feature_settings_match_in_an_order_that_the_shape_shows(arranged) -> None:
     keys, clip, theirs = recorded("librosa-deltas")
     report = check_features(keys, clip, arranged(theirs))
     assert (report.matches, report.changes, report.shape) == (True, (), theirs.shape)
     assert 0 < report.error < report.fixed_error < report.tolerance
+
+
+SQUARE = MEL | {"bands": 31}
+
+
+@pytest.mark.parametrize("layout", [None, "frames-first", "bands-first"])
+@pytest.mark.parametrize("is_transposed", [False, True])
+@pytest.mark.parametrize(("keys", "is_flat"), [(SQUARE, False), (MEL, True)])
+def test_only_the_order_that_the_module_is_fed_matches(
+    keys, is_flat, is_transposed, layout
+) -> None:
+    theirs = compute_features(keys, CLIP)
+    theirs = theirs.T if is_transposed else theirs
+    theirs = theirs.ravel() if is_flat else theirs
+    true_layout = "bands-first" if is_transposed else "frames-first"
+    keys = keys | ({"layout": layout} if layout else {})
+    report = check_features(keys, CLIP, theirs)
+    assert report.layout == true_layout
+    assert report.matches == ((layout or "frames-first") == true_layout)
+    assert applied({}, report) == ({} if report.matches else {"layout": true_layout})
+    front_end = fitted(keys | {"layout": true_layout, "samples": len(CLIP)}, 1, *theirs.shape)
+    assert np.array_equal(Extractor(front_end)([CLIP[None]])[0][0], theirs)
+
+
+def test_a_wrong_setting_and_a_wrong_layout_are_named_together() -> None:
+    report = check_features(SQUARE, CLIP, 2 * compute_features(SQUARE, CLIP).T)
+    assert applied({}, report) == {"scale": 2, "layout": "bands-first"}
+    assert check_features(
+        applied(SQUARE, report), CLIP, 2 * compute_features(SQUARE, CLIP).T
+    ).matches
+
+
+def test_a_stated_order_that_contradicts_the_shape_is_no_match() -> None:
+    keys, clip, theirs = recorded("librosa-deltas")
+    report = check_features(keys | {"layout": "frames-first"}, clip, theirs.T)
+    assert (report.matches, applied({}, report)) == (False, {"layout": "bands-first"})
+    planes = theirs.reshape(-1, 3, 13)
+    report = check_features(keys | {"delta_axis": "first"}, clip, planes.transpose(0, 2, 1))
+    assert (report.matches, applied({}, report)) == (False, {"delta_axis": "last"})
+    report = check_features(keys, clip, planes.transpose(2, 1, 0))
+    assert (report.matches, report.layout) == (False, None)
+    assert "no layout gives" in report.notes[0]
 
 
 @pytest.mark.parametrize(

@@ -32,7 +32,7 @@ def check_features(
     """Compare tinymlaas's features of a clip with `expected`, and name the differing settings.
 
     `clip` and `columns` are as for `compute_features`. `expected` is what your training code made
-    of the clip, with its axes in any order: an array, or a file with one (.npy, .npz or CSV).
+    of the clip, as the model takes it: an array, or a file with one (.npy, .npz or CSV).
 
     Raises:
         UsageError: the features are malformed, or `clip` or `expected` are not those of one clip.

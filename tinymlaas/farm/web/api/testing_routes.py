@@ -80,7 +80,7 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         "device": training_order.device,
         "compiler": archive.manifest.compiler.name,
         "first": True,
-        "features": report.design.get("features"),
+        "features": report.feature_keys,
         "classes": report.classes or None,
         "meanings": record.meanings,
         "job_id": test.job_id,
