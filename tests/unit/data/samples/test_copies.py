@@ -8,7 +8,10 @@ import pytest
 from tests.support.samples.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.training import Training
 from tinymlaas.data.samples.training_sets import shared_runs
+from tinymlaas.data.samples.training_sets.given_recordings import read_for_training
+from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions
 from tinymlaas.prepare.training.packing import pack_data_set, unpack_data_set
 
 TAKES = {f"{'ab'[at % 2]}/{at}": noise(at) for at in range(8)}
@@ -120,3 +123,51 @@ def test_the_silence_of_a_coarse_recorder_among_fine_ones_is_no_copy(tmp_path):
     data = read(tmp_path)
     assert list_lengths(data) == [900] * 12
     assert data.notes[0] == Code.COPIES_LEFT_OUT(copies="0_copy.csv", originals="0.csv")
+
+
+def shape_noise(level: np.ndarray, random: np.random.Generator) -> np.ndarray:
+    """Round as a sigma-delta converter does, which carries each error to the next reading."""
+    return np.diff(np.floor(level.cumsum(axis=0) + random.random()), axis=0, prepend=0)
+
+
+@pytest.mark.parametrize("axes", [1, 3])
+@pytest.mark.parametrize(("offset", "hiss"), [(0.38, 0), (0.1, 0), (7.5, 0.03)])
+def test_the_regular_flicker_of_a_last_bit_is_no_copy(offset, hiss, axes):
+    random = np.random.default_rng(1)
+    takes = []
+    for _ in range(24):
+        level = offset + np.linspace(0, random.normal(0, 0.02, axes), 3000)
+        level += random.normal(0, hiss, level.shape)
+        for start in (100, 2500):
+            level[start : start + 300] += random.normal(0, 500, (300, axes))
+        takes.append(shape_noise(level, random))
+    assert list_lengths(read([*takes, takes[0][50:-50]])) == [3000] * 24
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda random: 1.0 * (random.random(2000) < 0.2),
+        lambda random: np.rint(random.normal(0, 0.5, 2000)),
+        lambda random: shape_noise(random.normal(0.5, 0.3, 2000), random),
+    ],
+)
+def test_a_trimmed_copy_of_a_quiet_signal_is_found(make):
+    random = np.random.default_rng(2)
+    takes = [make(random)[:, None] for _ in range(12)]
+    data = read([*takes, takes[3][211:-90]])
+    assert list_lengths(data) == [2000] * 12
+    assert Code.COPIES_LEFT_OUT.matches(data.notes[0])
+
+
+@pytest.mark.parametrize("ignore_split", [False, True])
+def test_takes_with_one_chime_in_their_middle_lose_only_the_chime(ignore_split, tmp_path):
+    for at in range(24):
+        readings = noise(at, 400)
+        readings[170:230] = noise(99, 60)
+        split = "test" if at < 4 and ignore_split else "train"
+        write(tmp_path / f"{split}/{'ab'[at % 2]}/{at}.csv", "x,y,z", *to_lines(readings))
+    data = read_for_training(tmp_path, None, ReadOptions(), Training(ignore_split=ignore_split))
+    assert sum(list_lengths(data)) == 24 * 340 + 60
+    assert len(data.groups) == 24
+    assert not count_repeats(data)

@@ -35,6 +35,8 @@ _MAX_REMNANT_READINGS = 8
 _MIN_SHUFFLED_SHARE = 0.9
 _MAJORITY_SHARE = 0.6
 _MIN_SAME_TAKE_SHARE = 0.2  # of the readings; less may be a chime with which every take begins
+# A passage in so many files of a split is a chime or the like, and makes no copies of them.
+_MIN_CHIME_FILES = 5
 # A file counts as a shuffled copy only if less than this share of its mixed-up rows is known too.
 _MAX_CHANCE_HITS = 0.3
 _MAX_SHUFFLED_ROWS = 1 << 24
@@ -163,6 +165,7 @@ def _cut_out_repeats(
     # The recording that owns each run: row 0 is for training, and row 1 for the test. With
     # `across_splits`, all recordings use row 1.
     owners = np.full((2, run_count), _NO_OWNER)
+    file_counts = _count_files(recordings, runs, run_count)
     parts = [[original] for original in recordings]
     unique = _UniqueReadings()
     # A recording that shares too little with earlier ones is kept whole. Any other is a copy, and
@@ -187,18 +190,32 @@ def _cut_out_repeats(
             if not has_groups and len(partners) == 1 and is_shared.mean() >= _MIN_SAME_TAKE_SHARE:
                 recordings[index] = replace(recording, group=recordings[partners[0]].group)
         parts[index] = []
+        holder_counts = file_counts[int(is_test[index])]
+        has_chime = np.median(holder_counts[own_runs.ids[is_seen]]) >= _MIN_CHIME_FILES
         for first, end in [] if recording.is_window else find_stretches(is_shared, len(is_shared)):
             inside = own_runs.ids[slice(*own_runs.starts.searchsorted([first, end]))]
             # What is left around a trimmed copy is no take of its own.
             is_large = (
                 len(inside) > _MAJORITY_SHARE * len(own_runs.ids) or end - first >= 2 * usual_length
             )
-            if len(inside) and is_large and not is_shared[first]:
+            is_own = has_chime and 2 * np.count_nonzero(holder_counts[inside] == 1) > len(inside)
+            if len(inside) and (is_large or is_own) and not is_shared[first]:
                 owner[inside] = index
                 parts[index].append(_cut(recordings[index], first, end))
     unique.kept = [part for own_parts in parts for part in own_parts]
     _drop_remnants(unique)
     return unique
+
+
+def _count_files(recordings: Sequence[Recording], runs: Sequence[Runs], run_count: int) -> Array:
+    """Return how many files have each run: row 0 is for training, and row 1 for the test."""
+    ids = defaultdict[tuple[bool, str], list[Array]](list)
+    for recording, recording_runs in zip(recordings, runs, strict=True):
+        ids[recording.is_for_testing, recording.file].append(recording_runs.ids)
+    counts = np.zeros((2, run_count), np.int32)
+    for (is_test, _), file_ids in ids.items():
+        counts[int(is_test), np.concatenate(file_ids)] += 1  # once, however often an id occurs
+    return counts
 
 
 def _drop_remnants(unique: _UniqueReadings) -> None:

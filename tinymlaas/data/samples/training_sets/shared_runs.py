@@ -1,12 +1,13 @@
 """Hashes runs of readings, so that copies are found wherever they begin and end.
 
 A run is a sequence of successive readings, as long as it must be to be unique. A lively signal
-needs a few readings and a resting sensor many; silence, a ramp and a periodic signal give no run.
+needs a few readings and a resting sensor many; silence, the regular flicker of a last bit, a ramp
+and a periodic signal give no run.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -19,6 +20,11 @@ _RUN_BITS = 128
 _MAX_VALUE_BITS = 8  # so that a few spikes make no run
 _MIN_RUN_READINGS = 8
 _MAX_RUN_READINGS = 256
+# A run whose flicker repeats itself may need more readings to be unique.
+_MAX_QUIET_RUN_READINGS = 1024
+# A quiet pattern is so many successive bends of one axis, each small enough for `_BEND_BITS`.
+_PATTERN_BENDS = 8
+_BEND_BITS = 4
 _MAX_REPEATS = 3  # of a run within a recording
 # Beyond this many runs, a subset is kept. It is chosen by hash, so every copy keeps the same runs.
 _MAX_RUNS = 1 << 21
@@ -28,7 +34,7 @@ _MIN_COARSE_FACTOR = 3
 _CHUNK_READINGS = 1 << 16
 _PEEKED_READINGS = 1024
 # 0, 1, 2 and so on, made once for all chunks.
-_POSITIONS = np.arange(_CHUNK_READINGS + _MAX_RUN_READINGS + _MIN_RUN_READINGS)
+_POSITIONS = np.arange(_CHUNK_READINGS + _MAX_QUIET_RUN_READINGS + _MIN_RUN_READINGS)
 _BASE = 0x9E3779B97F4A7C15  # odd, so it has an inverse modulo 2**64
 
 
@@ -84,7 +90,7 @@ class _RunHasher:
     def __init__(self, signals: Sequence[Array]) -> None:
         # About one run in `_stride` is kept, to stay within `_MAX_RUNS`.
         self._stride = sum(map(len, signals)) // _MAX_RUNS + 1
-        size = min(max(map(len, signals)), _CHUNK_READINGS + _MAX_RUN_READINGS)
+        size = min(max(map(len, signals)), _CHUNK_READINGS + _MAX_QUIET_RUN_READINGS)
         # The powers of `_BASE` and of its inverse, modulo 2**64.
         self._powers = np.full(size, _BASE, np.uint64).cumprod()
         self._inverses = np.full(size, pow(_BASE, -1, 1 << 64), np.uint64).cumprod()
@@ -112,9 +118,14 @@ class _RunHasher:
 
     def _hash_chunk(self, signal: Array, first: int, resolution: Array) -> Runs:
         """Return the runs that start in the chunk at reading `first`, with hashes as `ids`."""
-        readings = signal[first : first + _CHUNK_READINGS + _MAX_RUN_READINGS]
+        readings = signal[first : first + _CHUNK_READINGS + _MAX_QUIET_RUN_READINGS]
         readings = readings.astype(np.float32, copy=False)
-        ends = _find_run_ends(_count_bits(readings, resolution))[:_CHUNK_READINGS]
+        bends = _measure_bends(readings, resolution)
+        bits = _count_bits(bends)
+        ends = _find_run_ends(bits)[:_CHUNK_READINGS]
+        is_lively = ends <= _POSITIONS[_MAX_RUN_READINGS:][: len(ends)]
+        if is_lively.any() and _discount_repeats(bits, bends):
+            ends = _find_run_ends(bits)[:_CHUNK_READINGS]
         sums = np.zeros(len(readings) + 1, np.uint64)
         np.cumsum(hash_rows(readings) * self._powers[: len(readings)], out=sums[1:])
         # Arithmetic is modulo 2**64. The inverse power makes a hash independent of the run's
@@ -127,7 +138,8 @@ class _RunHasher:
         upper_halves = (hashes >> np.uint64(32)).astype(np.uint32)
         starts = np.flatnonzero(upper_halves // self._stride * self._stride == upper_halves)
         ends = ends[starts]
-        fits = ends <= np.minimum(starts + _MAX_RUN_READINGS, len(readings))
+        fits = is_lively[starts]
+        fits &= ends <= np.minimum(starts + _MAX_QUIET_RUN_READINGS, len(readings))
         starts = starts[fits]
         return Runs(
             hashes[starts],
@@ -136,26 +148,61 @@ class _RunHasher:
         )
 
 
-def _count_bits(readings: Array, resolution: Array) -> Array:
-    """Return the information in each of the `readings` but the first two.
-
-    A value carries about as many bits as it takes to write its distance from a straight line.
-    """
+def _measure_bends(readings: Array, resolution: Array) -> Array:
+    """Return each value's steps from the straight line through the two before it."""
     slopes = readings[1:] - readings[:-1]
-    bends = (slopes[1:] - slopes[:-1]) / resolution
-    np.abs(bends, out=bends)
+    return np.asarray((slopes[1:] - slopes[:-1]) / resolution)
+
+
+def _count_bits(bends: Array) -> Array:
+    """Return the information in each value: about as many bits as it takes to write its bend."""
+    bends = np.abs(bends)
     bends += 0.5
     np.fmin(bends, (1 << _MAX_VALUE_BITS) - 1, out=bends)
     # The exponent, as `np.frexp` gives it in five times as long.
     layout = np.finfo(bends.dtype)
-    bits = (bends.view(f"i{bends.itemsize}") >> layout.nmant) + layout.minexp
-    return np.asarray(bits[:, 0] if bits.shape[1] == 1 else bits.sum(axis=1))
+    return np.asarray((bends.view(f"i{bends.itemsize}") >> layout.nmant) + layout.minexp)
+
+
+def _discount_repeats(bits: Array, bends: Array) -> bool:
+    """Clear the `bits` of each value that ends a quiet pattern anew; return whether any does.
+
+    As in Lempel and Ziv's compression, what has just occurred tells nothing new. A converter's
+    noise shaping turns silence into a few such patterns, which all its recordings share.
+    """
+    has_repeats = False
+    offset = 1 << (_BEND_BITS - 1)
+    for axis_bits, axis_bends in zip(bits.T, bends.T, strict=True):
+        is_quiet = _join_neighbours(np.abs(axis_bends) < offset - 1, lambda a, b, _: a & b)
+        starts = np.flatnonzero(is_quiet)
+        if len(starts) < 2:
+            continue
+        digits = np.rint(np.fmin(np.fmax(axis_bends + offset, 0), 2 * offset - 1)).astype(np.uint32)
+        patterns = _join_neighbours(digits, lambda a, b, count: a << count * _BEND_BITS | b)
+        # With its start in the lower half, a pattern is sorted right after its last occurrence,
+        # and their difference is their distance.
+        keys = np.sort(
+            patterns[starts].astype(np.uint64) << np.uint64(32) | starts.astype(np.uint64)
+        )
+        repeats = keys[1:][np.diff(keys) < _MAX_RUN_READINGS].astype(np.uint32)
+        axis_bits[repeats + (_PATTERN_BENDS - 1)] = 0
+        has_repeats |= bool(len(repeats))
+    return has_repeats
+
+
+def _join_neighbours(values: Array, join: Callable[[Array, Array, int], Array]) -> Array:
+    """Combine each `_PATTERN_BENDS` successive `values`; `join` gets two halves and their size."""
+    count = 1
+    while count < _PATTERN_BENDS:
+        values = join(values[:-count], values[count:], count)
+        count *= 2
+    return values
 
 
 def _find_run_ends(bits: Array) -> Array:
     """Return the reading after each run: the first at which the run has enough of the `bits`."""
     totals = np.zeros(len(bits) + 1, np.int32)
-    np.cumsum(bits, out=totals[1:])
+    np.cumsum(bits[:, 0] if bits.shape[1] == 1 else bits.sum(axis=1), out=totals[1:])
     # This is np.searchsorted(totals, goals). A stable sort merges the two sorted lists in linear
     # time, and then a goal's place, less the goals before it, counts the smaller totals.
     goals = totals[:-1] + _RUN_BITS
