@@ -29,6 +29,7 @@ HEADINGS = {
     "label": ("label", "gesture", "Activity"),
     "person": ("subject", "user"),
 }
+PEOPLE = ("individual", "volunteer", "subj", "Wearer", "participant", "proband")
 # Where there are people, these headings of takes become ones that could pass for their groups.
 RIVALS_OF_PEOPLE = {"rep": "trial", "Segment No": "recording"}
 SPARE = (
@@ -69,8 +70,8 @@ class Layout:
         oddity: What else the reader has to see through, if anything: "packets", "sensors in turn",
             "marks", "list of labels", "label tracks", "long names", "joined takes", "bursts",
             "class of 0 or 1", "file for each channel", "late packets", "list with times",
-            "two accents", "arrays", "unused rows", "other headings", "FLAC", "tagged windows", or a
-            style of `PRINTED`.
+            "two accents", "arrays", "unused rows", "other headings", "FLAC", "tagged windows",
+            "flicker", "spaced thousands", "a reading y", or a style of `PRINTED`.
     """
 
     file_per: str
@@ -231,6 +232,8 @@ def _format_reading(case: Case, take: Take, index: int) -> str:
         cells["date"] = datetime.fromtimestamp(received / 1000, UTC).isoformat(" ", "milliseconds")
     for axis, value in zip(session.axes, take.readings[index].tolist(), strict=True):
         cells[axis] = f"{value:.{session.decimals}f}"
+        if layout.oddity == "spaced thousands":
+            cells[axis] = f"{value:_.1f}".replace("_", "\u202f").replace(".", ",")
     if layout.oddity == "marks":
         cells["label"] = layout.separator.join("x" * (x == take.label) for x in _list_classes(case))
     if layout.oddity == "sensors in turn":

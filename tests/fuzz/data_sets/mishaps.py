@@ -229,6 +229,8 @@ def draw_case(seed: int, *, is_noise: bool = False) -> Case:
     random = Random(seed)
     session = draw_session(random, is_noise=is_noise)
     case = Case(session, layouts.draw_layout(random, session))
+    if seed % 3:
+        oddities.rename_people(case, Random(f"people {seed}").choice(layouts.PEOPLE))
     if seed % 2:
         oddities.add_oddity(case, Random(f"oddity {seed}"))
     case.files = {x: layouts.render(case, own) for x, own in layouts.sort_into_files(case).items()}

@@ -21,6 +21,7 @@ def add_oddity(case: Case, random: Random) -> None:
     has_headings = layout.style == "headings"
     has_path_labels = layout.file_per == "take" and "label" not in layout.columns
     is_timed = "clock" in layout.columns
+    has_fractions = "serial date" in layout.columns
     suitable = {
         "packets": is_timed and layout.divider != "restart",
         "sensors in turn": has_headings and is_timed and len(session.axes) == 6,
@@ -41,6 +42,9 @@ def add_oddity(case: Case, random: Random) -> None:
         and has_headings
         and list(layout.columns) == [*session.axes],
         "class of 0 or 1": layout.file_per == "session" and len(session.axes) > 1,
+        "flicker": layout.style == "wav",
+        "spaced thousands": has_headings and layout.separator in ("\t", ";") and not has_fractions,
+        "a reading y": layout.columns.get("label") == "label" and "emg2" in session.axes,
         "FLAC": layout.style == "wav",
         "tagged windows": layout.file_per == "session" and len(session.axes) > 1,
     }
@@ -75,8 +79,35 @@ def add_oddity(case: Case, random: Random) -> None:
         _alternate_two_classes(case)
     elif layout.oddity == "tagged windows":
         _cut_to_windows(case)
+    elif layout.oddity == "flicker":
+        _add_flickering_pauses(case, random)
+    elif layout.oddity == "spaced thousands":
+        for take in session.takes:
+            take.readings = np.rint(take.readings * 10**session.decimals) * 3 + 5000
+    elif layout.oddity == "a reading y":
+        session.axes = ("emg1", "y")
+        layout.columns = {
+            x.replace("emg2", "y"): y.replace("emg2", "y") for x, y in layout.columns.items()
+        }
     elif layout.oddity == "file for each channel":
         case.cause = "seem to be channels of one recording"
+
+
+def rename_people(case: Case, word: str) -> None:
+    """Use another `word` for a person, in paths and headings."""
+    for take in case.session.takes:
+        take.person = take.person.replace("user", word)
+    if "person" in case.layout.columns:
+        case.layout.columns["person"] = word
+
+
+def _add_flickering_pauses(case: Case, random: Random) -> None:
+    """Put silence into each take, from a converter that carries each rounding error on."""
+    offset = random.random()
+    for take in case.session.takes:
+        level = offset + np.linspace(0, random.gauss(0, 0.02), 1200)
+        pause = np.diff(np.floor(level.cumsum() + random.random()))[:, None]
+        take.readings = np.insert(take.readings, 20, pause, axis=0)
 
 
 def _record_smooth_takes(case: Case, random: Random, columns: dict[str, str]) -> None:

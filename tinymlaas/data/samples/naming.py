@@ -17,6 +17,12 @@ CLASS_NAMES = "classes"
 """The array with the names that the numbers in the labels stand for."""
 GROUPS = "groups"
 """The array with the person, machine or recording of each sample."""
+PERSON_WORDS = (
+    "subject|subj|user|person|individual|participant|patient|proband|volunteer|speaker|wearer"
+)
+"""The pattern of the words for a person in a heading or a path, in lower case."""
+SUBJECT_HEADING = f"(?:{PERSON_WORDS}|machine)(?:id|name|no|nr|num|number)?"
+"""The pattern of a heading of people or machines, in lower case and without spaces."""
 RESOLUTION = "resolution"
 """The array with the real value of an integer's step."""
 FILES = "files"

@@ -7,6 +7,7 @@ import pytest
 
 from tests.support.samples.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.data.samples import ModelTensors, load
@@ -175,3 +176,42 @@ def test_y_is_an_axis_if_another_column_has_the_labels(axes, heading, classes, t
     loaded = load(ExcerptReader(file.whole()), file.name, ModelTensors([spec], any_labels=True))
     assert loaded.inputs[0][:, 0].tolist() == readings.tolist()
     assert loaded.words == tuple(classes)
+
+
+@pytest.mark.parametrize("labels", [("idle", "run"), ("0", "1")])
+@pytest.mark.parametrize("heading", ["label", "Class"])
+def test_a_heading_of_labels_outranks_y(heading, labels, tmp_path):
+    lines = (f"{row},{labels[at // 50]}" for at, row in enumerate(to_lines(noise(0, axes=2))))
+    data = read(write(tmp_path / "plant.csv", f"setpoint,y,{heading}", *lines))
+    assert (data.axes, data.classes) == (("setpoint", "y"), labels)
+
+
+@pytest.mark.parametrize("is_table", [False, True])
+@pytest.mark.parametrize(
+    ("separator", "gap", "mark"),
+    [
+        (";", "\u202f", ","),
+        ("\t", "\u00a0", ","),
+        (";", "'", "."),
+        (",", " ", "."),
+        (",", " ", ","),
+    ],
+)
+def test_numbers_with_gaps_between_thousands_are_read(separator, gap, mark, is_table, tmp_path):
+    values = noise(0) * (1, 80, 80_000) + (0, 20_000, 0)
+    lines = [separator.join(("u", "rpm", "count", "label"))]
+    for at, row in enumerate(values):
+        cells = [f"{value:_.3f}".replace("_", gap).replace(".", mark) for value in row]
+        cells = [f'"{cell}"' for cell in cells] if mark == separator else cells
+        lines.append(separator.join((*cells, "ab"[at // 50])))
+    (tmp_path / "t.csv").write_text("\n".join(lines) + "\n", "utf-8")
+    data = read(tmp_path / "t.csv", table=is_table)
+    assert np.array_equal(np.concatenate([x.readings for x in data.recordings]), values)
+
+
+@pytest.mark.parametrize("form", ["({})", "{}-"])
+def test_a_column_with_an_accountants_negative_numbers_is_refused(form, tmp_path):
+    cells = [form.format(at / 8) if at % 4 else at / 8 for at in range(100)]
+    lines = (f"{row},{cells[at]},{'ab'[at % 2]}" for at, row in enumerate(to_lines(noise(0))))
+    with pytest.raises(UsageError, match=r"line 3 holds .* column 4 'drift'"):
+        read(write(tmp_path / "t.csv", "u,v,w,drift,label", *lines), table=True)

@@ -24,10 +24,11 @@ from tinymlaas.data.samples.folders.data_sets import (
     strip_split,
 )
 from tinymlaas.data.samples.formats import edge_impulse
+from tinymlaas.data.samples.naming import PERSON_WORDS
 from tinymlaas.models.arrays import Array
 
 # Words that name a person or a session if a number follows, as in subject3 or S03.
-_PEOPLE = "subject|subj|sub|user|person|participant|patient|speaker|volunteer|session|[psu]"
+_PEOPLE = f"{PERSON_WORDS}|session|sub|[psu]"
 _PERSON = re.compile(rf"(?:^|(?<=[ _-]))(?:{_PEOPLE})[ _-]?\d+(?=$|[ _-])", re.IGNORECASE)
 # Generic words in file names, as in data_part1.csv. They do not name a class.
 _OF_ANY_FILE = {"combined", "data", "dataset", "export", "log", "merged", "output", "part", "raw"}

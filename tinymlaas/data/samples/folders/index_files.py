@@ -18,6 +18,7 @@ from typing import NamedTuple, TypeVar
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import ZEROS_CAUSE, decode_text, is_code_page, path_text
 from tinymlaas.data.samples.folders.data_sets import SPLIT_NAMES
+from tinymlaas.data.samples.naming import SUBJECT_HEADING
 from tinymlaas.data.samples.tables.clocks import CLOCK_WORDS, find_named_clock, read_clock
 from tinymlaas.data.samples.tables.number_notation import Row
 from tinymlaas.data.samples.tables.table_dialect import SEPARATORS, split_line
@@ -43,7 +44,7 @@ _HEADINGS = {
         "labels|eventlabel|scenelabel|category|activity|gesture|action|word|keyword",
         "target|(?:class|label|activity)id",
     ),
-    "group": ("group", "(?:subject|user|person|participant|patient|speaker|machine)(?:id|name)?"),
+    "group": ("group", SUBJECT_HEADING),
     "split": ("split", "subset|set|partition"),
     "is_used": ("used?",),
     "note": ("notes?",),

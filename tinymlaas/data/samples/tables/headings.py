@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from functools import lru_cache
 
+from tinymlaas.data.samples.naming import SUBJECT_HEADING
 from tinymlaas.data.samples.tables.table_text import normalise_cell
 
 SECONDS_IN = {"s": 1.0, "ms": 1e-3, "us": 1e-6, "ns": 1e-9, "min": 60.0}
@@ -36,7 +37,7 @@ _LABEL = re.compile(
 # People and machines come before recordings: they are the larger groups.
 _GROUPS = (
     re.compile(r"groups"),
-    re.compile(r"(group|subject|user|person|participant|patient|speaker|machine)(id|name|no)?"),
+    re.compile(f"group(id|name|no)?|{SUBJECT_HEADING}"),
     re.compile(r"(session|recording|series|trial)(id|name|no)?"),
 )
 _TAKE = re.compile(

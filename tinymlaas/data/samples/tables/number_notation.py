@@ -11,6 +11,10 @@ CERTAIN_LINES = 1000  # lines after which a decimal mark that was found is certa
 NUMBER = re.compile(
     r"[+-]?(?:\d[\d.,]*|[.,]\d+)(?:[eE][+-]?\d+)?|[+-]?(?:nan|inf|infinity)", re.IGNORECASE
 )
+_SPACED_NUMBER = re.compile(r"[+-]?[1-9]\d{0,2}(?:[ '\u2019]\d{3})+(?:[.,]\d+)?")
+THOUSANDS_GAP = re.compile(r"(?<=\d)[ '\u2019](?=\d{3})")
+"""A space or an apostrophe between thousands, as in 1 450,3."""
+ACCOUNTING_NEGATIVE = re.compile(r"\([\d., ]+\)|[\d., ]+-")
 _DOTTED_DATE = re.compile(r"\d{1,4}\.\d\d?\.\d{1,4}")
 BOOLEANS = {"true": "1", "false": "0"}
 Row = tuple[int, list[str]]
@@ -21,7 +25,12 @@ def is_number(cell: str) -> bool:
     """Return whether a cell holds a number, in any notation, or True or False."""
     if NUMBER.fullmatch(cell):
         return not _DOTTED_DATE.fullmatch(cell)
-    return cell.casefold() in BOOLEANS
+    return cell.casefold() in BOOLEANS or _SPACED_NUMBER.fullmatch(cell) is not None
+
+
+def close_thousands_gaps(cell: str) -> str:
+    """Return a number such as 1 450,3 without its spaces, and any other cell as it is."""
+    return THOUSANDS_GAP.sub("", cell) if _SPACED_NUMBER.fullmatch(cell) else cell
 
 
 def infer_number_separators(rows: Iterable[Row]) -> tuple[str, str]:

@@ -37,7 +37,13 @@ from tinymlaas.data.samples.tables.headings import (
     may_be_time,
 )
 from tinymlaas.data.samples.tables.log_repairs import repair_log
-from tinymlaas.data.samples.tables.number_notation import Row, infer_number_separators, is_number
+from tinymlaas.data.samples.tables.number_notation import (
+    ACCOUNTING_NEGATIVE,
+    THOUSANDS_GAP,
+    Row,
+    infer_number_separators,
+    is_number,
+)
 from tinymlaas.data.samples.tables.parsed_table import ColumnSelection, Table
 from tinymlaas.data.samples.tables.printed_rows import rewrite_printed_rows
 from tinymlaas.data.samples.tables.table_dialect import (
@@ -141,6 +147,7 @@ def read_table(
         file_positions=dialect.used,
         clock=clock,
         text_columns=dialect.unread,
+        text_ends=_read_text_ends(lines, dialect, line_numbers),
         is_plain=dialect.used == first_choice.used
         and not damage.lost
         and bool(dialect.columns or not damage.messages)
@@ -190,6 +197,18 @@ def _read_text_column(
     return _read_cells_at(own_lines, form, count, column)
 
 
+def _read_text_ends(
+    lines: Sequence[str], form: Dialect, row_lines: Array
+) -> tuple[tuple[str, str], ...]:
+    """Return the first and the last cell of each column of text that is not read."""
+    if not form.unread or not len(row_lines):
+        return ()
+    end_lines = [lines[row_lines[0] - 1], lines[row_lines[-1] - 1]]
+    positions = {form.name_column(column): column for column in range(form.width)}
+    cells = (form.read_column(end_lines, positions[name]) for name in form.unread)
+    return tuple((first[:_MAX_LABEL_CHARS], last[:_MAX_LABEL_CHARS]) for first, last in cells)
+
+
 def _has_row_windows(form: Dialect) -> bool:
     """Return whether each row is a whole window of readings, as under aX0, aY0, aX1, aY1."""
     if not form.columns:
@@ -221,7 +240,12 @@ def _parse_body(
 def _without_odd_columns(
     form: Dialect, body: Sequence[str], signal: ColumnSelection, *, log: bool
 ) -> Dialect:
-    """Return `form` without the columns that need not be numbers: sparse labels, and spare text."""
+    """Return `form` without the columns that need not be numbers: sparse labels, and spare text.
+
+    It also reads spaces between thousands, if there are any.
+    """
+    if form.separator != SPACE and any(map(THOUSANDS_GAP.search, body)):
+        form = replace(form, spaced=True)
     sparse = _with_sparse_labels(form, body) if log else None
     lenient = _drop_spare_columns_with_units(sparse or form, body, signal)
     return _without_unused_text(lenient, body, signal)
@@ -404,7 +428,7 @@ def find_notation(rows: Iterable[Row]) -> Callable[[str], str]:
         NotATable: two numbers contradict each other; or `UnclearNumber`.
     """
     decimal, grouping = infer_number_separators(rows)
-    return Dialect("", 0, 0, (), (), decimal=decimal, grouping=grouping).plain_number
+    return Dialect("", 0, 0, (), (), decimal=decimal, grouping=grouping, spaced=True).plain_number
 
 
 def _encode_categories(lines: list[str], columns: TextColumns, *, gaps: bool) -> list[str]:
@@ -444,7 +468,7 @@ def _drop_spare_columns_with_units(
     doubtful = []
     for column in form.used:
         filled = [row[column] for row in full_rows if row[column].casefold() not in MISSING]
-        odd = [cell for cell in filled if not is_number(cell)]
+        odd = [x for x in filled if not (is_number(x) or ACCOUNTING_NEGATIVE.fullmatch(x))]
         if 2 * len(odd) > len(filled):
             doubtful.append(column)
     used = tuple(position for position in form.used if position not in doubtful)

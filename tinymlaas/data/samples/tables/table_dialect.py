@@ -25,6 +25,7 @@ from tinymlaas.data.samples.tables.number_notation import (
     CERTAIN_LINES,
     NUMBER,
     Row,
+    close_thousands_gaps,
     has_spaced_decimal_commas,
     infer_number_separators,
     is_number,
@@ -54,7 +55,7 @@ _DIGITS_IN_TEXT = re.compile(
     r"|[a-f]+\d+[a-f]|\.\d{1,2}\.\d|-\w).*",
     re.IGNORECASE,
 )
-_QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*,\d[^"]*"')
+_QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*(?: \d{3})*,\d[^"]*"')
 # A line with only these characters has no content.
 EMPTY = " \t;,|\"'"
 CONTINUED = "#+"
@@ -92,6 +93,7 @@ class Dialect:
         grouping: The thousands separator.
         words: Whether cells contain True and False.
         gaps: Whether cells may be empty.
+        spaced: Whether spaces or apostrophes may separate thousands.
         unread: The names of the other columns without numbers.
     """
 
@@ -106,12 +108,13 @@ class Dialect:
     grouping: str = ""
     words: bool = False
     gaps: bool = False
+    spaced: bool = False
     unread: tuple[str, ...] = ()
 
     @property
     def needs_cell_rewrite(self) -> bool:
         """Whether each CSV cell must be rewritten before NumPy can parse the table."""
-        return bool(self.grouping) or self.words or self.gaps
+        return bool(self.grouping) or self.words or self.gaps or self.spaced
 
     def quote_heading(self, column: int) -> str:
         """Return a column's heading for a message, or else its number."""
@@ -155,6 +158,8 @@ class Dialect:
         """
         if self.gaps and cell.casefold() in MISSING:
             return "nan"
+        if self.spaced:
+            cell = close_thousands_gaps(cell)
         if self.words:
             cell = BOOLEANS.get(cell.casefold(), cell)
         if self.grouping and self.grouping in cell:

@@ -19,7 +19,9 @@ from tinymlaas.contract.results.data_set_summary import ColumnRole, ColumnUse
 from tinymlaas.contract.text import join_names
 from tinymlaas.data.samples.folders.log_reading import LogFile, peek_table
 from tinymlaas.data.samples.formats.array_tables import is_array_file
+from tinymlaas.data.samples.numbers import is_whole
 from tinymlaas.data.samples.tables import headings
+from tinymlaas.data.samples.tables.clocks import is_stamp
 from tinymlaas.data.samples.tables.column_patterns import is_stepwise
 from tinymlaas.data.samples.tables.column_roles import (
     MIN_ROW_WINDOW,
@@ -50,6 +52,8 @@ _MAX_KEPT_VALUES = 1 << 25
 _MIN_ROWS = 64
 # The most axes that are looked for when a row holds a whole window.
 _MAX_AXES = 12
+# A column with more different numbers is not offered as one of people.
+_MAX_PEOPLE = 200
 
 
 @dataclass(frozen=True)
@@ -101,9 +105,11 @@ def survey_logs(
     if model_size and not (logs and has_spare_columns(logs[0].table, model_size, signal)):
         survey = Survey(signal)
     else:
-        survey = _judge_logs(
-            _take_roles(logs, signal), signal, input_columns, has_samples=has_samples
-        )
+        logs_with_roles = _take_roles(logs, signal)
+        survey = _judge_logs(logs_with_roles, signal, input_columns, has_samples=has_samples)
+        if logs and not (model_size or signal.group or logs[0].table.has_subjects):
+            offer = _offer_group_column([log.table for log in logs_with_roles], survey.columns)
+            survey = replace(survey, notes=(*survey.notes, *offer))
     # A log with another layout may look different once the columns are known.
     names = (log.name for log in logs if log.name in parsed)
     tables = {x: parsed[x] for x in names if _is_parsed_alike(parsed[x], signal, survey.signal)}
@@ -407,6 +413,39 @@ def _describe_choice(
     ]:
         notes.append(Code.CLOCK_IS_INPUT(columns=join_names(clocks)))
     return notes
+
+
+def _offer_group_column(tables: Sequence[Table], uses: Sequence[ColumnUse]) -> list[str]:
+    """Return a note on the columns that are left out, and whose cells could name people."""
+    first = tables[0]
+    spare = {
+        use.name
+        for use in uses
+        if use.role == "unused"
+        or (use.role in ("take", "time") and not headings.is_take(use.name))
+        or use.name.casefold() == "id"
+    } - {use.name for use in uses if use.role in ("input", "label", "group")}
+    names = [
+        name
+        for column in range(first.values.shape[1])
+        if (name := first.name_column(column)) in spare
+        and not headings.mentions_time(name)
+        and _could_number_people(np.concatenate([table.values[:, column] for table in tables]))
+    ]
+    cells = defaultdict[str, set[str]](set)
+    for table in tables:
+        for name, ends in zip(table.text_columns, table.text_ends, strict=False):
+            cells[name].update(cell for cell in ends if cell and not is_stamp(cell))
+    names += [name for name, texts in cells.items() if name in spare and len(texts) > 1]
+    if not names:
+        return []
+    options = " or ".join(f"--group-column {quote_argument(name[:40])}" for name in names[:3])
+    return [f"if a column that was left out names people or machines, give {options}"]
+
+
+def _could_number_people(values: Array) -> bool:
+    """Return whether a column has several whole numbers, each of them in many rows."""
+    return is_whole(values) and 1 < len(np.unique(values)) <= min(_MAX_PEOPLE, len(values) // 4)
 
 
 def _describe_flags(
