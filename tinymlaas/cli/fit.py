@@ -50,6 +50,7 @@ def fit(
     Sizes are estimated. The board with the least memory is usually the cheapest.
     --clock leaves out the boards that cannot run so fast, and times the others at that clock.
     --max-time leaves out those that take longer; it compiles once for each kind of core.
+    With --board, the exit status is 2 if the model fits none of those boards.
     """
     if model.is_file():
         preload.preload_estimator()
@@ -110,6 +111,7 @@ def _compare_boards(model: Path, options: Options, boards: str | None, output: O
     from tinymlaas.client.reports.render.board_table import render_board_comparison
     from tinymlaas.client.workflows.local.this_machine import LocalMachine
     from tinymlaas.contract.results.fit import FitReport
+    from tinymlaas.contract.results.report import ResultStatus
     from tinymlaas.scheduler.rules.fitting import fit_from_result
 
     LocalMachine().inspect(model, options)  # a bad model is refused once, not for each board
@@ -122,3 +124,6 @@ def _compare_boards(model: Path, options: Options, boards: str | None, output: O
     else:
         output.show(*render_board_comparison({row.board.name: row.result for row in rows}))
         output.notices([] if boards is None else list_next_steps(rows, model, options))
+    statuses = {row.result.status for row in rows}
+    if boards is not None and statuses <= {ResultStatus.REJECTED, ResultStatus.FAILED}:
+        raise typer.Exit(1 if ResultStatus.FAILED in statuses else 2)

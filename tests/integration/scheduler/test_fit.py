@@ -27,6 +27,14 @@ def test_fit_verifies_the_cheapest_board(cli: Cli, tmp_path: Path) -> None:
     assert (tried["verdict"], tried["level"]) == ("fits", "simulated")
 
 
+def test_fit_is_refused_if_no_named_board_fits(cli: Cli) -> None:
+    net = Net(1, 64, 32, 32)  # the input alone outgrows these boards
+    (cli.home / "m.onnx").write_bytes(net.model(net("Relu", "x")))
+    ran = cli("fit", "m.onnx", "--board", "frdm-kl25z,microbit-v2", "--compiler=native", "--json")
+    assert [board["verdict"] for board in ran.json["boards"]] == ["no", "no"]
+    assert ran.status == 2
+
+
 def test_fit_lists_boards_by_estimate(cli: Cli) -> None:
     ran = cli("fit", DIGITS / "digits.onnx", "--option", "objective=flash", "--json")
     assert ran.status == 0, ran.err
