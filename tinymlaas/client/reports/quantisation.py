@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from tinymlaas.contract.models.evaluation import Evaluation, MetricName
@@ -58,6 +59,15 @@ def assumed_rows(evaluation: Evaluation | None) -> Iterator[tuple[str, str]]:
     """Yield a labelled line on what outputs were assumed to be, such as logits, if not stated."""
     if evaluation and (line := text.describe_assumed_meanings(evaluation)):
         yield "assumed", line
+
+
+def describe_types(report: QuantisationReport) -> str:
+    """Return the type that a quantised model computes in, or how many layers have each type."""
+    if not report.layers:
+        return report.activations.value
+    counts = Counter(layer.dtype for layer in report.layers).most_common()
+    shares = " and ".join(f"{dtype} in {count:,}" for dtype, count in counts)
+    return f"{shares} of {len(report.layers):,} layers"
 
 
 def mixed_rows(report: QuantisationReport) -> Iterator[tuple[str, str]]:

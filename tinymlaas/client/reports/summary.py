@@ -17,6 +17,7 @@ from tinymlaas.client.reports import report_text
 from tinymlaas.client.reports.quantisation import (
     assumed_rows,
     describe_no_loss,
+    describe_types,
     lead_with_error,
     loss_line,
     mixed_rows,
@@ -219,8 +220,7 @@ def _precision(
     if winner.int8_weights:
         return "int8 weights, rounded from the float model; activations and state stay float32"
     if winner.quantised and result.quantisation:
-        mostly = "mostly " if result.quantisation.mixed else ""
-        return f"{mostly}{result.quantisation.activations.value}, quantised from the float model"
+        return f"{describe_types(result.quantisation)}, quantised from the float model"
     if manifest is None:
         return ""
     inputs, outputs = (
