@@ -15,8 +15,8 @@ from tinymlaas.models.tolerance import FLOAT16_TOLERANCE as FLOAT16_TOLERANCE  #
 from tinymlaas.models.tolerance import FLOAT32_TOLERANCE as FLOAT32_TOLERANCE  # noqa: PLC0414
 from tinymlaas.models.tolerance import QUANTIZED_STEPS as QUANTIZED_STEPS  # noqa: PLC0414
 from tinymlaas.models.tolerance import QUANTIZED_TOLERANCE as QUANTIZED_TOLERANCE  # noqa: PLC0414
+from tinymlaas.models.tolerance import float32_range, nonzero_range, tolerance
 from tinymlaas.models.tolerance import float_tolerances as float_tolerances  # noqa: PLC0414
-from tinymlaas.models.tolerance import nonzero_range, tolerance
 
 Outputs = Sequence[Array]
 """The outputs of one sample, in the model's order."""
@@ -39,6 +39,7 @@ def compare(
     equals NaN, and an infinity equals the same infinity; their difference to anything else is
     `WORST`. `max_rel_error` divides by the range, max − min of that output's finite reference
     values over all samples; if that is 0, by their largest magnitude; if that is 0 too, by 1.
+    A float32 output that hardly varies gets a wider range; see `float32_range`.
     `bit_exact` compares representations, so that 0.0 and −0.0 differ, but all NaNs are equal; it is
     true only if all outputs are.
 
@@ -61,7 +62,7 @@ def _compare_output(expected: Outputs, actual: Outputs, bound: float) -> Numeric
     error = max(map(_max_difference, expected, actual))
     return Numerics(
         max_abs_error=error,
-        max_rel_error=min(error / value_range(expected), WORST),
+        max_rel_error=min(error / value_range(expected, bound), WORST),
         bit_exact=all(map(_is_bit_identical, expected, actual)),
         tolerance=bound,
     )
@@ -116,13 +117,19 @@ def is_discrete(spec: TensorSpec) -> bool:
     return spec.quantization is None and spec.dtype not in (DType.FLOAT32, DType.FLOAT16)
 
 
-def value_range(values: Outputs) -> float:
-    """Return max − min of the finite values; if that is 0, their magnitude, or else 1."""
+def value_range(values: Outputs, bound: float = 0.0) -> float:
+    """Return max − min of the finite values; if that is 0, their magnitude, or else 1.
+
+    If errors of up to `bound` times the range are allowed, see `float32_range`.
+    """
     flat = np.concatenate([np.asarray(value, dtype=np.float64).ravel() for value in values])
     finite = flat[np.isfinite(flat)]
     if finite.size == 0:
         return 1.0
-    return nonzero_range(float(finite.min()), float(finite.max()))
+    least, greatest = float(finite.min()), float(finite.max())
+    if np.asarray(values[0]).dtype == np.float32:
+        return float32_range(least, greatest, bound)
+    return nonzero_range(least, greatest)
 
 
 def _check_structure(

@@ -11,6 +11,8 @@ from collections.abc import Callable, Sequence
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 FLOAT32_TOLERANCE = 1e-4
+MIN_FLOAT32_ERROR = 1e-6
+"""The share of its magnitude by which a float32 output may always differ: eight steps or more."""
 FLOAT16_TOLERANCE = 2e-3
 """Four times half-precision's unit roundoff of 2**-11, for a result and a few steps before it."""
 QUANTIZED_STEPS = 2
@@ -64,3 +66,12 @@ def widen_tolerances(
 def nonzero_range(least: float, greatest: float) -> float:
     """Return `greatest` − `least`; if that is 0, their magnitude; if that is 0 too, 1."""
     return greatest - least or abs(greatest) or 1.0
+
+
+def float32_range(least: float, greatest: float, bound: float) -> float:
+    """Return the range of which a float32 output's tolerance `bound` is a share.
+
+    That of a nearly constant output is widened, since no module can be closer than float32's steps.
+    """
+    min_error = MIN_FLOAT32_ERROR * max(-least, greatest)
+    return max(nonzero_range(least, greatest), min_error / bound if bound else 0.0)

@@ -214,3 +214,11 @@ def test_quantised_output_may_be_two_steps_off_but_not_three():
 
 def test_model_without_outputs_is_within_tolerance():
     assert is_within(compare([[]], [[]], tolerances([], [[]])))
+
+
+@pytest.mark.parametrize(("steps", "passes"), [(3, True), (40, False)])
+def test_a_nearly_constant_float_output_may_differ_by_a_few_steps(steps, passes):
+    expected = np.float32([0.25, 0.250001, 0.249999])
+    actual = expected + steps * np.spacing(expected)
+    assert is_within(compare([[expected]], [[actual]], [1e-4])) == passes
+    assert not is_within(compare([[expected]], [[actual]], [0.0]))

@@ -13,10 +13,11 @@ from math import isfinite
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.module.coverage import COVERAGE_PATH
 from tinymlaas.contract.module.manifest import ModuleManifest
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.tolerance import (
     FLOATS,
     QUANTIZED_TOLERANCE,
+    float32_range,
     float_tolerances,
     nonzero_range,
     tolerance,
@@ -108,7 +109,7 @@ def build_example(archive: Archive) -> SelfTestExample:
     outputs = []
     for spec, raw, relative in zip(specs, golden.proven or golden.outputs, tolerances, strict=True):
         # Another compiler may round floats differently, but not integers.
-        bound = 0.0 if exact and raw.dtype not in FLOATS else relative * _value_range(raw)
+        bound = 0.0 if exact and raw.dtype not in FLOATS else relative * _value_range(raw, relative)
         outputs.append(ExampleTensor(spec, _split_samples(raw, stored_samples), bound))
     pairs = zip(manifest.inputs, golden.inputs, strict=True)
     inputs = (
@@ -163,7 +164,10 @@ def _find_room(manifest: ModuleManifest) -> int:
     return room
 
 
-def _value_range(raw: RawTensor) -> float:
+def _value_range(raw: RawTensor, bound: float = 0.0) -> float:
     """Return the range of a tensor's finite values, of which its tolerance is a share."""
     least = min(filter(isfinite, raw.values()), default=0.0)
-    return nonzero_range(least, max(filter(isfinite, raw.values()), default=0.0))
+    greatest = max(filter(isfinite, raw.values()), default=0.0)
+    if raw.dtype is DType.FLOAT32:
+        return float32_range(least, greatest, bound)
+    return nonzero_range(least, greatest)

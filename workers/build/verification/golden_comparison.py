@@ -223,7 +223,8 @@ def _find_passing_samples(
     passing_rows = np.arange(golden.samples)
     # Dropping a sample may narrow the range, so repeat until all that remain pass.
     while passing_rows.size:
-        ranges = np.array([value_range([output[passing_rows]]) for output in golden.outputs])
+        pairs = zip(golden.outputs, bounds, strict=True)
+        ranges = np.array([value_range([output[passing_rows]], bound) for output, bound in pairs])
         passes = (errors[passing_rows] / ranges <= np.array(bounds)).all(axis=1)
         if passes.all():
             break

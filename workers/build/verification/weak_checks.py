@@ -45,7 +45,9 @@ def flat_outputs(
         outputs, [np.broadcast_to(output[0], output.shape) for output in outputs]
     )
     bounds = [
-        bound * value_range([output]) if exact or spec.quantization is None else QUANTIZED_STEPS
+        bound * value_range([output], bound)
+        if exact or spec.quantization is None
+        else QUANTIZED_STEPS
         for spec, bound, output in zip(
             summary.outputs, float_tolerances(summary.outputs), outputs, strict=True
         )
