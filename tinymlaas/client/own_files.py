@@ -13,6 +13,7 @@ from collections.abc import Callable
 from enum import Enum
 from pathlib import Path
 
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.module.archive import MANIFEST_PATH, read_archive
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
@@ -52,6 +53,8 @@ _KINDS_BY_START = {
 }
 _MAKER = b"ade by tinymlaas "  # with a capital or a small m
 _EXCERPT_BYTES = 4096
+_NO_DATE = zipfile.ZipInfo().date_time
+_MAX_EXPORT_BYTES = 1 << 30  # when it is unpacked
 # An image's header follows its signature of 64 bytes.
 _IMAGE_MAGIC_AT = slice(64, 68)
 # zipfile raises RuntimeError for a member that is encrypted, or compressed in an unknown way.
@@ -143,12 +146,26 @@ def _is_intact(path: Path) -> bool:
             return _can_read(read_archive, path)
         case OwnKind.IMAGE:
             return _can_read(image.decode, path)
-        case OwnKind.EXPORT | OwnKind.EVIDENCE:
+        case OwnKind.EXPORT:
+            return _MAKER in _read_zipped_readme(path) and _is_export_unchanged(path)
+        case OwnKind.EVIDENCE:
             return _MAKER in _read_zipped_readme(path)
         case OwnKind.REPORT:
             return b"<footer>M" + _MAKER in path.read_bytes()[-_EXCERPT_BYTES:]
         case _:  # a signature is ours under any name
             return _is_signature(path)
+
+
+def _is_export_unchanged(path: Path) -> bool:
+    """Return whether each file in a zipped export has the digest that its comment states."""
+    with zipfile.ZipFile(path) as archive:
+        members = [member for member in archive.infolist() if not member.is_dir()]
+        # Before 0.9.0 there were no comments, but a file that somebody has saved since has a date.
+        if not any(member.comment for member in members):
+            return all(member.date_time == _NO_DATE for member in members)
+        return sum(member.file_size for member in members) <= _MAX_EXPORT_BYTES and all(
+            member.comment == sha256(archive.read(member)).encode() for member in members
+        )
 
 
 def _can_read(read: Callable[[bytes], object], path: Path) -> bool:

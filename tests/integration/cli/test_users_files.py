@@ -119,6 +119,33 @@ def test_zipped_outputs_replace_only_our_own(
     assert "is not a file as tinymlaas wrote it" in digits(*command).err
 
 
+def rewrite_zip(path: Path, edit: str) -> None:
+    """Change a ZIP file as an archiver would; "released" also drops the comments of its files."""
+    with zipfile.ZipFile(path) as archive:
+        contents = {member: archive.read(member) for member in archive.infolist()}
+    with zipfile.ZipFile(path, "w") as archive:
+        for member, content in contents.items():
+            member.comment = b"" if "released" in edit else member.comment
+            is_edited = "changed" in edit and member.filename.endswith(".h")
+            archive.writestr(member, content + b"/* tuned */" * is_edited)
+        if "added" in edit:
+            archive.writestr("digits/examples/mine/mine.ino", "void loop() {}")
+
+
+def test_an_edited_zipped_export_is_not_replaced(digits: Cli) -> None:
+    export = ("export", MODULE, "--as", "arduino")
+    library = digits.home / "digits-arduino.zip"
+    for step in (COMPILE, export):
+        assert digits(*step).status == 0
+    original = library.read_bytes()
+    for edit in ("added", "changed", "released and added", "released", "nothing"):
+        library.write_bytes(original)
+        rewrite_zip(library, edit)
+        edited = library.read_bytes()
+        expected = (0, original) if edit in ("released", "nothing") else (2, edited)
+        assert (digits(*export).status, library.read_bytes()) == expected, edit
+
+
 def test_export_deletes_nothing_that_the_users_own_checksums_list(digits: Cli) -> None:
     folder = digits.home / "digits-cmake"
     folder.mkdir()

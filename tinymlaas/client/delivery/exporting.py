@@ -207,6 +207,7 @@ def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:
         for path, content in files.items():
             member = zipfile.ZipInfo(below + path)
             member.external_attr = 0o100644 << 16  # a regular file, rw-r--r--
+            member.comment = sha256(content).encode()  # so that a later export notices an edit
             archive.writestr(member, content, zipfile.ZIP_DEFLATED)
         for member in archive.infolist():
             member.create_system = 3  # Unix, on any system: else these modes mean nothing
