@@ -27,7 +27,7 @@ _SMALL = {"kind": "mfcc", "like": "librosa", "sample_rate": 8000, "bands": 9, "c
 
 
 def end_of(keys: dict, frames: int, result: tuple, *, fpu: bool = True) -> FrontEnd:
-    features = tinymlaas.read_features(keys)
+    features = tinymlaas.read_features({"layout": "frames-first"} | keys)
     shape = (1, frames, features.definition.width)
     shape = shape[::-1] if features.layout == "bands-first" else shape
     if features.delta_axis in ("first", "last"):

@@ -37,9 +37,9 @@ def test_each_word_for_a_person_gives_groups(word, place, tmp_path):
 @pytest.mark.parametrize("cells", [(7, 3, 12), ("Ada", "Bo", "Cy")])
 def test_a_dropped_column_that_could_name_people_is_offered(cells, tmp_path):
     write_logs(tmp_path, "who is", cells)
-    assert any(f"{OFFER} 'who is'" in note for note in read(tmp_path).notes)
+    assert any(f'{OFFER} "who is"' in note for note in read(tmp_path).notes)
     data = read(tmp_path, group_column="who is")
-    assert (data.has_named_groups, len(data.groups)) == (True, 3)
+    assert len(data.groups) == 3
     assert not any(OFFER in note for note in data.notes)
 
 

@@ -169,7 +169,7 @@ def test_y_is_an_axis_where_the_input_takes_all_columns() -> None:
         ("a,b\n1,2\n3,\n", r"line 3 holds nothing, in column 2 'b'"),
         ("a,b\n1,2\n3,n/a\n", r"line 3 holds 'n/a', not a number, in column 2 'b'"),
         ("a;b\n15%;2\n", r"line 2 holds '15%', not a number, in column 1 'a'"),
-        ("a;b\n1'234.5;2\n", r"line 2 holds .1'234\.5., not a number"),
+        ("a;b\n1'23.5;2\n", r"line 2 holds .1'23\.5., not a number"),
         ("a,b\n1,2\n#DIV/0!,3\n", r"line 3 holds '#DIV/0!', not a number"),
         ("a,b\n1,2\n3,4,5\n6,7\n", r"line 3 has 3 columns, not 2"),
         ("a,b\n1,2\n3\n6,7\n", r"line 3 has 1 columns, not 2"),

@@ -428,7 +428,7 @@ def find_notation(rows: Iterable[Row]) -> Callable[[str], str]:
         NotATable: two numbers contradict each other; or `UnclearNumber`.
     """
     decimal, grouping = infer_number_separators(rows)
-    return Dialect("", 0, 0, (), (), decimal=decimal, grouping=grouping, spaced=True).plain_number
+    return Dialect("", 0, 0, (), (), decimal=decimal, grouping=grouping).plain_number
 
 
 def _encode_categories(lines: list[str], columns: TextColumns, *, gaps: bool) -> list[str]:
