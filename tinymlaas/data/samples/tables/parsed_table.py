@@ -36,7 +36,7 @@ class Table:
         label_column: The heading or number of the column that `words` are from.
         group_column: The same for `groups`.
         text_columns: The same for the other columns that hold no numbers.
-        text_ends: The first and the last cell of each of those.
+        text_ends: The first and the last cell of each of those, each after its column's name.
         is_plain: Whether it is parsed the same whichever columns are inputs. It is not if cells
             had to be left out, since those of unused columns do no harm.
     """

@@ -200,13 +200,16 @@ def _read_text_column(
 def _read_text_ends(
     lines: Sequence[str], form: Dialect, row_lines: Array
 ) -> tuple[tuple[str, str], ...]:
-    """Return the first and the last cell of each column of text that is not read."""
+    """Return the first and the last cell of each unread column of text, after its name."""
     if not form.unread or not len(row_lines):
         return ()
     end_lines = [lines[row_lines[0] - 1], lines[row_lines[-1] - 1]]
     positions = {form.name_column(column): column for column in range(form.width)}
-    cells = (form.read_column(end_lines, positions[name]) for name in form.unread)
-    return tuple((first[:_MAX_LABEL_CHARS], last[:_MAX_LABEL_CHARS]) for first, last in cells)
+    return tuple(
+        (name, cell[:_MAX_LABEL_CHARS])
+        for name in form.unread
+        for cell in form.read_column(end_lines, positions[name])
+    )
 
 
 def _has_row_windows(form: Dialect) -> bool:

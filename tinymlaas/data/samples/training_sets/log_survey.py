@@ -434,8 +434,9 @@ def _offer_group_column(tables: Sequence[Table], uses: Sequence[ColumnUse]) -> l
     ]
     cells = defaultdict[str, set[str]](set)
     for table in tables:
-        for name, ends in zip(table.text_columns, table.text_ends, strict=False):
-            cells[name].update(cell for cell in ends if cell and not is_stamp(cell))
+        for name, cell in table.text_ends:
+            if cell and not is_stamp(cell):
+                cells[name].add(cell)
     names += [name for name, texts in cells.items() if name in spare and len(texts) > 1]
     if not names:
         return []
