@@ -21,8 +21,6 @@ from tests.integration.devices.lives.device import (
 )
 from tests.integration.devices.lives.key_events import THIEFS_VERSION
 from tests.integration.devices.lives.life import (
-    LINKED,
-    MAX_RESETS,
     Fault,
     Result,
     choose_board,
@@ -102,7 +100,7 @@ def test_each_layout_meets_odd_and_even_seeds_and_so_both_kinds_of_image() -> No
         ("nucleo-f746zg", True),
     ],
 )
-def test_port_without_crashed_keeps_a_found_image_until_the_third_suspicious_reset(
+def test_port_without_crashed_keeps_found_weights_through_idle_starts_and_hangs(
     products: Callable[[str], Product], board: str, hangs: bool
 ) -> None:
     chip = list_chips()[board]
@@ -114,10 +112,7 @@ def test_port_without_crashed_keeps_a_found_image_until_the_third_suspicious_res
         for _ in range(idle_starts):
             device.start()
         versions = [infer(device, np.float32([1013]))[0] for _ in range(20)]
-        hangs_left = max(MAX_RESETS + 1 - idle_starts, 0)  # the first start is not suspicious
-        assert versions.count(HANG) == hangs * hangs_left
-        answers = {version for version in versions if version != HANG}
-        assert answers == {2 if hangs_left and not hangs else LINKED}
+        assert set(versions) == {HANG if hangs else 2}  # such a port cannot tell the two apart
 
 
 def work(device: Device) -> int:
