@@ -148,7 +148,7 @@ def _list_orders(features: Features, trial: _Trial, user_features: Array) -> Ite
 
     The order of the file `features` comes first. Where that is open, frames come first.
     """
-    stated = {"layout": features.layout, "delta_axis": features.delta_axis}
+    file_order = {"layout": features.layout, "delta_axis": features.delta_axis}
     delta_axes = (features.delta_axis, *(_DELTA_AXES if trial.found.deltas else ()))
     for delta_axis, layout in product(delta_axes, (features.layout, *_LAYOUTS)):
         order = {"layout": layout, "delta_axis": delta_axis}
@@ -160,7 +160,7 @@ def _list_orders(features: Features, trial: _Trial, user_features: Array) -> Ite
             continue
         if (error := measure_agreement(trial.result.ours, [reading]).error) is not None:
             is_default = layout == _LAYOUTS[0] and features.layout is None
-            changes = _diff(stated, order | {"layout": None} if is_default else order)
+            changes = _diff(file_order, order | {"layout": None} if is_default else order)
             yield _Order(settled.layout, changes, error)
 
 
