@@ -236,9 +236,9 @@ def _assign_roles(table: Table, times: list[int], width: int | None, *, log: boo
     names = table.columns
     remaining_columns = [column for column in range(len(names)) if column not in times]
     sure = _has_axis_y(table, log=log) or len(remaining_columns) == width
-    # A heading such as "label" outranks y, unless the model has no room for y.
+    # A heading such as "label" outranks y, unless a table's model has no room for y.
     is_outranked = is_label(table.label_column) and table.label_column.casefold() != "y"
-    sure = sure or (is_outranked and len(remaining_columns) - 1 != width)
+    sure = sure or (is_outranked and (log or len(remaining_columns) - 1 != width))
     label = (
         _find_label_column(names, remaining_columns, sure=sure)
         if len(remaining_columns) > 1
