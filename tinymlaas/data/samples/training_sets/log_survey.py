@@ -422,9 +422,10 @@ def _offer_group_column(tables: Sequence[Table], uses: Sequence[ColumnUse]) -> l
         use.name
         for use in uses
         if use.role == "unused"
-        or (use.role in ("take", "time") and not headings.is_take(use.name))
-        or use.name.casefold() == "id"
-    } - {use.name for use in uses if use.role in ("input", "label", "group")}
+        or (use.role == "take" and (use.name.casefold() == "id" or not headings.is_take(use.name)))
+        # A table's column such as nurse_id was taken to number the rows.
+        or (use.role == "time" and use.name.casefold().endswith("id"))
+    }
     names = [
         name
         for column in range(first.values.shape[1])
