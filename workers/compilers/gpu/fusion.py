@@ -74,7 +74,9 @@ def _find_copies(step: Step, sources: dict[int, Group]) -> list[Copy]:
     for region in step.layer.regions:
         source = step.inputs[region.source]
         group = sources.get(source)
-        if group is None or source not in group.results or len(group.copies) >= _MAX_COPIES:
+        if group is None or source not in group.results:
+            return []
+        if len(group.copies) + sum(sources[x.source] is group for x in copies) >= _MAX_COPIES:
             return []
         index_map = IndexMap.from_source(region, group.size)
         if index_map is None:

@@ -12,9 +12,9 @@ from tinymlaas.compiler.passes.layer_norm import fuse_layer_norms
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.gpu.fusion import find_reshaped, group_steps
 from tinymlaas.workers.compilers.gpu.groups import Group
+from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.movement import write_packing
 from tinymlaas.workers.compilers.gpu.kernels.recurrent import split_off_input_products
-from tinymlaas.workers.compilers.gpu.kernels.results import Results
 from tinymlaas.workers.compilers.gpu.kernels.table import WRITERS
 from tinymlaas.workers.compilers.gpu.kernels.teams import write_each_element
 from tinymlaas.workers.compilers.gpu.language.expressions import WORD_BYTES
@@ -90,7 +90,7 @@ class LaunchPlan:
         k = self._add_kernel(WRITERS[type(leader.layer)].name if leader else "elementwise")
         stored_outputs = [number for number in group.outputs if number in self.memory.starts]
         tensors = {n: self._find_tensor(k, n) for n in (*sorted(group.inputs), *stored_outputs)}
-        results = Results(
+        epilogue = Epilogue(
             kernel=k,
             group=group,
             values=self._values,
@@ -98,10 +98,10 @@ class LaunchPlan:
             allows_vectors=allows_vectors(group),
         )
         if leader is None:
-            write_each_element(k, results, lambda _: None)
+            write_each_element(k, epilogue, lambda _: None)
         else:
             inputs = [tensors[number] for number in leader.inputs]
-            WRITERS[type(leader.layer)].write(k, leader.layer, results, *inputs)
+            WRITERS[type(leader.layer)].write(k, leader.layer, epilogue, *inputs)
         if k.blocks > MAX_BLOCKS:
             raise UnsupportedModel(f"{group.steps[0].origin}: it is too large for a GPU kernel")
         _check_buffer_size("constants", len(self.constants.data))

@@ -17,6 +17,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.memory.planner import Buffer, plan
+from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu.groups import Group
 from tinymlaas.workers.compilers.gpu.kernels.table import WRITERS
@@ -72,6 +73,7 @@ class MemoryPlan:
         ]
         self.output_words = self.words - outputs_start
         self._place_inner_tensors(groups, outputs, debug_tensors)
+        self._check_overlaps(groups, program.inputs, outputs)
 
     def find_stored_type(self, number: int) -> np.dtype[Any]:
         """Return the type as which a tensor lies in the memory."""
@@ -137,3 +139,29 @@ class MemoryPlan:
         for number, offset in zip(numbers, placement.offsets, strict=True):
             self.starts[number] = self.words + offset
         self.words += placement.size
+
+    def _check_overlaps(
+        self, groups: Sequence[Group], inputs: Sequence[int], outputs: Sequence[int]
+    ) -> None:
+        """Play an inference, to show that no tensor is needed after it has been overwritten.
+
+        Raises:
+            Failure: the plan is wrong.
+        """
+        spans = {
+            n: (start, start + count_words(self._count_bytes(n)))
+            for n, start in self.starts.items()
+        }
+        intact_tensors = set(inputs)
+        damaged_tensors = set[int]()
+        for group in groups:
+            for number in spans.keys() & group.outputs:
+                start, end = spans[number]
+                damaged_tensors.update(
+                    other
+                    for other in intact_tensors - {number}
+                    if spans[other][0] < end and start < spans[other][1]
+                )
+                intact_tensors = (intact_tensors | {number}) - damaged_tensors
+            if damaged_tensors & {*group.inputs, *group.outputs, *outputs}:
+                raise Failure(f"{group.steps[0].origin}: the GPU's memory plan loses a tensor")

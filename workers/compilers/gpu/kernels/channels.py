@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.compiler.layers import Requantisation
-from tinymlaas.compiler.layers.float32 import ConvolutionF32
+from tinymlaas.compiler.layers.float32 import ConvolutionF32, DepthwiseF32Layer
 from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.gpu.kernels.fixed_point import rescale
 from tinymlaas.workers.compilers.gpu.kernels.float_elements import bound
@@ -25,6 +25,16 @@ from tinymlaas.workers.compilers.gpu.language.tensors import GpuTensor, constant
 def multiply_add(a: Expr, b: Expr, total: Expr, *, in_order: bool = False) -> Expr:
     """Return a × b + `total`. With `in_order`, floats round twice, as in TFLite's own kernels."""
     return call("nn_fma", a, b, total) if a.type == FLOAT and not in_order else total + a * b
+
+
+def list_weights(layer: ConvolutionF32) -> Array:
+    """Return a float layer's weights; those of a dynamic-range layer as int32 around zero."""
+    if layer.scales is None:
+        return layer.weights
+    zero_points = 0 if layer.zero_points is None else layer.zero_points
+    if not isinstance(layer, DepthwiseF32Layer):  # whose channels are the last axis
+        zero_points = np.reshape(zero_points, (-1, 1, 1, 1))
+    return (layer.weights.astype(np.int32) - zero_points).astype(np.int32)
 
 
 def load_requantiser(k: GpuKernel, quant: Requantisation, bias: Array, channel: Expr) -> Finisher:

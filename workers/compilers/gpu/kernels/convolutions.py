@@ -14,10 +14,12 @@ from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
 from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.gpu.kernels.channels import (
+    list_weights,
     load_float_finisher,
     load_requantiser,
     multiply_add,
 )
+from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.fixed_point import rescale
 from tinymlaas.workers.compilers.gpu.kernels.product import (
     Finisher,
@@ -25,7 +27,6 @@ from tinymlaas.workers.compilers.gpu.kernels.product import (
     Reader,
     write_product,
 )
-from tinymlaas.workers.compilers.gpu.kernels.results import Results
 from tinymlaas.workers.compilers.gpu.kernels.tiles import ProductShape
 from tinymlaas.workers.compilers.gpu.kernels.windows import Window
 from tinymlaas.workers.compilers.gpu.language.expressions import (
@@ -61,7 +62,11 @@ def count_group_channels(layer: layers.Convolution | ConvolutionF32) -> int:
 
 
 def write_float_convolution(
-    k: GpuKernel, layer: ConvolutionF32, results: Results, x: GpuTensor, *further_inputs: GpuTensor
+    k: GpuKernel,
+    layer: ConvolutionF32,
+    epilogue: Epilogue,
+    x: GpuTensor,
+    *further_inputs: GpuTensor,
 ) -> None:
     """Write a float convolution or dense layer. In a dynamic-range layer, `x` has integers."""
     window = describe_window(layer)
@@ -74,9 +79,9 @@ def write_float_convolution(
 
     _write_convolution(
         k,
-        results,
+        epilogue,
         window,
-        weights=layer.weights if layer.scales is None else layer.weights.astype(np.int32),
+        weights=list_weights(layer),
         groups=layer.input_shape[3] // depth,
         read=read,
         add_product=partial(multiply_add, in_order=layer.in_order),
@@ -86,14 +91,14 @@ def write_float_convolution(
 
 
 def write_int8_convolution(
-    k: GpuKernel, layer: layers.ConvLayer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: layers.ConvLayer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write an int8 convolution, which may have groups."""
-    _write_int8_layer(k, results, x, describe_window(layer), layer)
+    _write_int8_layer(k, epilogue, x, describe_window(layer), layer)
 
 
 def write_int8_dense(
-    k: GpuKernel, layer: layers.DenseLayer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: layers.DenseLayer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write an int8 dense layer, as a convolution over images of one pixel."""
     channels, depth = layer.weights.shape
@@ -102,11 +107,11 @@ def write_int8_dense(
         output_shape=(layer.batch, 1, 1, channels),
         size=(1, 1),
     )
-    _write_int8_layer(k, results, x, window, layer)
+    _write_int8_layer(k, epilogue, x, window, layer)
 
 
 def write_int8_transposed(
-    k: GpuKernel, layer: layers.TransposeConvLayer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: layers.TransposeConvLayer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write an int8 transposed convolution. A tap between two input pixels counts as padding."""
     window = Window(
@@ -117,12 +122,12 @@ def write_int8_transposed(
         padding=layer.padding,
         is_transposed=True,
     )
-    _write_int8_layer(k, results, x, window, layer)
+    _write_int8_layer(k, epilogue, x, window, layer)
 
 
 def _write_int8_layer(
     k: GpuKernel,
-    results: Results,
+    epilogue: Epilogue,
     x: GpuTensor,
     window: Window,
     layer: layers.ConvLayer | layers.DenseLayer | layers.TransposeConvLayer,
@@ -158,7 +163,7 @@ def _write_int8_layer(
 
     _write_convolution(
         k,
-        results,
+        epilogue,
         window,
         weights=np.ascontiguousarray(padded_filters).view(np.int32),
         groups=input_depth // depth,
@@ -170,7 +175,7 @@ def _write_int8_layer(
 
 def _write_convolution(
     k: GpuKernel,
-    results: Results,
+    epilogue: Epilogue,
     window: Window,
     *,
     weights: Array,
@@ -189,7 +194,7 @@ def _write_convolution(
         taps=window.taps,
         depth=weights.shape[-1],
         in_order=in_order,
-        needs_vectors=results.needs_vectors,
+        needs_vectors=epilogue.needs_vectors,
     )
     product = Product(
         shape=shape,
@@ -202,10 +207,12 @@ def _write_convolution(
             pixel, group * shape.columns + column
         ),
     )
-    write_product(k, product, results)
+    write_product(k, product, epilogue)
 
 
-def write_matmul(k: GpuKernel, layer: MatMulLayer, results: Results, *operands: GpuTensor) -> None:
+def write_matmul(
+    k: GpuKernel, layer: MatMulLayer, epilogue: Epilogue, *operands: GpuTensor
+) -> None:
     """Write a product of two tensors of float32 or int8."""
     is_float = isinstance(layer, MatMulF32Layer)
     in_order = isinstance(layer, MatMulF32Layer) and layer.in_order
@@ -230,7 +237,7 @@ def write_matmul(k: GpuKernel, layer: MatMulLayer, results: Results, *operands: 
         taps=1,
         depth=layer.depth,
         in_order=in_order,
-        needs_vectors=results.needs_vectors,
+        needs_vectors=epilogue.needs_vectors,
     )
     product = Product(
         shape=shape,
@@ -241,4 +248,4 @@ def write_matmul(k: GpuKernel, layer: MatMulLayer, results: Results, *operands: 
         locate=lambda batch, row, column: (batch * layer.rows + row) * layer.columns + column,
         load_finisher=lambda *_: finish,
     )
-    write_product(k, product, results)
+    write_product(k, product, epilogue)

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+import numpy as np
+
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers.float32 import ActivationF32Layer, BinaryF32Layer
 from tinymlaas.compiler.layers.indexing import UnquantisedLayer
 from tinymlaas.compiler.strides import Shape, contiguous, merge
+from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu.kernels import float_elements, integer_elements, plain_elements
 from tinymlaas.workers.compilers.gpu.language.expressions import Expr, offset
-from tinymlaas.workers.compilers.gpu.language.kernel import GpuKernel
+from tinymlaas.workers.compilers.gpu.language.tensors import GpuTensor
 
 FORMULAS: dict[type, Callable[..., Expr]] = {
     ActivationF32Layer: float_elements.activate,
@@ -40,10 +43,13 @@ def reads_same_index(layer: layers.Layer, position: int) -> bool:
     return _find_broadcast(layer, position) is None
 
 
-def locate_operand(k: GpuKernel, layer: layers.Layer, position: int, index: Expr) -> Expr:
-    """Return which element of input `position` the result's element `index` needs."""
-    broadcast = _find_broadcast(layer, position)
-    if broadcast is None:
-        return index
-    shape, strides = broadcast
-    return offset(k.unravel_index(index, shape), strides)
+def read_operand(tensor: GpuTensor, layer: layers.Layer, position: int, index: Expr) -> Expr:
+    """Return what the result's element `index` needs of `tensor`, the input at `position`."""
+    k = tensor.kernel
+    if broadcast := _find_broadcast(layer, position):
+        shape, strides = broadcast
+        index = offset(k.unravel_index(index, shape), strides)
+    gives_float = isinstance(layer, UnquantisedLayer) and layer.result is DType.FLOAT32
+    if gives_float and tensor.dtype == np.int64:
+        return k.let(tensor.read_int64_as_float(index))
+    return k.let(tensor[index])

@@ -63,6 +63,11 @@ def round_half_away(k: GpuKernel, value: Expr) -> Expr:
     return k.let(twice + 1 + (twice >> 31) >> 1)
 
 
+def round_half_to_even(k: GpuKernel, value: Expr) -> Expr:
+    """Round a float to an integer, halves to the even one."""
+    return k.let(to_int(call("nn_round", value)))
+
+
 def logistic(k: GpuKernel, x: Expr) -> Expr:
     """Return 1 / (1 + exp(-x))."""
     x = k.let(x)
@@ -133,11 +138,7 @@ def quantise(k: GpuKernel, layer: QuantizeLayer, x: Expr) -> Expr:
     """Return the integer that stands for a float."""
     # ±2^17 is beyond any 16-bit result, and keeps the conversion to int32 from overflowing.
     exact = bound(k, x / float(layer.scale), (-(1 << 17), 1 << 17))
-    value = round_half_away(k, exact)
-    if layer.halves_to_even:
-        # This is ±1 exactly at a half, and 0 elsewhere. An odd result there moves to the even one.
-        twice_off = to_int((to_float(value) - exact) * 2.0)
-        value -= twice_off * (value & 1)
+    value = round_half_to_even(k, exact) if layer.halves_to_even else round_half_away(k, exact)
     return clamp(value + layer.zero_point, *RANGES[layer.target])
 
 

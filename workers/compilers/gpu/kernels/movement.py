@@ -10,7 +10,7 @@ from tinymlaas.compiler import layers
 from tinymlaas.compiler.layers.indexing import GatherLayer
 from tinymlaas.compiler.strides import contiguous
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.workers.compilers.gpu.kernels.results import Results
+from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.teams import Team, write_each_element
 from tinymlaas.workers.compilers.gpu.language.expressions import (
     Expr,
@@ -27,9 +27,11 @@ from tinymlaas.workers.compilers.gpu.regions import IndexMap
 _FRACTION_BITS = 10  # of a bilinear layer's weights, in each direction
 
 
-def write_move(k: GpuKernel, layer: layers.MoveLayer, results: Results, *inputs: GpuTensor) -> None:
+def write_move(
+    k: GpuKernel, layer: layers.MoveLayer, epilogue: Epilogue, *inputs: GpuTensor
+) -> None:
     """Write a step that copies regions. Of two that hold an element, the later one counts."""
-    fill = np.array(layer.fill or 0, f"u{layer.itemsize}").view(results.dtype.value)
+    fill = np.array(layer.fill or 0, f"u{layer.itemsize}").view(epilogue.dtype.value)
 
     def fetch(index: Expr) -> Expr:
         element = as_expr(fill.item() if fill.dtype.kind == "f" else int(fill))
@@ -41,11 +43,11 @@ def write_move(k: GpuKernel, layer: layers.MoveLayer, results: Results, *inputs:
             element = k.let(select(guard, inputs[region.source].read(source_index, guard), element))
         return element
 
-    write_each_element(k, results, fetch)
+    write_each_element(k, epilogue, fetch)
 
 
 def write_gather(
-    k: GpuKernel, layer: GatherLayer, results: Results, x: GpuTensor, positions: GpuTensor
+    k: GpuKernel, layer: GatherLayer, epilogue: Epilogue, x: GpuTensor, positions: GpuTensor
 ) -> None:
     """Write a step that takes blocks at the `positions`."""
     strides = contiguous((layer.batch, layer.outer, *layer.sizes, layer.block))
@@ -62,15 +64,15 @@ def write_gather(
             coordinates.append(k.let(clamp(position, 0, size - 1)))
         return x[offset((batch, outer, *coordinates, element), strides)]
 
-    write_each_element(k, results, fetch)
+    write_each_element(k, epilogue, fetch)
 
 
 def write_nearest_resize(
-    k: GpuKernel, layer: layers.ResizeNearestLayer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: layers.ResizeNearestLayer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write a resizing that takes the nearest pixel."""
     images, height, width, pixel_bytes = layer.input_shape
-    channels = pixel_bytes // results.dtype.itemsize
+    channels = pixel_bytes // epilogue.dtype.itemsize
     rows = constant(k, layer.rows.astype(np.int32))
     columns = constant(k, layer.columns.astype(np.int32))
 
@@ -80,11 +82,11 @@ def write_nearest_resize(
         coordinates = (image, rows[row], columns[column], channel)
         return x[offset(coordinates, contiguous((images, height, width, channels)))]
 
-    write_each_element(k, results, fetch)
+    write_each_element(k, epilogue, fetch)
 
 
 def write_bilinear_resize(
-    k: GpuKernel, layer: layers.BilinearLayer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: layers.BilinearLayer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write an int8 resizing that blends four pixels, and rounds halves away from zero."""
     images, _, _, channels = layer.input_shape
@@ -108,7 +110,7 @@ def write_bilinear_resize(
         bits = 2 * _FRACTION_BITS
         return total + (total >> 31) + (1 << bits - 1) >> bits
 
-    write_each_element(k, results, blend)
+    write_each_element(k, epilogue, blend)
 
 
 def write_packing(

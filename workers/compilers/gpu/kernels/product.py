@@ -14,7 +14,7 @@ from math import gcd
 import numpy as np
 
 from tinymlaas.models.arrays import Array
-from tinymlaas.workers.compilers.gpu.kernels.results import Results
+from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.tiles import ProductShape, Tiling, choose_tiling
 from tinymlaas.workers.compilers.gpu.language.expressions import (
     VECTOR_WORDS,
@@ -78,9 +78,9 @@ class _Store:
     guard: Condition
 
 
-def write_product(k: GpuKernel, product: Product, results: Results) -> None:
+def write_product(k: GpuKernel, product: Product, epilogue: Epilogue) -> None:
     """Write the kernel of `product`."""
-    _ProductWriter(k, product, results, choose_tiling(product.shape)).write()
+    _ProductWriter(k, product, epilogue, choose_tiling(product.shape)).write()
 
 
 def arrange_weights(weights: Array, tiling: Tiling) -> Array:
@@ -116,10 +116,10 @@ def _count_weight_loads(tiling: Tiling) -> tuple[int, int]:
 
 
 class _ProductWriter:
-    def __init__(self, k: GpuKernel, product: Product, results: Results, tiling: Tiling) -> None:
+    def __init__(self, k: GpuKernel, product: Product, epilogue: Epilogue, tiling: Tiling) -> None:
         self._kernel = k
         self._product = product
-        self._results = results
+        self._epilogue = epilogue
         self._tiling = tiling
         k.blocks = tiling.blocks
         k.threads = tiling.threads
@@ -148,8 +148,10 @@ class _ProductWriter:
                 self._finish(store, row_sums[start : start + lanes])
 
     def _count_lanes(self, *, wants_vectors: bool) -> int:
-        can_have_vectors = self._results.allows_vectors and self._tiling.columns % VECTOR_WORDS == 0
-        has_vectors = self._results.needs_vectors or (wants_vectors and can_have_vectors)
+        can_have_vectors = (
+            self._epilogue.allows_vectors and self._tiling.columns % VECTOR_WORDS == 0
+        )
+        has_vectors = self._epilogue.needs_vectors or (wants_vectors and can_have_vectors)
         return VECTOR_WORDS if has_vectors else 1
 
     def _list_rows(self, part: Expr, count: int) -> list[_Line]:
@@ -186,12 +188,12 @@ class _ProductWriter:
         indices = [self._kernel.let(product.locate(*place)) for place in places]
         finishers = [product.load_finisher(*place) for place in places]
         for index in indices:
-            self._results.prefetch(index)
+            self._epilogue.prefetch(index)
         return _Store(indices, finishers, all_of(guard, row.exists, columns[0].exists))
 
     def _finish(self, store: _Store, sums: Sequence[Expr]) -> None:
         elements = [finish(total) for finish, total in zip(store.finishers, sums, strict=True)]
-        self._results.write(store.indices, elements, store.guard)
+        self._epilogue.write(store.indices, elements, store.guard)
 
     def _accumulate(self, rows: Sequence[_Line], columns: Sequence[_Line]) -> list[list[Expr]]:
         """Add up this thread's terms; return its sums by row and column."""

@@ -20,10 +20,10 @@ from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.gpu.kernels.channels import multiply_add
+from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.fixed_point import rescale
 from tinymlaas.workers.compilers.gpu.kernels.float_elements import bound, logistic, tanh
 from tinymlaas.workers.compilers.gpu.kernels.integer_elements import squash
-from tinymlaas.workers.compilers.gpu.kernels.results import Results
 from tinymlaas.workers.compilers.gpu.language.expressions import (
     VECTOR_WORDS,
     Condition,
@@ -203,11 +203,11 @@ class _Sequence:
 
 
 def write_float_recurrence(
-    k: GpuKernel, layer: RecurrentF32Layer, results: Results, x: GpuTensor, *states: GpuTensor
+    k: GpuKernel, layer: RecurrentF32Layer, epilogue: Epilogue, x: GpuTensor, *states: GpuTensor
 ) -> None:
     """Write an LSTM or a GRU of floats, whose input `x` has the products of all gates."""
     sequence = _Sequence(k, layer.batch, count_units(layer), states)
-    all_steps, *last_states = results.leader_outputs
+    all_steps, *last_states = epilogue.leader_outputs
     is_lstm = layer.kind == "lstm"
     sequence.run(
         steps=layer.steps,
@@ -278,9 +278,11 @@ def _advance_gru(
         k.assign(hidden, (1.0 - update) * candidate + update * hidden)
 
 
-def write_int8_lstm(k: GpuKernel, layer: layers.LstmLayer, results: Results, x: GpuTensor) -> None:
+def write_int8_lstm(
+    k: GpuKernel, layer: layers.LstmLayer, epilogue: Epilogue, x: GpuTensor
+) -> None:
     """Write TFLite's int8 LSTM, as ``nn_lstm_cell.h`` computes it, with its states in place."""
-    outputs = results.leader_outputs
+    outputs = epilogue.leader_outputs
     sequence = _Sequence(k, layer.batch, count_units(layer), outputs[1:])
     weights = np.concatenate([gate.recurrent_weights for gate in layer.gates])
     biases = np.concatenate([gate.recurrent_bias for gate in layer.gates]).astype(np.int32)

@@ -15,15 +15,16 @@ from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer, PoolF32Layer, R
 from tinymlaas.compiler.layers.indexing import MinMaxLayer
 from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.workers.compilers.gpu.kernels.channels import (
+    list_weights,
     load_float_finisher,
     load_requantiser,
     multiply_add,
 )
 from tinymlaas.workers.compilers.gpu.kernels.convolutions import describe_window
+from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.fixed_point import rescale
 from tinymlaas.workers.compilers.gpu.kernels.float_elements import bound, larger, smaller
 from tinymlaas.workers.compilers.gpu.kernels.product import Finisher
-from tinymlaas.workers.compilers.gpu.kernels.results import Results
 from tinymlaas.workers.compilers.gpu.kernels.teams import (
     Team,
     choose_team_size,
@@ -48,7 +49,7 @@ from tinymlaas.workers.compilers.gpu.language.tensors import GpuTensor, constant
 
 def _write_reduction(
     k: GpuKernel,
-    results: Results,
+    epilogue: Epilogue,
     *,
     terms: int,
     start: Callable[[Expr], Operand],
@@ -63,14 +64,14 @@ def _write_reduction(
     The first argument of `start`, `take_term` and `load_finisher` is an output's index.
     `take_term` also gets a term and the total so far, and returns the new total.
     """
-    lanes = results.usual_lanes
-    items = results.group.size // lanes
+    lanes = epilogue.usual_lanes
+    items = epilogue.group.size // lanes
     size = choose_team_size(items, terms, in_order=in_order)
     team = Team(k, items, size, is_interleaved=not has_adjacent_terms)
     indices = list_lanes(team.item, lanes)
     finishers = [load_finisher(index) for index in indices]
     for index in indices:
-        results.prefetch(index)
+        epilogue.prefetch(index)
     totals = team.fold(
         terms,
         [start(index) for index in indices],
@@ -80,7 +81,7 @@ def _write_reduction(
         merge,
     )
     elements = [finish(total) for finish, total in zip(finishers, totals, strict=True)]
-    results.write(indices, elements, team.is_writer)
+    epilogue.write(indices, elements, team.is_writer)
 
 
 def _find_zero(x: GpuTensor) -> int | float:
@@ -90,7 +91,7 @@ def _find_zero(x: GpuTensor) -> int | float:
 def write_depthwise(
     k: GpuKernel,
     layer: layers.DepthwiseLayer | DepthwiseF32Layer,
-    results: Results,
+    epilogue: Epilogue,
     x: GpuTensor,
     *further_inputs: GpuTensor,
 ) -> None:
@@ -98,7 +99,9 @@ def write_depthwise(
     window = describe_window(layer)
     channels = layer.output_shape[3]
     input_channels = layer.input_shape[3]
-    weights = constant(k, layer.weights)
+    weights = constant(
+        k, list_weights(layer) if isinstance(layer, DepthwiseF32Layer) else layer.weights
+    )
     zero_point = 0 if isinstance(layer, DepthwiseF32Layer) else layer.quant.input_zero_point
     in_order = isinstance(layer, DepthwiseF32Layer) and layer.in_order
 
@@ -121,7 +124,7 @@ def write_depthwise(
 
     _write_reduction(
         k,
-        results,
+        epilogue,
         terms=window.taps,
         start=lambda _: _find_zero(x),
         take_term=take_term,
@@ -131,7 +134,7 @@ def write_depthwise(
 
 
 def write_pool(
-    k: GpuKernel, layer: layers.PoolLayer | PoolF32Layer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: layers.PoolLayer | PoolF32Layer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write a max pool or an average pool. An average of integers rounds halves away from zero."""
     window = Window(
@@ -164,7 +167,7 @@ def write_pool(
     reduce = partial(
         _write_reduction,
         k,
-        results,
+        epilogue,
         terms=window.taps,
         load_finisher=lambda index: partial(finish, index),
     )
@@ -205,7 +208,7 @@ def _has_adjacent_terms(layer: _OverAxes) -> bool:
 
 
 def write_sum(
-    k: GpuKernel, layer: layers.ReduceLayer | ReduceF32Layer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: layers.ReduceLayer | ReduceF32Layer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write a mean or a sum over axes."""
     terms = _count_terms(layer)
@@ -218,7 +221,7 @@ def write_sum(
 
     _write_reduction(
         k,
-        results,
+        epilogue,
         terms=terms,
         start=lambda _: _find_zero(x),
         take_term=lambda index, term, total: total + _read_term(k, layer, x, index, term),
@@ -228,7 +231,7 @@ def write_sum(
     )
 
 
-def write_extreme(k: GpuKernel, layer: MinMaxLayer, results: Results, x: GpuTensor) -> None:
+def write_extreme(k: GpuKernel, layer: MinMaxLayer, epilogue: Epilogue, x: GpuTensor) -> None:
     """Write a maximum or a minimum over axes, or the position of the first such element."""
     read = partial(_read_term, k, layer, x)
 
@@ -247,11 +250,11 @@ def write_extreme(k: GpuKernel, layer: MinMaxLayer, results: Results, x: GpuTens
         return position
 
     if layer.index is not None:
-        write_each_element(k, results, find_position)
+        write_each_element(k, epilogue, find_position)
         return
     _write_reduction(
         k,
-        results,
+        epilogue,
         terms=_count_terms(layer),
         start=lambda index: read(index, as_expr(0)),
         take_term=lambda index, term, total: choose(total, read(index, term)),

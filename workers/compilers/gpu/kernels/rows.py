@@ -16,6 +16,7 @@ from tinymlaas.compiler.layers.arithmetic import doubling_high_mul
 from tinymlaas.compiler.layers.fixed_point import exp_negative
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer, SoftmaxF32Layer
 from tinymlaas.compiler.layers.normalisation import LayerNormF32Layer
+from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.fixed_point import (
     invert,
     multiply_high,
@@ -25,9 +26,9 @@ from tinymlaas.workers.compilers.gpu.kernels.float_elements import (
     bound,
     larger,
     round_half_away,
+    round_half_to_even,
     smaller,
 )
-from tinymlaas.workers.compilers.gpu.kernels.results import Results
 from tinymlaas.workers.compilers.gpu.kernels.teams import Team, choose_team_size, list_lanes
 from tinymlaas.workers.compilers.gpu.language.expressions import (
     VECTOR_WORDS,
@@ -74,18 +75,18 @@ class _Row:
         )
         return total
 
-    def write(self, results: Results, compute: Callable[[Expr], Expr]) -> None:
+    def write(self, epilogue: Epilogue, compute: Callable[[Expr], Expr]) -> None:
         """Hand over the result's row, whose element in each column `compute` returns."""
-        lanes = VECTOR_WORDS if results.needs_vectors else 1
+        lanes = VECTOR_WORDS if epilogue.needs_vectors else 1
         with self.team.share_out(self._size // lanes) as (part, is_new):
             columns = list_lanes(part, lanes)
             indices = [self.start + column for column in columns]
             elements = [compute(column) for column in columns]
-            results.write(indices, elements, all_of(self.team.has_item, is_new))
+            epilogue.write(indices, elements, all_of(self.team.has_item, is_new))
 
 
 def write_float_softmax(
-    k: GpuKernel, layer: SoftmaxF32Layer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: SoftmaxF32Layer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write a softmax of floats."""
     row = _Row(k, x, layer.rows, layer.size, layer.in_order)
@@ -95,11 +96,11 @@ def write_float_softmax(
         return call("nn_exp", (value - maximum) * float(layer.beta))
 
     total = row.fold(0.0, add, exponentiate)
-    row.write(results, lambda column: exponentiate(row.read(column)) / total)
+    row.write(epilogue, lambda column: exponentiate(row.read(column)) / total)
 
 
 def write_layer_norm(
-    k: GpuKernel, layer: LayerNormF32Layer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: LayerNormF32Layer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
     """Write a layer normalisation of floats."""
     row = _Row(k, x, layer.rows, layer.size)
@@ -115,10 +116,10 @@ def write_layer_norm(
             value *= constant(k, layer.gains)[column]
         return value if layer.offsets is None else value + constant(k, layer.offsets)[column]
 
-    row.write(results, normalise)
+    row.write(epilogue, normalise)
 
 
-def write_int8_softmax(k: GpuKernel, layer: SoftmaxLayer, results: Results, x: GpuTensor) -> None:
+def write_int8_softmax(k: GpuKernel, layer: SoftmaxLayer, epilogue: Epilogue, x: GpuTensor) -> None:
     """Write an int8 softmax. It matches ``nn_softmax.h``, with exponentials from a table."""
     # The table has exp() in Q0.31 for each distance from the row's maximum. Its argument is Q5.26.
     # Inputs further below the maximum than `diff_min` count as 0.
@@ -145,18 +146,21 @@ def write_int8_softmax(k: GpuKernel, layer: SoftmaxLayer, results: Results, x: G
         probability = shift_rounding(k, product, call("min", exponent, 8) + 23)
         return clamp(select(exponent > 8, 0, probability) - 128, -128, 127)
 
-    row.write(results, find_probability)
+    row.write(epilogue, find_probability)
 
 
 def write_row_quantisation(
-    k: GpuKernel, layer: QuantizeRowsLayer, results: Results, x: GpuTensor
+    k: GpuKernel, layer: QuantizeRowsLayer, epilogue: Epilogue, x: GpuTensor
 ) -> None:
-    """Write TFLite's dynamic-range quantisation, as our C kernels ``nn_quantize_*_f32.c`` do it.
+    """Write dynamic-range quantisation, as our C kernels ``nn_quantize_*_f32.c`` do it.
 
     Each row gets its own scale from its range. The outputs are the int8 values less the row's zero
     point, and the scales.
     """
-    steps, scales = results.leader_outputs
+    steps, scales = epilogue.leader_outputs
+    if layer.as_onnx:
+        _write_onnx_quantisation(k, layer, x, steps, scales)
+        return
     row = _Row(k, x, layer.rows, layer.size)
     low = row.fold(0.0, smaller)
     high = row.fold(0.0, larger)
@@ -183,3 +187,23 @@ def write_row_quantisation(
             steps.write([row.start + column], [clamp(step, -128, 127) - zero_point])
     with k.branch(row.team.is_writer):
         scales.write([row.team.item], [scale])
+
+
+def _write_onnx_quantisation(
+    k: GpuKernel, layer: QuantizeRowsLayer, x: GpuTensor, steps: GpuTensor, scales: GpuTensor
+) -> None:
+    """Write DynamicQuantizeLinear, in which all rows share one range."""
+    size = layer.rows * layer.size
+    tensor = _Row(k, x, 1, size)
+    low = tensor.fold(0.0, smaller)
+    high = tensor.fold(0.0, larger)
+    scale = k.let(select(low < high, (high - low) / 255.0, 1.0))
+
+    def count_steps(value: Expr) -> Expr:
+        return round_half_to_even(k, bound(k, value / scale, (-255, 255)))
+
+    last_step = count_steps(low) + 255
+    with tensor.team.share_out(size) as (index, is_new), k.branch(is_new):
+        steps.write([index], [call("min", count_steps(tensor.read(index)), last_step)])
+    with tensor.team.share_out(layer.rows) as (row, is_new), k.branch(is_new):
+        scales.write([row], [scale])

@@ -23,7 +23,7 @@ class Writer:
 
     Attributes:
         name: What the kernel is called.
-        write: Takes the kernel, the layer, its `Results` and its inputs.
+        write: Takes the kernel, the layer, its `Epilogue` and its inputs.
         row_length: Returns the length of the layer's rows, if a thread's lanes must lie in one row.
     """
 

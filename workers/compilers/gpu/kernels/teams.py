@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 
-from tinymlaas.workers.compilers.gpu.kernels.results import Results
+from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.language.expressions import (
     Condition,
     Expr,
@@ -116,12 +116,12 @@ def list_lanes(item: Expr, lanes: int) -> list[Expr]:
 
 
 def write_each_element(
-    k: GpuKernel, results: Results, compute: Callable[[Expr], Expr | None]
+    k: GpuKernel, epilogue: Epilogue, compute: Callable[[Expr], Expr | None]
 ) -> None:
     """Write a kernel whose threads work alone; `compute` gives the element at an index."""
-    lanes = results.usual_lanes
-    team = Team(k, results.group.size // lanes)
+    lanes = epilogue.usual_lanes
+    team = Team(k, epilogue.group.size // lanes)
     indices = list_lanes(team.item, lanes)
     for index in indices:
-        results.prefetch(index)
-    results.write(indices, [compute(index) for index in indices], team.has_item)
+        epilogue.prefetch(index)
+    epilogue.write(indices, [compute(index) for index in indices], team.has_item)

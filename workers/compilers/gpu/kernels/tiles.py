@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
 from itertools import product
+from math import fsum
 
 from tinymlaas.workers.compilers.gpu.language.expressions import VECTOR_WORDS
 from tinymlaas.workers.compilers.gpu.language.kernel import (
@@ -227,7 +228,7 @@ def count_work(tiling: Tiling) -> dict[str, float]:
 
 def estimate_cycles(tiling: Tiling) -> float:
     """Estimate the cycles of a kernel, without those that any launch takes."""
-    return sum(_CYCLES[kind] * amount for kind, amount in count_work(tiling).items())
+    return fsum(_CYCLES[kind] * amount for kind, amount in count_work(tiling).items())
 
 
 @cache

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from math import gcd, isfinite
+from math import gcd
 from typing import TypeAlias
 
 import numpy as np
@@ -105,8 +105,8 @@ class Expr:
     def __rtruediv__(self, other: Operand) -> Expr:
         return as_expr(other) / self
 
-    def split(self, divisor: int) -> tuple[Expr, int]:
-        """Return a multiple of a factor of `divisor`, and a rest that is below that factor."""
+    def align(self, divisor: int) -> tuple[Expr, int]:
+        """Round down to the largest factor of `divisor` that the base has; also return the rest."""
         unit = gcd(self.multiple, divisor)
         rest = self.addend % unit
         return Expr(str(self + -rest), INT, unit), rest
@@ -116,7 +116,7 @@ class Expr:
             return self
         if self.is_number:
             return as_expr(self.addend // divisor)
-        aligned_part, _ = self.split(divisor)
+        aligned_part, _ = self.align(divisor)
         quotient = (
             aligned_part / divisor
             if divisor & divisor - 1
@@ -127,7 +127,7 @@ class Expr:
         return quotient
 
     def __mod__(self, divisor: int) -> Expr:
-        aligned_part, rest = self.split(divisor)
+        aligned_part, rest = self.align(divisor)
         if aligned_part.multiple == divisor:
             return as_expr(rest)
         remainder = (
@@ -197,7 +197,7 @@ def spell(value: Operand) -> str:
         return str(value)
     if isinstance(value, float):
         single = np.float32(value)
-        if not isfinite(single):
+        if not abs(single) < np.finfo(np.float32).max:  # whose decimal digits round upward
             return f"as_float({spell(int(single.view(np.int32)))})"
         text = f"{single!s}f"
     else:

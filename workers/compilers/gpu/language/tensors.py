@@ -12,6 +12,8 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.gpu.language.expressions import (
     FLOAT,
     INT,
+    MAX_INT32,
+    MIN_INT32,
     VECTOR,
     VECTOR_BYTES,
     VECTOR_WORDS,
@@ -19,8 +21,10 @@ from tinymlaas.workers.compilers.gpu.language.expressions import (
     Condition,
     Expr,
     Index,
+    as_expr,
     call,
     select,
+    to_float,
 )
 from tinymlaas.workers.compilers.gpu.language.kernel import GpuKernel
 
@@ -62,15 +66,20 @@ class GpuTensor:
         return self.read(index)
 
     def read(self, index: Index, guard: Condition = None, otherwise: int = 0) -> Expr:
-        """Return an element as an int32 or a float32; of an int64, its lower half.
+        """Return an element as an int32 or a float32; an int64 saturates.
 
         If the condition `guard` does not hold, the index may be any, and the result is `otherwise`.
         """
         k = self.kernel
         index = k.let(index)
         bits = 8 * self.dtype.itemsize
-        if bits >= 32:
-            word = self.read_word(index * (bits // 32), guard, otherwise)
+        if bits == 64:
+            low, high = (self.read_word(index * 2 + half, guard) for half in (0, 1))
+            return k.let(
+                select(high.equals(low >> 31), low, select(high < 0, MIN_INT32, MAX_INT32))
+            )
+        if bits == 32:
+            word = self.read_word(index, guard, otherwise)
             return call("as_float", word, result_type=FLOAT) if self.dtype.kind == "f" else word
         word = self.read_word(index // (32 // bits), guard)
         lowest_bit = index % (32 // bits) * bits
@@ -80,13 +89,21 @@ class GpuTensor:
             element = (word >> lowest_bit) & (1 << bits) - 1
         return k.let(select(guard, element, otherwise) if otherwise else element)
 
+    def read_int64_as_float(self, index: Expr) -> Expr:
+        """Return an element of an int64 tensor as a float, however large it is."""
+        low, high = (self.read_word(index * 2 + half) for half in (0, 1))
+        # As a signed number, the lower word is too small by 2^32 if its top bit is set.
+        return (to_float(high) - to_float(low >> 31)) * float(1 << 32) + to_float(low)
+
     def read_word(self, index: Expr, guard: Condition = None, otherwise: int = 0) -> Expr:
         """Return a word of the tensor, from a load of four if the index is known to allow that."""
         k = self.kernel
         position = k.let(index) + self.start
+        if position.is_number and position.addend < 0:  # WGSL refuses it even behind a guard
+            return as_expr(otherwise)
         if position.multiple % VECTOR_WORDS or position.is_number:
             return k.let(select(guard, Expr(f"{self.array}[{position}]", INT), otherwise))
-        first, lane = position.split(VECTOR_WORDS)
+        first, lane = position.align(VECTOR_WORDS)
         vector = call(f"load_{self.array}", first, result_type=VECTOR)
         vector = k.let(select(guard, vector, call("splat", otherwise, result_type=VECTOR)))
         return Expr(f"{vector}.{'xyzw'[lane]}", INT)

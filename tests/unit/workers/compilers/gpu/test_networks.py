@@ -14,7 +14,9 @@ from onnx import numpy_helper, parser
 
 from tests.support.optional import needs, optional
 from tests.support.workers.compilers.gpu.running import GpuModule
-from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.compiler.memory.planner import BufferPlacement
+from tinymlaas.contract.errors import Failure, UnsupportedModel
+from tinymlaas.workers.compilers.gpu import memory
 from tinymlaas.workers.compilers.gpu.kernels import product, tiles
 
 needs("wgpu", "gpu")
@@ -154,6 +156,52 @@ def test_sums_are_wrong_without_their_barrier(tmp_path: Path) -> None:
     kernels.write_text(kernels.read_text().replace("  BARRIER;\n", ""))
     with pytest.raises(AssertionError, match="Not equal to tolerance"):
         check_beside_onnxruntime(model, module.run_on_mock)
+
+
+def test_int64_serves_for_masks_and_indices_of_any_size(tmp_path: Path) -> None:
+    text = """(int64[6] x) => (float[6] real, bool[6] is_low, float[6] entry, int64[6] flags)
+    <int64 three = {3}> {
+        real = Cast<to = 1>(x)
+        is_low = Less(x, three)
+        flags = Cast<to = 7>(is_low)
+        entry = Gather(table, flags)
+    }"""
+    model = make_model(text, table=(2,))
+    x = np.array([0, -1, 3, (1 << 32) + 1, -(1 << 40), 1 << 31])
+    expected_outputs = onnxruntime.InferenceSession(model).run(None, {"x": x})
+    module = GpuModule(model, tmp_path)
+    for run in (module.run_as_c, module.run_by_webgpu):
+        for output, expected in zip(run([[x]])[0], expected_outputs, strict=True):
+            np.testing.assert_array_equal(output, expected)
+
+
+def test_padding_alone_and_the_largest_float_give_a_valid_shader(tmp_path: Path) -> None:
+    text = """(float[1,2,1,1] x) => (float[1,3,1,1] y)
+    <float low = {-0.5}, float high = {3.4028234e38}> {
+        sums = Conv<pads = [1, 1, 0, 0], strides = [2, 2]>(x, w, b)
+        y = Clip(sums, low, high)
+    }"""
+    model = make_model(text, w=(3, 2, 1, 1), b=(3,))
+    check_beside_onnxruntime(model, GpuModule(model, tmp_path).run_by_webgpu)
+    assert "e+38" not in (tmp_path / "src/gpu/kernels.wgsl").read_text()
+
+
+def test_dynamically_quantised_onnx_equals_onnxruntime(tmp_path: Path) -> None:
+    from onnxruntime.quantization import QuantType, quantize_dynamic
+
+    text = "(float[1,3,6,5] x) => (float[1,4,4,7] y) { image = Conv(x, w)  y = MatMul(image, m) }"
+    (tmp_path / "float.onnx").write_bytes(make_model(text, w=(4, 3, 3, 3), m=(3, 7)))
+    quantize_dynamic(tmp_path / "float.onnx", tmp_path / "int8.onnx", weight_type=QuantType.QUInt8)
+    model = (tmp_path / "int8.onnx").read_bytes()
+    module = GpuModule(model, tmp_path)
+    assert module.kernels.count("quantise_rows") == 2
+    check_beside_onnxruntime(model, module.run_as_c, module.run_by_webgpu)
+
+
+def test_memory_plan_that_overlaps_live_tensors_is_caught(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(memory, "plan", lambda buffers: BufferPlacement((0,) * len(buffers), 4096))
+    with pytest.raises(Failure, match="memory plan loses a tensor"):
+        GpuModule(detector(), tmp_path)
 
 
 def test_arithmetic_on_int64_is_refused(tmp_path: Path) -> None:

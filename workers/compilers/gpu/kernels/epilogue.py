@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from tinymlaas.compiler.layers.steps import Value
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu.groups import Copy, Group
-from tinymlaas.workers.compilers.gpu.kernels.elements import FORMULAS, locate_operand
+from tinymlaas.workers.compilers.gpu.kernels.elements import FORMULAS, read_operand
 from tinymlaas.workers.compilers.gpu.language.expressions import VECTOR_WORDS, Condition, Expr
 from tinymlaas.workers.compilers.gpu.language.kernel import GpuKernel
 from tinymlaas.workers.compilers.gpu.language.tensors import GpuTensor
@@ -18,7 +18,7 @@ _MIN_ELEMENTS_FOR_VECTORS = 1 << 16
 
 
 @dataclass(frozen=True, kw_only=True)
-class Results:
+class Epilogue:
     """Takes the elements that a group's leader computes.
 
     A thread hands over one element at a time, or four neighbours, which are called its *lanes*.
@@ -64,9 +64,7 @@ class Results:
         for step in self.group.followers:
             for position, number in enumerate(step.inputs):
                 if number in inputs:
-                    self.tensors[number].read(
-                        locate_operand(self.kernel, step.layer, position, index)
-                    )
+                    read_operand(self.tensors[number], step.layer, position, index)
 
     def write(
         self, indices: Sequence[Expr], elements: Sequence[Expr | None], guard: Condition
@@ -92,7 +90,7 @@ class Results:
             operands = [
                 elements[number]
                 if number in elements
-                else k.let(self.tensors[number][locate_operand(k, step.layer, position, index)])
+                else read_operand(self.tensors[number], step.layer, position, index)
                 for position, number in enumerate(step.inputs)
             ]
             element = FORMULAS[type(step.layer)](k, step.layer, *operands)
