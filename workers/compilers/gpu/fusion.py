@@ -70,7 +70,7 @@ def _find_copies(step: Step, sources: dict[int, Group]) -> list[Copy]:
         return []
     if sum(prod(region.counts) for region in step.layer.regions) != step.layer.size:
         return []  # one region overwrites another, so their order matters
-    copies = []
+    copies = list[Copy]()
     for region in step.layer.regions:
         source = step.inputs[region.source]
         group = sources.get(source)
