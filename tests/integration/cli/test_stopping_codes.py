@@ -24,7 +24,8 @@ from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tests.support.http_api import Http
 from tests.support.project.project import ROOT
-from tinymlaas.contract.codes import Code, CodeLevel
+from tinymlaas import HttpClient
+from tinymlaas.contract.codes import Code, CodeLevel, code_of
 from tinymlaas.contract.levels import LEVELS
 from tinymlaas.targets import catalog
 
@@ -32,7 +33,7 @@ TOKEN = "the-token-of-tenant-acme"
 LOSSES = (Code.DOUBTFUL_LOSS, Code.LIKELY_LOSS, Code.UNPROVEN_DAMAGE, Code.QUANTISED_AT_CHANCE)
 QUICK_CODES = (Code.DOUBTFUL_LOSS, Code.BLIND_CAMERA)
 # The options of `train` that the HTTP API takes in its field `training`.
-TRAINING_FIELDS = ("effort", "window", "untested")
+TRAINING_FIELDS = ("effort", "window", "untested", "table")
 
 
 @pytest.fixture(scope="module")
@@ -168,3 +169,22 @@ def test_no_entrance_states_an_accuracy_on_the_table_of_the_training(
         assert re.search(r"accuracy +9\d\.\d+%.*the test has no sample of 'z'", shown), shown
     job = post_job(http, cli.home, command[:-2])
     assert job["candidates"][job["chosen"]]["accuracy"] > 0.9
+
+
+@pytest.mark.slow
+def test_the_route_for_tests_refuses_rows_copied_from_the_table(cli: Cli, farm_url: str) -> None:
+    write_table(cli)
+    write_table(cli, "new.csv", seed=1)
+    http = Http(farm_url, TOKEN)
+    trained = post_job(http, cli.home, ("train", "rows.csv", "--table", *HOST, "--effort", "0.1"))
+    farm_client = HttpClient(farm_url, TOKEN)
+    stops = []
+    for name in ("rows.csv", "new.csv"):
+        heading, *lines = (cli.home / name).read_text().splitlines()
+        files = {"data": ("part.csv", "\n".join((heading, *lines[70:210])).encode())}
+        job_id = http("POST", f"/v1/jobs/{trained['job_id']}/test", 202, files=files).json()[
+            "job_id"
+        ]
+        *_, status = farm_client.watch(job_id)
+        stops.append([code_of(reason) for reason in status.reasons])
+    assert stops == [["test-on-known-recordings"], []]
