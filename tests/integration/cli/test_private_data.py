@@ -104,6 +104,8 @@ def test_new_weights_hold_nothing_of_the_data(cli: Cli) -> None:
 def test_a_compiled_module_holds_nothing_of_its_samples(cli: Cli, options: tuple[str, ...]) -> None:
     table, rows = write_patients(cli.home)
     model = run(cli, "train", table, *TABLE, *DIAGNOSIS, *QUICK).json["model"]
+    heading, *lines = table.read_text().splitlines()
+    table.write_text("\n".join([heading, *lines[::-1], ""]))  # a job leaves known rows out
     samples = ("--data", table, "--calibration", table)
     run(cli, "compile", model, *BUILD, *samples, *DIAGNOSIS, *options, "-o", "out")
     assert find_leaks(list_files_to_pass_on(cli, "out", *samples), rows) == {}
