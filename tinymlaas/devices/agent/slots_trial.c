@@ -92,8 +92,9 @@ void activate(struct tinymlaas_agent *agent)
     uint32_t version = slots_image(agent, agent->receiving)->version;
     bool returning = version == agent->former, on_trial = !returning || (agent->flags & FORMER_ON_TRIAL) != 0;
     uint8_t behind = !returning && (agent->flags & ON_TRIAL) != 0 ? FORMER_ON_TRIAL : 0;
-    const bool is_found = returning && on_trial && (agent->is_found || agent->is_former_found);
-    const bool is_former_found = !returning && agent->is_found;
+    const bool has_linked = slots_code(agent->port) != 0; /* only they could take the place of a found former module */
+    const bool is_found = has_linked && returning && on_trial && (agent->is_found || agent->is_former_found);
+    const bool is_former_found = has_linked && !returning && agent->is_found;
     struct record next = {
         .floor = version > agent->floor ? version : agent->floor,
         .active = agent->receiving,
