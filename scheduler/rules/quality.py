@@ -24,7 +24,7 @@ from tinymlaas.data.evaluate.limits import (
     check_user_limits,
     describe_unproven_damage,
 )
-from tinymlaas.data.evaluate.mistakes import stop_quantising_at_chance
+from tinymlaas.data.evaluate.mistakes import describe_chance_stop
 from tinymlaas.data.evaluate.text import headline
 
 # The metrics that compare a module's outputs with the original model's, and not with labels.
@@ -52,7 +52,7 @@ class QualityChecks:
         compared = quantisation.evaluation if quantisation else None
         if limits.loss is not None:
             # That job checks the other limits itself, but cannot see a loss on such samples.
-            if quantised and compared and stop_quantising_at_chance(compared):
+            if quantised and compared and describe_chance_stop(compared):
                 return QualityChecks(Limits(accept_loss=limits.accept_loss), quantised, compared)
             return None
         if not (limits.metrics or (quantised and compared)):

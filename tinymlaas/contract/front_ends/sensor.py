@@ -48,8 +48,9 @@ class KnownRows(Model):
     """The rows of a table that have trained a model.
 
     Attributes:
-        run_rows: The number of successive rows that one hash covers.
+        run_rows: The number of successive rows that one hash covers; a repeated row is skipped.
         hashes: Four bytes for each such run, in the table's order, as base64.
+        tail_rows: The number of rows after the last run, which are too few for a hash.
     """
 
     MIN_RUN_ROWS: ClassVar[int] = 16
@@ -58,6 +59,7 @@ class KnownRows(Model):
 
     run_rows: Annotated[int, Field(ge=16, le=1 << 16)]
     hashes: Annotated[str, Field(pattern=BASE64, max_length=4096)]
+    tail_rows: Annotated[int, Field(ge=0, le=1 << 16)] = omittable(0)
 
 
 class KnownRecordings(Model):

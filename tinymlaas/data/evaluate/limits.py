@@ -32,7 +32,7 @@ from tinymlaas.contract.models.evaluation import (
     MetricName,
 )
 from tinymlaas.contract.text import respell
-from tinymlaas.data.evaluate.mistakes import stop_quantising_at_chance
+from tinymlaas.data.evaluate.mistakes import describe_chance_stop
 from tinymlaas.data.evaluate.tasks import TASKS, damage_threshold
 from tinymlaas.data.evaluate.text import (
     count_text,
@@ -331,7 +331,7 @@ def check_by_default(
         return of_user_limits
     default_findings = check_default_limits(compared)
     broken = list(of_user_limits.broken)
-    if at_chance := stop_quantising_at_chance(compared):  # a loss on such samples says nothing
+    if at_chance := describe_chance_stop(compared):  # a loss on such samples says nothing
         broken.append(at_chance)
     elif default_findings.broken:
         broken.append(

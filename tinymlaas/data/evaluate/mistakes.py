@@ -40,7 +40,7 @@ def warn_of_chance(evaluation: Evaluation | None) -> Iterator[str]:
     yield from _warn_of_wrong_split(evaluation)
 
 
-def stop_quantising_at_chance(evaluation: Evaluation) -> str | None:
+def describe_chance_stop(evaluation: Evaluation) -> str | None:
     """Return a message that stops if the samples show the float model to be guessing.
 
     They are then probably scaled wrongly, and a quantised model would keep their range for good.

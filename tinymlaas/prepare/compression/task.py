@@ -24,7 +24,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.data.evaluate.anomalies import find_original_threshold
 from tinymlaas.data.evaluate.evaluation import stack_outputs
 from tinymlaas.data.evaluate.meanings import Context, infer_meanings, squeeze_inner
-from tinymlaas.data.evaluate.mistakes import stop_quantising_at_chance, warn_of_chance
+from tinymlaas.data.evaluate.mistakes import describe_chance_stop, warn_of_chance
 from tinymlaas.data.evaluate.runs import UNKNOWN, predicted_class_indices
 from tinymlaas.data.evaluate.scales import warn_of_other_scale
 from tinymlaas.data.evaluate.truth import take_truth
@@ -232,7 +232,7 @@ class _ModelAndSamples:
                 warn_of_other_scale(self.own.inputs[0][:, None], data.inputs[0][:, None])
             )
         evaluation = checking.original_loss.evaluation
-        if refuses_chance and evaluation and (stop := stop_quantising_at_chance(evaluation)):
+        if refuses_chance and evaluation and (stop := describe_chance_stop(evaluation)):
             raise UsageError(stop)
         if _is_at_chance_level(checking):
             notes += (f"the labels in {name} were not used: the model does no better than chance",)

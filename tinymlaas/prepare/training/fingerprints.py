@@ -2,7 +2,7 @@
 
 A fingerprint is 24 bits of a hash of a recording's readings, which cannot be recovered from it. A
 single row of a table gets none: it may be a person, and is short enough to be guessed. Only runs of
-successive rows are hashed, so rows in another order are not found.
+different rows are hashed, and no two overlap. So rows in another order are not found.
 """
 
 from __future__ import annotations
@@ -35,15 +35,16 @@ class RowMatch:
     """Which rows of a table have trained a model.
 
     Attributes:
-        is_known: Marks the rows of the runs that were found.
-        is_new: Marks the other rows, except those that may remain of a run that was cut or changed.
-        has_holes: Whether runs are missing between those that were found. The table was then edited
-            in many places, so rows may be known although they seem new.
+        is_known: Marks the rows of the runs that were found, without their repeats.
+        is_new: Marks the other rows, except repeats of those and what may remain of a changed run.
+        may_hide_known: Whether rows may be known although they seem new. That is so if runs are
+            missing between those that were found, or if none is found in a table that could hold
+            them all.
     """
 
     is_known: Array
     is_new: Array
-    has_holes: bool
+    may_hide_known: bool
 
 
 def has_learnt_from(training_data: KnownRecordings, source: Any, options: ReadOptions) -> bool:
@@ -81,10 +82,11 @@ def _measure_known_share(data: DataSet, training_data: KnownRecordings) -> float
     is_counted |= not is_counted.any()
     if training_data.rows is not None:
         is_known = match_rows(data, training_data.rows).is_known
+        count = len(np.unique(_digest_rows(data.recordings)[is_counted]))
     else:
         is_known, is_new = match_recordings(data.recordings, training_data.fingerprints)
-        is_counted &= is_known | is_new
-    return float(is_known[is_counted].sum() / max(is_counted.sum(), 1))
+        count = int((is_counted & (is_known | is_new)).sum())
+    return float(is_known[is_counted].sum() / max(count, 1))
 
 
 def encode_fingerprints(data: DataSet) -> str:
@@ -123,17 +125,17 @@ def _fingerprint(recording: Recording) -> bytes:
 
 def encode_rows(data: DataSet) -> KnownRows | None:
     """Return the hashes of a table's rows outside the test split; None if they fill no run."""
-    rows = [row for row in data.recordings if not row.is_for_testing]
-    if not data.is_table or len(rows) < KnownRows.MIN_RUN_ROWS:
+    if not data.is_table:
         return None
-    length = max(KnownRows.MIN_RUN_ROWS, -(-len(rows) // KnownRows.MAX_RUNS))
-    digests = _digest_rows(rows)
-    # The last run overlaps the one before it, so that it ends with the table.
-    starts = [*range(0, len(rows) - length, length), len(rows) - length]
-    runs = (digests[start : start + length] for start in starts)
-    # A run that repeats one row would be the hash of that row.
-    hashes = b"".join(_hash_run(run) for run in runs if (run != run[0]).any())
-    return KnownRows(run_rows=length, hashes=base64.b64encode(hashes).decode()) if hashes else None
+    digests = _digest_rows([row for row in data.recordings if not row.is_for_testing])
+    # In a run that repeats a common row, the few others could be guessed.
+    digests = digests[_find_first_occurrences(digests)]
+    length = max(KnownRows.MIN_RUN_ROWS, -(-len(digests) // KnownRows.MAX_RUNS))
+    run_count, tail_rows = divmod(len(digests), length)
+    if not run_count:
+        return None
+    hashes = b"".join(map(_hash_run, digests[: run_count * length].reshape(run_count, length)))
+    return KnownRows(run_rows=length, hashes=base64.b64encode(hashes).decode(), tail_rows=tail_rows)
 
 
 def match_rows(data: DataSet, training_data: KnownRows) -> RowMatch:
@@ -147,23 +149,35 @@ def match_rows(data: DataSet, training_data: KnownRows) -> RowMatch:
     orders = [np.flatnonzero(~is_test)]
     orders += [np.flatnonzero(is_test), np.arange(len(is_test))] if is_test.any() else []
     places = []
-    for order in orders:
+    for order in (rows[_find_first_occurrences(digests[rows])] for rows in orders):
         ordered_digests = digests[order]
         for start in range(len(order) - length + 1):
             if (run_hash := _hash_run(ordered_digests[start : start + length])) in stored:
                 places.append((run_hash, order, start))
     missing = stored - {run_hash for run_hash, _, _ in places}
-    after_missing = {later for earlier, later in pairwise(hashes) if earlier in missing}
-    before_missing = {earlier for earlier, later in pairwise(hashes) if later in missing}
+    # A run that was found may lie beside old rows: the remains of a missing run, or the tail.
+    rows_before = {later: length for earlier, later in pairwise(hashes) if earlier in missing}
+    rows_after = {earlier: length for earlier, later in pairwise(hashes) if later in missing}
+    rows_after |= dict.fromkeys(hashes[-1:], training_data.tail_rows)
     is_known = np.zeros(len(is_test), bool)
-    is_new = np.ones(len(is_test), bool)
+    may_be_old = np.zeros(len(is_test), bool)
     for run_hash, order, start in places:
         is_known[order[start : start + length]] = True
-        first = max(start - length, 0) if run_hash in after_missing else start
-        end = start + (2 * length if run_hash in before_missing else length)
-        is_new[order[first:end]] = False
+        first = max(start - rows_before.get(run_hash, 0), 0)
+        may_be_old[order[first : start + length + rows_after.get(run_hash, 0)]] = True
     numbers = [number for number, run_hash in enumerate(hashes) if run_hash not in missing]
-    return RowMatch(is_known, is_new, has_holes=bool((np.diff(numbers) > 1).any()))
+    has_holes = bool((np.diff(numbers) > 1).any())
+    may_have_grown = not numbers and len(digests) >= len(hashes) * length
+    return RowMatch(
+        is_known=is_known,
+        is_new=~np.isin(digests, digests[may_be_old]),
+        may_hide_known=has_holes or may_have_grown,
+    )
+
+
+def _find_first_occurrences(digests: Array) -> Array:
+    """Return the ascending positions of the `digests` that repeat no earlier one."""
+    return np.sort(np.unique(digests, return_index=True)[1])
 
 
 def _digest_rows(rows: Sequence[Recording]) -> Array:

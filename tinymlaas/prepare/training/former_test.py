@@ -98,7 +98,7 @@ def _describe(
     if former.trained_rows is not None:
         match = match_rows(request.data, former.trained_rows)
         # Known rows say nothing about new ones, unless both are of one person or machine.
-        has_head_start = match.has_holes or (has_head_start and request.data.has_named_groups)
+        has_head_start = match.may_hide_known or (has_head_start and request.data.has_named_groups)
         basis += " that are new to both"
         if not match.is_known.any():
             basis += ", unless they are former rows in another order"

@@ -55,3 +55,11 @@ def test_a_tables_repeated_ids_are_offered_but_not_the_numbers_of_its_rows(tmp_p
 def test_a_column_that_tells_nobody_apart_is_not_offered(cells, tmp_path):
     write_logs(tmp_path, "extra", cells)
     assert not any(OFFER in note for note in read(tmp_path).notes)
+
+
+@pytest.mark.parametrize("rows_per_turn", [1, 33])
+def test_names_are_offered_although_the_first_is_also_the_last(rows_per_turn, tmp_path):
+    names = (("Ann", "Bo", "Cy")[at // rows_per_turn % 3] for at in range(100))
+    rows = zip(to_lines(noise(0)), names, "ab" * 50, strict=True)
+    file = write(tmp_path / "t.csv", "u,v,w,nurse,label", *map(",".join, rows))
+    assert any(f"{OFFER} nurse" in note for note in read(file, table=True).notes)

@@ -215,3 +215,15 @@ def test_a_column_with_an_accountants_negative_numbers_is_refused(form, tmp_path
     lines = (f"{row},{cells[at]},{'ab'[at % 2]}" for at, row in enumerate(to_lines(noise(0))))
     with pytest.raises(UsageError, match=r"line 3 holds .* column 4 'drift'"):
         read(write(tmp_path / "t.csv", "u,v,w,drift,label", *lines), table=True)
+
+
+@pytest.mark.parametrize("prefix", ["", "+34 "])
+def test_phone_numbers_are_left_out_beside_spaced_amounts(prefix, tmp_path):
+    numbers = np.random.default_rng(0).integers(100, 1000, (100, 3))
+    lines = (
+        f"{a};1 {b},3;{prefix}612 {b} {c};{'ab'[at % 2]}" for at, (a, b, c) in enumerate(numbers)
+    )
+    data = read(write(tmp_path / "t.csv", "u;rpm;phone;label", *lines), table=True)
+    assert data.axes == ("u", "rpm")
+    assert data.recordings[0].readings[0, 1] == pytest.approx(1000.3 + numbers[0, 1])
+    assert any("left out" in note and "phone" in note for note in data.notes)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import hashlib
 from dataclasses import replace
 
 import numpy as np
@@ -81,5 +82,27 @@ def test_rows_that_were_added_in_one_place_are_told_from_the_old_ones(seed):
 def test_rows_that_were_added_all_over_leave_holes():
     known = encode_rows(make_table(ROWS[:300]))
     scattered = np.insert(ROWS[:300], np.random.default_rng(0).integers(0, 300, 15), ROWS[-15:], 0)
-    assert match_rows(make_table(scattered), known).has_holes
-    assert not match_rows(make_table(ROWS[50:]), known).has_holes
+    assert match_rows(make_table(scattered), known).may_hide_known
+    assert not match_rows(make_table(ROWS[50:]), known).may_hide_known
+
+
+def hash_rows(rows: np.ndarray) -> bytes:
+    digests = (hashlib.sha256(row.astype("<f4").tobytes()).digest()[:8] for row in rows)
+    return hashlib.sha256(b"".join(digests)).digest()[:4]
+
+
+def test_each_hash_covers_16_different_rows_that_no_other_covers():
+    common = np.zeros((15, 4), "f4")
+    table = make_table(common, ROWS[:1], common, ROWS[1:32], ROWS[:5])
+    known = encode_rows(table)
+    runs = (np.concatenate([common[:1], ROWS[:15]]), ROWS[15:31])
+    assert (base64.b64decode(known.hashes), known.tail_rows) == (b"".join(map(hash_rows, runs)), 1)
+    assert encode_rows(make_table(ROWS[:15].repeat(9, axis=0))) is None
+    grown = make_table(common, ROWS[:1], common, ROWS[1:32], ROWS[:5], ROWS[100:110])
+    assert match_rows(grown, known).is_new.tolist() == [False] * 67 + [True] * 10
+
+
+def test_a_table_without_a_known_run_may_hide_known_rows_only_if_it_could_have_grown():
+    known = encode_rows(make_table(ROWS[:300][np.arange(300) % 10 > 0]))
+    assert match_rows(make_table(ROWS[:300]), known).may_hide_known
+    assert not match_rows(make_table(ROWS[300:]), known).may_hide_known

@@ -186,6 +186,22 @@ def test_a_loss_on_a_grown_table_stops(first_of_table, monkeypatch, has_fingerpr
     assert report.comparison.to_message().code == code
 
 
+@pytest.mark.parametrize(
+    ("is_grown", "code"), [(True, "maybe-worse-than-former"), (False, "worse-than-former")]
+)
+def test_a_small_loss_is_excused_if_old_rows_may_lie_among_the_new(
+    first_of_table, monkeypatch, is_grown, code
+):
+    verdict = SampleVerdict("figures", "worse", least_loss=0.1)
+    monkeypatch.setattr(former_test, "judge_samples", lambda *_: verdict)
+    old = make_rows(600, seed=0) if is_grown else []
+    rows = []
+    for index, new_row in enumerate(make_rows(100, seed=1)):
+        rows += [*old[6 * index : 6 * index + 6], new_row]
+    report = train(rows, first_of_table, table=True).facts.report
+    assert report.comparison.to_message().code == code
+
+
 def test_a_table_whose_old_labels_were_spoilt_gives_no_weights(first_of_table):
     rows = make_rows(600, seed=0)
     for index, row in enumerate(rows):

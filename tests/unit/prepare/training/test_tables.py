@@ -132,6 +132,30 @@ def test_a_table_is_not_trained_as_a_signal_unless_it_has_a_rate_or_a_design():
     assert split(Training(design={"window": 8, "axes": 2})).training.recordings
 
 
+@pytest.mark.parametrize("turns", [0.02, 1 / 8, 1 / 6, 1 / 3])
+def test_a_signal_on_one_axis_is_no_table_but_a_sorted_column_is_no_signal(turns):
+    rows = np.random.default_rng(0).normal(0, 0.1, (1200, 3))
+    labels = np.arange(1200) // 600
+    moving = rows + np.outer(np.sin(2 * np.pi * turns * np.arange(1200)), [1, 0, 0])
+    assert not any(map(Code.LOOKS_LIKE_TABLE.matches, read((moving, labels)).notes))
+    by_class_and_value = rows[np.lexsort((rows[:, 0], labels))]
+    assert any(map(Code.LOOKS_LIKE_TABLE.matches, read((by_class_and_value, labels)).notes))
+
+
+@pytest.mark.parametrize(
+    ("unit", "rate", "is_table"), [("D", None, True), ("D", 1 / 86400, False), ("s", None, False)]
+)
+def test_dates_do_not_make_unrelated_rows_a_signal(tmp_path, unit, rate, is_table):
+    times = np.datetime64("2020-01-01", unit) + np.arange(600)
+    rows = np.random.default_rng(0).normal(size=(600, 2))
+    lines = (
+        f"{t},{a:.3f},{b:.3f},{'ab'[int(a > 0)]}" for t, (a, b) in zip(times, rows, strict=True)
+    )
+    (tmp_path / "visits.csv").write_text("\n".join(("date,bmi,pulse,label", *lines)))
+    data = read_for_training(tmp_path / "visits.csv", None, ReadOptions(rate=rate), Training())
+    assert any(map(Code.LOOKS_LIKE_TABLE.matches, data.notes)) == is_table
+
+
 @pytest.mark.parametrize("turns", [0.02, 0.25, 0.45])
 def test_a_log_that_is_mostly_rest_is_a_signal(turns):
     noise = np.random.default_rng(0).normal(size=(2600, 3))

@@ -14,6 +14,8 @@ NUMBER = re.compile(
 _SPACED_NUMBER = re.compile(r"[+-]?[1-9]\d{0,2}(?:[ '\u2019]\d{3})+(?:[.,]\d+)?")
 THOUSANDS_GAP = re.compile(r"(?<=\d)[ '\u2019](?=\d{3})")
 """A space or an apostrophe between thousands, as in 1 450,3."""
+PHONE_NUMBER = re.compile(r"\d{3}(?: \d{3}){2,}|\+\d{1,3}(?: \d{3}){3,}")
+"""A column with only such cells holds no amounts, whose first group would vary in length."""
 ACCOUNTING_NEGATIVE = re.compile(r"\([\d., ]+\)|[\d., ]+-")
 _DOTTED_DATE = re.compile(r"\d{1,4}\.\d\d?\.\d{1,4}")
 BOOLEANS = {"true": "1", "false": "0"}

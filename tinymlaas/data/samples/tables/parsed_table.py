@@ -36,7 +36,7 @@ class Table:
         label_column: The heading or number of the column that `words` are from.
         group_column: The same for `groups`.
         text_columns: The same for the other columns that hold no numbers.
-        text_ends: The first and the last cell of each of those, each after its column's name.
+        text_samples: Some cells of each of those, each after its column's name.
         is_plain: Whether it is parsed the same whichever columns are inputs. It is not if cells
             had to be left out, since those of unused columns do no harm.
     """
@@ -60,7 +60,7 @@ class Table:
     label_column: str = ""
     group_column: str = ""
     text_columns: tuple[str, ...] = ()
-    text_ends: tuple[tuple[str, str], ...] = ()
+    text_samples: tuple[tuple[str, str], ...] = ()
     is_plain: bool = True
 
     def keep_rows(self, rows: Array | slice) -> Table:

@@ -39,6 +39,7 @@ from tinymlaas.data.samples.tables.headings import (
 from tinymlaas.data.samples.tables.log_repairs import repair_log
 from tinymlaas.data.samples.tables.number_notation import (
     ACCOUNTING_NEGATIVE,
+    PHONE_NUMBER,
     THOUSANDS_GAP,
     Row,
     infer_number_separators,
@@ -81,6 +82,7 @@ from tinymlaas.models.arrays import Array
 _SPARE_LINES = 100  # extra lines to read, for headers and empty lines
 # A number counts as cut off only if this many other lines agree in their decimals.
 _MIN_ALIKE_LINES = 8
+_TEXT_SAMPLES = 8
 _MAX_LABEL_CHARS = 200  # NumPy gives every cell the room of the longest
 _TOTAL = re.compile(r"(grand )?totals?:?|sum(me)?:?|gesamt:?", re.IGNORECASE)
 _COMMENT = re.compile(r"#(?!N/A|[A-Z/0]+[!?])")  # but not a spreadsheet's error, such as #DIV/0!
@@ -147,7 +149,7 @@ def read_table(
         file_positions=dialect.used,
         clock=clock,
         text_columns=dialect.unread,
-        text_ends=_read_text_ends(lines, dialect, line_numbers),
+        text_samples=_read_text_samples(lines, dialect, line_numbers),
         is_plain=dialect.used == first_choice.used
         and not damage.lost
         and bool(dialect.columns or not damage.messages)
@@ -197,18 +199,21 @@ def _read_text_column(
     return _read_cells_at(own_lines, form, count, column)
 
 
-def _read_text_ends(
+def _read_text_samples(
     lines: Sequence[str], form: Dialect, row_lines: Array
 ) -> tuple[tuple[str, str], ...]:
-    """Return the first and the last cell of each unread column of text, after its name."""
+    """Return some cells of each unread column of text, after its name."""
     if not form.unread or not len(row_lines):
         return ()
-    end_lines = [lines[row_lines[0] - 1], lines[row_lines[-1] - 1]]
+    # The first rows show names that take turns, and the others names that come in blocks.
+    spread = np.linspace(0, len(row_lines) - 1, _TEXT_SAMPLES).astype(int)
+    numbers = np.union1d(row_lines[:_TEXT_SAMPLES], row_lines[spread])
+    sampled_lines = [lines[number - 1] for number in numbers.tolist()]
     positions = {form.name_column(column): column for column in range(form.width)}
     return tuple(
         (name, cell[:_MAX_LABEL_CHARS])
         for name in form.unread
-        for cell in form.read_column(end_lines, positions[name])
+        for cell in form.read_column(sampled_lines, positions[name])
     )
 
 
@@ -472,7 +477,7 @@ def _drop_spare_columns_with_units(
     for column in form.used:
         filled = [row[column] for row in full_rows if row[column].casefold() not in MISSING]
         odd = [x for x in filled if not (is_number(x) or ACCOUNTING_NEGATIVE.fullmatch(x))]
-        if 2 * len(odd) > len(filled):
+        if 2 * len(odd) > len(filled) or (filled and all(map(PHONE_NUMBER.fullmatch, filled))):
             doubtful.append(column)
     used = tuple(position for position in form.used if position not in doubtful)
     if not (doubtful and used and are_columns_spare(doubtful, form.columns, form.used, signal)):

@@ -44,6 +44,10 @@ from tinymlaas.models.arrays import Array
 _MANY_NUMBERED_CLASSES = 20
 _ROWS_LOOKED_AT = 2000
 _MIN_CORRELATION = 0.3  # of a signal's successive readings
+_STRONG_CORRELATION = 0.65  # a tone has at least 0.71, at one of the first three lags
+_MIN_TURNING_SHARE = 0.1  # of the rows in which a signal rises, and of those in which it falls
+# Time stamps that are a minute or more apart may well say when each sample was taken.
+_MIN_SENSOR_RATE = 0.02
 _MIN_SOUND_RATE = 8000
 
 
@@ -82,7 +86,7 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
                 "fill in missing values, or leave the recording out"
             )
     data_set = replace(
-        data_set, is_table=options.table, notes=(*_list_hints(data_set), *data_set.notes)
+        data_set, is_table=options.table, notes=(*_list_hints(data_set, options), *data_set.notes)
     )
     if options.table:
         return replace(data_set, rate=None)
@@ -152,9 +156,11 @@ def _measure_longest(data: DataSet) -> int:
     return max(len(recording.readings) for recording in data.recordings)
 
 
-def _list_hints(data: DataSet) -> list[str]:
+def _list_hints(data: DataSet, options: ReadOptions) -> list[str]:
     """Return notes on data that seems meant for --table or --regression."""
-    hints: list[str] = [Code.LOOKS_LIKE_TABLE()] if _has_unrelated_rows(data) else []
+    has_sensor_rate = options.rate is not None or (data.rate or 0) >= _MIN_SENSOR_RATE
+    is_table = not has_sensor_rate and _has_unrelated_rows(data)
+    hints: list[str] = [Code.LOOKS_LIKE_TABLE()] if is_table else []
     are_numbers = all(is_number(name) for name in data.classes)
     are_whole = all(name.removeprefix("-").isdecimal() for name in data.classes)
     if are_numbers and (len(data.classes) > _MANY_NUMBERED_CLASSES or not are_whole):
@@ -168,7 +174,7 @@ def _has_unrelated_rows(data: DataSet) -> bool:
     A resting sensor gives only noise, so one class with related readings makes it a signal.
     """
     longest = max(data.recordings, key=lambda recording: len(recording.readings))
-    if data.rate or longest.is_window or min(longest.readings.shape) < 2:
+    if longest.is_window or min(longest.readings.shape) < 2:
         return False
     if len({recording.file for recording in data.recordings}) > MAX_TABLE_FILES:
         return False
@@ -184,17 +190,24 @@ def _has_unrelated_rows(data: DataSet) -> bool:
 
 
 def _is_signal(deviations: Array) -> bool:
-    """Return whether most of the columns that vary are autocorrelated, at a lag of one row or two.
+    """Return whether most of the columns that vary are autocorrelated, or one is strongly.
 
-    A tone at a quarter of the rate shows only at the second lag.
+    A tone at a quarter of the rate shows at a lag of two rows, and one at a sixth at three.
     """
     varying = deviations[:, deviations.any(axis=0)]
     if not varying.size:
         return False
-    products = [np.abs((varying[lag:] * varying[:-lag]).sum(axis=0)) for lag in (1, 2)]
+    products = [np.abs((varying[lag:] * varying[:-lag]).sum(axis=0)) for lag in (1, 2, 3)]
     correlations = np.max(products, axis=0) / (varying**2).sum(axis=0)
     # Among n unrelated rows, a correlation has a standard deviation of 1 / sqrt(n).
-    return bool(np.median(correlations) >= max(_MIN_CORRELATION, 3 / len(varying) ** 0.5))
+    chance = len(varying) ** -0.5
+    if np.median(correlations) >= max(_MIN_CORRELATION, 3 * chance):
+        return True
+    # A column by which a table is sorted is autocorrelated too, but does not go up and down.
+    steps = np.diff(varying, axis=0)
+    turns = np.minimum((steps > 0).sum(axis=0), (steps < 0).sum(axis=0))
+    is_swinging = turns >= _MIN_TURNING_SHARE * len(varying)
+    return bool((correlations[is_swinging] >= max(_STRONG_CORRELATION, 5 * chance)).any())
 
 
 def _find_resolution(data: DataSet) -> DataSet:

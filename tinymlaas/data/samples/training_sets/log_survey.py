@@ -435,7 +435,7 @@ def _offer_group_column(tables: Sequence[Table], uses: Sequence[ColumnUse]) -> l
     ]
     cells = defaultdict[str, set[str]](set)
     for table in tables:
-        for name, cell in table.text_ends:
+        for name, cell in table.text_samples:
             if cell and not is_stamp(cell):
                 cells[name].add(cell)
     names += [name for name, texts in cells.items() if name in spare and len(texts) > 1]
