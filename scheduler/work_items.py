@@ -84,6 +84,9 @@ def inspection_hash(order: CompileOrder, service: str) -> str:
 def make_quantise_task(order: CompileOrder) -> QuantiseTask:
     """Return the task that quantises the order's model."""
     calibration = order.calibration
+    sensor = order.sensor
+    if order.prepared and order.data is None:  # test data is read with the same settings
+        sensor = order.prepared.adapt_for_calibration(sensor)
     return QuantiseTask(
         model=generic_file(order.model),
         samples=generic_file(calibration.samples, "calibration") if calibration else None,
@@ -95,7 +98,7 @@ def make_quantise_task(order: CompileOrder) -> QuantiseTask:
         classes=order.classes,
         criteria=order.criteria.stated(),
         data=_data_for_quantiser(order) if order.quantises else None,
-        sensor=order.sensor,
+        sensor=sensor,
         input_factors=order.wants_int8_weights,
         keeps_operators=has_weights_block(order.options),
         **order.quantiser_options(),

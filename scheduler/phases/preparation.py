@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from functools import partial
 
-from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import (
@@ -45,8 +44,8 @@ class CheckOrder(JobPhase):
 
     def start(self) -> None:
         """Ask the store for the order's files and for a cached inspection."""
-        if (prepared := self.plan.order.prepared) and prepared.data_was_known:
-            self.plan.notes += (Code.KNOWN_SAMPLES(),)
+        if prepared := self.plan.order.prepared:
+            self.plan.notes += prepared.list_warnings()
         self.shared.planning_queue.on_store_read_started(self.job.key)
         self.read_store(ReadOrderFacts(self.job.key, self.plan.order, repair=self.job.repairs > 0))
 

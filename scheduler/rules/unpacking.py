@@ -21,7 +21,8 @@ def must_read_samples_first(order: CompileOrder) -> bool:
     model's name is no such sign: a client keeps the name ``net.zip`` after it has unpacked the
     model.
     """
-    if order.index is not None or (order.prepared and order.prepared.known_recordings):
+    prepared = order.prepared or Prepared()
+    if order.index is not None or prepared.known_recordings or prepared.training_data:
         return True
     samples = (order.data, order.calibration.samples if order.calibration else None)
     return any(payload and payload.filename.lower().endswith(".zip") for payload in samples)
@@ -29,6 +30,7 @@ def must_read_samples_first(order: CompileOrder) -> bool:
 
 def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
     """Return an unpacking task for each of the order's files."""
+    prepared = order.prepared or Prepared()
     tasks = []
     for role, payload in _files_by_role(order).items():
         fields: dict[str, object] = {"role": role}
@@ -39,12 +41,15 @@ def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
             fields["whole"] = order.race.limits.loss is not None
         if role == "recordings":
             fields |= {"sensor": Sensor.of(order, order.rate), "training": order.training}
-        if role == "data" and order.prepared and order.prepared.known_recordings:
-            fields |= {"sensor": order.sensor, "known_recordings": order.prepared.known_recordings}
+        if role == "data" and prepared.known_recordings:
+            fields |= {"sensor": order.sensor, "known_recordings": prepared.known_recordings}
+        if role == "data" and prepared.training_data:
+            fields |= {"sensor": order.sensor, "training_data": prepared.training_data}
         if role in ("recordings", "data") and (index := order.index):
             field = "index" if role == "recordings" else "data_index"
             fields[field] = ModelFile(digest=index.digest, filename=index.filename)
-            fields["must_understand"] = (field,)
+        essential = ("index", "data_index", "training_data")
+        fields["must_understand"] = tuple(name for name in essential if name in fields)
         tasks.append(UnpackTask.model_validate(fields))
     return tasks
 

@@ -486,6 +486,10 @@ class Code(Enum):
         "no accuracy is stated, since the model has learnt from these samples: test it on those "
         "of another day or person"
     )
+    UNCHECKED_SAMPLES = _Warns(
+        "the model may have learnt from these samples, which would make their figure too good. "
+        "That was not checked, since `train` cannot read the model's inputs from them"
+    )
     CLASS_WITHOUT_FILES = _Stops(
         "there is no usable recording or sample of {classes}, but only of {others}: add some, or "
         "add --leave-out-classes to go on without"

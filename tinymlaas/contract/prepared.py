@@ -7,8 +7,9 @@ from typing import Annotated, Literal
 from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.front_ends.sensor import KnownRecordings, TrainedWindows
+from tinymlaas.contract.front_ends.sensor import KnownRecordings, Sensor, TrainedWindows
 from tinymlaas.contract.requests.race import Share
 
 MAX_HEADINGS_BYTES = 6000  # as JSON; a farm takes orders of 16 KiB
@@ -28,7 +29,10 @@ class Prepared(Model):
     - `address`: where the client downloaded the model.
     - `trained_windows`: how its training cut recordings, if the model is from a trained module.
     - `known_recordings`: those that have trained it, if the job tests it on new ones.
+    - `training_data`: takes its place if more than the fingerprints and the rate is needed.
     - `data_was_known`: the client has left the test data out, since it has trained the model.
+    - `data_is_unchecked`: the client could not tell whether the test data has trained the model.
+    - `calibration_is_known`: the calibration samples have trained it, so their labels are ignored.
     - `user_files`: the SHA-256 of each file or folder of samples that the client has packed.
     - `farm_judges`: no client will reject a poor training of packed recordings, so the farm does.
     """
@@ -39,6 +43,21 @@ class Prepared(Model):
     address: ModelAddress | None = omittable(None)
     trained_windows: TrainedWindows | None = omittable(None)
     known_recordings: KnownRecordings | None = omittable(None)
+    training_data: KnownRecordings | None = omittable(None)
     data_was_known: bool = omittable(False)
+    data_is_unchecked: bool = omittable(False)
+    calibration_is_known: bool = omittable(False)
     user_files: dict[SampleRole, Sha256] = omittable({})
     farm_judges: bool = omittable(False)
+
+    def list_warnings(self) -> tuple[str, ...]:
+        """Return the warnings on samples that have trained the model, or may have."""
+        is_known = self.data_was_known or self.calibration_is_known
+        warnings = (Code.KNOWN_SAMPLES(),) if is_known else ()
+        return (*warnings, Code.UNCHECKED_SAMPLES()) if self.data_is_unchecked else warnings
+
+    def adapt_for_calibration(self, sensor: Sensor | None) -> Sensor | None:
+        """Return the `sensor` settings with which a quantiser reads its samples."""
+        if not self.calibration_is_known:
+            return sensor
+        return (sensor or Sensor()).model_copy(update={"ignores_labels": True})

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from enum import Enum, auto
 
 from pydantic import ValidationError
 
@@ -14,6 +15,14 @@ MARK_TAIL_BYTES = 16 << 10
 """The mark lies within so many bytes of the file's end."""
 _MARK = b"trained by tinymlaas on: "
 _MARKED = re.compile(re.escape(_MARK) + rb"([^\n]*)\n")
+
+
+class Novelty(Enum):
+    """Whether samples are known to a model from its training, or that could not be checked."""
+
+    NEW = auto()
+    KNOWN = auto()
+    UNCHECKED = auto()
 
 
 def encode_known_recordings(training_data: KnownRecordings | None) -> bytes:

@@ -22,8 +22,9 @@ from tinymlaas.data.samples.training_sets.given_recordings import read_for_train
 from tinymlaas.data.samples.training_sets.recording_reader import ReadOptions, Recording
 from tinymlaas.data.samples.training_sets.whole_data_set import DataSet
 from tinymlaas.data.samples.training_sets.written_index import write_index
+from tinymlaas.models.known_recordings import Novelty
 from tinymlaas.prepare.training.data_checks import split_recordings
-from tinymlaas.prepare.training.fingerprints import encode_fingerprints, has_learnt_from
+from tinymlaas.prepare.training.fingerprints import check_novelty, encode_fingerprints
 from tinymlaas.prepare.training.packing import pack_data_set, unpack_data_set
 from tinymlaas.prepare.training.request import TrainingRequest
 from tinymlaas.targets import catalog
@@ -127,7 +128,7 @@ def _list_memory_faults(case: Case, data: DataSet, folder: Path) -> Iterator[tup
         axes=data.recordings[0].readings.shape[1],
     )
     has_test = any(take.is_for_testing for take in data.recordings)
-    if has_learnt_from(known, folder, _follow_advice(case)) == has_test:
+    if (check_novelty(known, folder, _follow_advice(case)) is Novelty.KNOWN) == has_test:
         yield "a test is taken for known" if has_test else "its own takes are not known", ""
 
 

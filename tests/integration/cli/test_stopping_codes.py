@@ -188,3 +188,26 @@ def test_the_route_for_tests_refuses_rows_copied_from_the_table(cli: Cli, farm_u
         *_, status = farm_client.watch(job_id)
         stops.append([code_of(reason) for reason in status.reasons])
     assert stops == [["test-on-known-recordings"], []]
+
+
+@pytest.mark.slow
+def test_quantising_states_no_accuracy_on_the_table_of_the_training(cli: Cli) -> None:
+    write_table(cli)
+    write_table(cli, "new.csv", seed=1)
+    training = ("train", "rows.csv", "--table", *HOST, "--effort", "0.1", "--updatable", "--json")
+    model = cli(*training, "--min-accuracy", "80%").json["model"]
+    cases = (
+        (("quantize", model, "--calibration", "rows.csv", "--data"), ".tflite"),
+        (("compile", model, *HOST, "--quantised-only", "--calibration"), ""),
+    )
+    for command, suffix in cases:
+        for name in ("rows", "new"):
+            done = cli(*command, f"{name}.csv", "-o", f"from-{name}{suffix}", COLUMNS="200")
+            has_figure = bool(re.search(r"accuracy.* \d+\.\d+%", done.out))
+            has_warning = "no accuracy is stated" in done.out + done.err
+            assert (done.status, has_figure, has_warning) == (0, name == "new", name == "rows")
+    compress = ("compress", model, "--calibration", "new.csv", "--data", "rows.csv")
+    assert "has learnt from these" in cli(*compress, "--limit", "recall=0.5", COLUMNS="200").err
+    image = ("image", model, "--for", "rows-host.zip", "--calibration")
+    assert "no labelled samples measure it" in " ".join(cli(*image, "rows.csv").err.split())
+    assert cli(*image, "new.csv").status == 0

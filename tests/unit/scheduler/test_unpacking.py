@@ -10,6 +10,7 @@ from tests.support.scheduler.training_farm import TRAINED, TrainingFarm
 from tests.support.scheduler.world import Worker, ended, request
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.front_ends.sensor import KnownRecordings
 from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import TaskStatus
@@ -18,6 +19,7 @@ from tinymlaas.contract.job.task_kinds import INSPECT, TRAIN, UNPACK
 from tinymlaas.contract.job.training import TrainingOutcome
 from tinymlaas.contract.job.unpacking import UnpackedFile
 from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.wire import parse_stored
 
 ZIPPED = sha256(b"zipped")
@@ -79,6 +81,20 @@ def test_the_index_of_samples_has_a_field_of_its_own() -> None:
     (task,) = (work for kind, work in tasks if kind is UNPACK and work.role == "data")
     assert (task.index, task.data_index.digest) == (None, index.digest)
     assert task.must_understand == ("data_index",)
+
+
+@pytest.mark.parametrize(
+    ("field", "essential"), [("known_recordings", ()), ("training_data", ("training_data",))]
+)
+def test_a_worker_may_not_ignore_the_training_data(field: str, essential: tuple[str, ...]) -> None:
+    farm = UnpackingFarm()
+    known = KnownRecordings(fingerprints="AAAA")
+    data = Payload.of(b"zipped", "a", "rows.csv")
+    farm.submit(request("a", "1", data=data, prepared=Prepared(**{field: known})))
+    farm.run()
+    tasks = (decode_task(task.work) for _, _, task in farm.started)
+    (task,) = (work for kind, work in tasks if kind is UNPACK and work.role == "data")
+    assert (getattr(task, field), task.must_understand) == (known, essential)
 
 
 @pytest.mark.parametrize(("least", "is_met"), [(0.7, True), (0.9, False)])

@@ -18,7 +18,7 @@ from tinymlaas.client.inference.batches import BatchRunner, RunOutcome
 from tinymlaas.client.inference.magnitudes import MagnitudeMeter
 from tinymlaas.client.inference.profiles import board_of
 from tinymlaas.client.orders.data_set_summary import load_index
-from tinymlaas.client.orders.known_samples import has_trained_on
+from tinymlaas.client.orders.known_samples import check_module_data, warn_of_novelty
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
 from tinymlaas.contract.front_ends.sensor import Sensor
@@ -45,6 +45,7 @@ from tinymlaas.data.evaluate.text import headline
 from tinymlaas.data.samples import ModelTensors, pack_for_module
 from tinymlaas.data.samples import Samples as LoadedSamples
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.known_recordings import Novelty
 from tinymlaas.models.predicted_classes import UNJUDGED, class_warning, predictions
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
@@ -556,15 +557,15 @@ def run_samples(
     accuracy_metric = evaluation and get_accuracy_metric(evaluation)
     logit = is_logit(evaluation, loaded.output)
     test = replace(reading, data=packed.source if packed else Path(data), index=index)
-    if evaluation and evaluation.labelled and has_trained_on(record, test):
-        remarks.append(Code.KNOWN_SAMPLES())
+    novelty = check_module_data(record, test) if evaluation and evaluation.labelled else None
+    remarks.append(warn_of_novelty(novelty))
+    if novelty is Novelty.KNOWN:
         evaluation = evaluate(replace(loaded, labels=None, truth=None))
     remarks += _evaluation_warnings(evaluation) if evaluation else ()
     if accuracy_metric is not None and not logit:
         remarks.append(class_warning(judged_outputs, labels, tensors.outputs[loaded.output]))
     hits, detector_remarks = _find_hits(detector, manifest, tensors, outcome)
-    remarks += detector_remarks
-    remarks += _describe_how_it_ran(archive, module_run, sequence=sequence)
+    remarks += (*detector_remarks, *_describe_how_it_ran(archive, module_run, sequence=sequence))
     quantizations = tuple(spec.quantization for spec in tensors.outputs)
     stated_accuracy = evaluation and get_accuracy_metric(evaluation)
     return RunReport(

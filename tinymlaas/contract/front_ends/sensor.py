@@ -71,7 +71,6 @@ class KnownRecordings(Model):
         rows: Those of a table.
         columns: The headings of the inputs, if they are known.
         axes: The values of one reading.
-        window: The readings that one inference takes; None for a stream.
         regression: The column that the model predicts.
         drops_data: Whether a job goes on without test data that repeats them, and is not rejected.
     """
@@ -85,7 +84,6 @@ class KnownRecordings(Model):
     rows: KnownRows | None = omittable(None)
     columns: tuple[str, ...] = omittable(())
     axes: Annotated[int, Field(ge=1, le=1 << 16)] | None = omittable(None)
-    window: Annotated[int, Field(ge=1)] | None = omittable(None)
     regression: Column | None = omittable(None)
     drops_data: bool = omittable(False)
 
@@ -105,7 +103,8 @@ class Sensor(Model):
     A column is given by its heading, or by its number from 1. `label` and `group` are the
     columns with each row's class, and with its person, machine or recording. `windows` is set
     if a trained model is tested on new recordings. `leaves_out_classes` and `averages_channels`
-    are the options ``--leave-out-classes`` and ``--average-channels``.
+    are the options ``--leave-out-classes`` and ``--average-channels``. `ignores_labels` is set for
+    calibration samples that have trained the model, which give no accuracy.
     """
 
     columns: Columns | None = omittable(None)
@@ -115,6 +114,7 @@ class Sensor(Model):
     windows: TrainedWindows | None = omittable(None)
     leaves_out_classes: bool = omittable(False)
     averages_channels: bool = omittable(False)
+    ignores_labels: bool = omittable(False)
 
     @staticmethod
     def of(

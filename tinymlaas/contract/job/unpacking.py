@@ -29,6 +29,7 @@ class UnpackTask(Model):
         index: The table that describes recordings.
         data_index: The same for the role "data".
         known_recordings: Those that the "data" must not repeat.
+        training_data: The same, with more than their fingerprints and their rate.
         must_understand: The fields that a worker may not ignore.
     """
 
@@ -42,6 +43,7 @@ class UnpackTask(Model):
     index: ModelFile | None = omittable(None)
     data_index: ModelFile | None = omittable(None)
     known_recordings: KnownRecordings | None = omittable(None)
+    training_data: KnownRecordings | None = omittable(None)
     must_understand: tuple[str, ...] = omittable(())
 
 

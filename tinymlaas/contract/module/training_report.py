@@ -295,7 +295,6 @@ class TrainingReport(Model):
             "rows": self.trained_rows,
             "columns": self.columns,
             "axes": self.design.get("axes"),
-            "window": None if self.stream else self.design.get("window"),
             "regression": self.regression,
         }
         return KnownRecordings.model_validate(fields)

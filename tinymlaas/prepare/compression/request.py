@@ -54,6 +54,7 @@ class CompressionRequest:
         max_cycles: A limit on the estimated cycles, beside the goal's limit on instructions.
         keeps_interface: Whether a given student keeps its own tensor names and ending. Otherwise it
             takes the original's.
+        sample_warnings: What the report says of samples that may have trained the model.
     """
 
     model: bytes
@@ -81,6 +82,7 @@ class CompressionRequest:
     timing: Timing | None = None
     max_cycles: int | None = None
     keeps_interface: bool = False
+    sample_warnings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ import base64
 import hashlib
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import pairwise, product
 from typing import Any
 
 import numpy as np
@@ -21,6 +21,7 @@ from tinymlaas.contract.front_ends.sensor import KnownRecordings, KnownRows
 from tinymlaas.contract.job.training import Training
 from tinymlaas.data.samples import DataSet, ReadOptions, Recording, read_for_training
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.known_recordings import Novelty
 
 _FINGERPRINT_BYTES = 3
 # Only the beginning is hashed, so that a log is still known after it has grown.
@@ -47,10 +48,13 @@ class RowMatch:
     may_hide_known: bool
 
 
-def has_learnt_from(training_data: KnownRecordings, source: Any, options: ReadOptions) -> bool:
+def check_novelty(
+    training_data: KnownRecordings, source: Any, options: ReadOptions, *, is_test: bool = True
+) -> Novelty:
     """Return whether over a tenth of the samples in `source` are among the `training_data`.
 
-    `source` is what `train` takes. Of a split data set only the test counts.
+    `source` is what `train` takes. Of a split data set, the test counts if `is_test`, and
+    otherwise the rest.
     """
     # A fingerprint matches only if the samples are read as they were for the training.
     options = replace(
@@ -61,24 +65,42 @@ def has_learnt_from(training_data: KnownRecordings, source: Any, options: ReadOp
     )
     if training_data.rows is not None:
         options = replace(options, columns=options.columns or training_data.columns or None)
+    if (data := _read_as_trained(training_data, source, options)) is None:
+        return Novelty.UNCHECKED
+    share = _measure_known_share(data, training_data, is_test=is_test)
+    has_takes = len(data.recordings) > len({recording.file for recording in data.recordings})
+    if share <= _MAX_KNOWN_SHARE and has_takes and training_data.rows is None:
+        # A training joins the takes of each log if none fills its window.
+        joined = _read_as_trained(training_data, source, replace(options, finds_takes=False))
+        share = _measure_known_share(joined or data, training_data, is_test=is_test)
+    return Novelty.KNOWN if share > _MAX_KNOWN_SHARE else Novelty.NEW
+
+
+def _read_as_trained(
+    training_data: KnownRecordings, source: Any, options: ReadOptions
+) -> DataSet | None:
+    """Return the data set in `source`; None if `train` cannot read the model's inputs from it."""
     training = Training(
         table=training_data.rows is not None,
         regression=training_data.regression,
-        design={"axes": training_data.axes, "window": training_data.window},
+        design={"axes": training_data.axes},
     )
-    # Flat windows have their axes only by an option, which no other data set may be given.
-    for axes in dict.fromkeys((None, training_data.axes)):
+    # A copy may have lost its headings. Flat windows have their axes only by an option, which no
+    # other data set may be given.
+    attempts = product((options.columns, None), (None, training_data.axes))
+    for columns, axes in dict.fromkeys(attempts):
+        reading = replace(options, columns=columns, axes=axes)
         try:
-            data = read_for_training(source, None, replace(options, axes=axes), training)
+            data = read_for_training(source, None, reading, training)
         except UsageError:
-            continue  # samples that `train` refuses have trained nothing
+            continue
         if training_data.axes in (None, data.recordings[0].readings.shape[1]):
-            return _measure_known_share(data, training_data) > _MAX_KNOWN_SHARE
-    return False
+            return data
+    return None
 
 
-def _measure_known_share(data: DataSet, training_data: KnownRecordings) -> float:
-    is_counted = np.array([recording.is_for_testing for recording in data.recordings])
+def _measure_known_share(data: DataSet, training_data: KnownRecordings, *, is_test: bool) -> float:
+    is_counted = np.array([recording.is_for_testing == is_test for recording in data.recordings])
     is_counted |= not is_counted.any()
     if training_data.rows is not None:
         is_known = match_rows(data, training_data.rows).is_known

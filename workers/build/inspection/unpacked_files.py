@@ -70,7 +70,7 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     index_file = task.index or task.data_index
     is_indexed_log = task.data_index is not None and not is_zip(data)
     is_packed_here = is_indexed_log or needs_unpacking(data, task.role, task.file.filename)
-    if not (is_packed_here or task.known_recordings):
+    if not (is_packed_here or task.known_recordings or task.training_data):
         if index_file is not None:
             raise UsageError("the index describes original files: send the recordings again")
         return UnpackedFile()
@@ -118,10 +118,8 @@ def read_upload(data: bytes, task: UnpackTask, index: bytes = b"") -> _Content:
         content = _read_model(path, name)
     elif task.role == "recordings":
         content = _read_recordings(path, task, index)
-    elif _is_known_and_dropped(path, task, index):
-        content = _Content(b"", is_known=True)
     else:
-        content = _read_samples(path, task, index)
+        content = _read_new_samples(path, task, index)
     if len(content.data) > MAX_FILE_BYTES:
         raise UsageError(
             f"{name}: its content takes {len(content.data):,} bytes, and a farm takes at most "
@@ -188,20 +186,24 @@ def _read_samples(path: Path, task: UnpackTask, index: bytes) -> _Content:
     return _Content(packed.data or path.read_bytes())  # a single file is not packed
 
 
-def _is_known_and_dropped(path: Path, task: UnpackTask, index: bytes) -> bool:
-    """Return whether test data has trained the job's model, so that the job goes on without it.
+def _read_new_samples(path: Path, task: UnpackTask, index: bytes) -> _Content:
+    """Read samples, unless they are test data that has trained the job's model.
 
     Raises:
-        UsageError: it has, and the job needs a figure.
+        UsageError: they are, and the job needs a figure.
     """
-    if (training_data := task.known_recordings) is None:
-        return False
-    from tinymlaas.prepare.training.fingerprints import has_learnt_from
+    if (training_data := task.training_data or task.known_recordings) is None:
+        return _read_samples(path, task, index)
+    from tinymlaas.models.known_recordings import Novelty
+    from tinymlaas.prepare.training.fingerprints import check_novelty
 
-    is_known = has_learnt_from(training_data, path, _to_read_options(task, index))
-    if is_known and not training_data.drops_data:
+    novelty = check_novelty(training_data, path, _to_read_options(task, index))
+    if novelty is not Novelty.KNOWN:
+        notes = (Code.UNCHECKED_SAMPLES(),) if novelty is Novelty.UNCHECKED else ()
+        return _Content(_read_samples(path, task, index).data, notes)
+    if not training_data.drops_data:
         raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=task.file.filename))
-    return is_known
+    return _Content(b"", is_known=True)
 
 
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:

@@ -10,8 +10,14 @@ import pandas as pd
 import pytest
 
 from tests.support.models.builders import tiny_onnx
-from tinymlaas.client.orders.known_samples import has_trained_on, leave_out_known_data
+from tinymlaas.client.orders.known_samples import (
+    check_module_data,
+    describe_test,
+    has_trained_on,
+    leave_out_known_data,
+)
 from tinymlaas.client.orders.uploads import wrap_upload
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import MAX_INLINE
 from tinymlaas.contract.job.training import Training
@@ -20,7 +26,11 @@ from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.data.samples import ReadOptions, read_for_training
 from tinymlaas.data.user_files.excerpts import UserFile
-from tinymlaas.models.known_recordings import encode_known_recordings, without_known_recordings
+from tinymlaas.models.known_recordings import (
+    Novelty,
+    encode_known_recordings,
+    without_known_recordings,
+)
 from tinymlaas.prepare.training.fingerprints import encode_fingerprints, encode_rows
 
 
@@ -114,6 +124,51 @@ def test_a_models_file_drops_its_recordings_or_has_a_worker_look(tmp_path, paddi
     assert leave_out_known_data(model, Options(data=new))[1].data == new
     assert leave_out_known_data(UserFile.of(plain, "net.onnx"), Options(data=old))[1].data == old
     upload = Options(data=UserFile.of(b"PK", "takes.zip"))
-    sent = leave_out_known_data(model, upload)[0].prepared.known_recordings
+    sent = leave_out_known_data(model, upload)[0].prepared.training_data
     assert (sent.fingerprints, sent.drops_data) == (known.fingerprints, True)
     assert without_known_recordings(marked) == plain
+
+
+def test_a_table_is_known_without_its_headings_and_an_unreadable_one_is_unchecked(tmp_path) -> None:
+    table = make_table(300, 0)
+    table.to_csv(tmp_path / "old.csv", index=False)
+    record = make_record(tmp_path / "old.csv", table=True)
+    table.to_csv(tmp_path / "bare.csv", index=False, header=False)
+    assert check_module_data(record, Options(data=tmp_path / "bare.csv")) is Novelty.KNOWN
+    too_large = Options(data=(np.full((40, 3), 1e37), np.arange(40) % 2))
+    assert check_module_data(record, too_large) is Novelty.UNCHECKED
+    marked = tiny_onnx() + encode_known_recordings(record.training.known_recordings)
+    model, options = leave_out_known_data(UserFile.of(marked, "net.onnx"), too_large)
+    assert options.data is not None
+    assert model.prepared.list_warnings() == (Code.UNCHECKED_SAMPLES(),)
+
+
+def test_logs_are_known_whose_takes_the_training_has_joined(tmp_path) -> None:
+    for path in write_logs(tmp_path, 0).rglob("*.csv"):
+        lines = path.read_text().splitlines()
+        path.write_text("\n\n".join("\n".join(lines[x : x + 41]) for x in range(0, 200, 41)))
+    assert len(read_for_training(tmp_path, None, ReadOptions(), Training()).recordings) == 30
+    assert has_trained_on(make_record(tmp_path, window=100), Options(data=tmp_path))
+
+
+def test_known_calibration_samples_lose_their_labels_unless_there_is_data(
+    tmp_path,
+) -> None:
+    old, new = write_logs(tmp_path / "old", 0), write_logs(tmp_path / "new", 1)
+    mark = encode_known_recordings(make_record(old).training.known_recordings)
+    model = UserFile.of(tiny_onnx() + mark, "net.onnx")
+    for data in (None, old):
+        noted, options = leave_out_known_data(model, Options(calibration=old, data=data))
+        assert (options.calibration, options.data) == (old, None)
+        assert noted.prepared.adapt_for_calibration(None).ignores_labels
+    assert leave_out_known_data(model, Options(calibration=old, data=new))[0].prepared is None
+    assert leave_out_known_data(model, Options(calibration=new))[0].prepared is None
+
+
+def test_only_a_test_that_needs_them_has_the_fields_that_a_former_farm_lacks(tmp_path) -> None:
+    prepared = describe_test(make_record(write_logs(tmp_path, 0)).training).model_dump()
+    assert prepared.keys() == {"trained_windows", "known_recordings"}
+    assert prepared["known_recordings"].keys() == {"fingerprints", "rate"}
+    table = make_table(40, 0)
+    record = make_record((table[["ph", "fat"]], table["label"]), table=True)
+    assert describe_test(record.training).model_dump().keys() == {"training_data"}

@@ -49,6 +49,7 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.levels import raise_stops
 from tinymlaas.contract.models.classes import check_classes
 from tinymlaas.contract.module.module_record import ModuleRecord
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.requests.options import Options
@@ -200,7 +201,8 @@ def make_weights(
     check_same_order(find_headings(options), record.headings, "the table", "the module")
     loaded = load_job_model(model, options, example)
     order, files = make_order(_TENANT, loaded, options)
-    if order.prepared and order.prepared.data_was_known:  # it would be compared on them too
+    sources = order.prepared or Prepared()
+    if sources.data_was_known:  # it would be compared on them too
         raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=DATA))
     # As options, the limits would demand labels. The quantiser must know the classes they name.
     race = Race(limits=Limits(metrics=limits.metrics, accept_loss=limits.accept_loss))
@@ -229,7 +231,8 @@ def make_weights(
         None, prepared.quantisation, new_weights.error, new_weights.ran.instructions
     )
     # The quantiser and the threshold have their own figures on the calibration samples.
-    if order.data or (order.calibration and not (prepared.quantisation or normal_samples)):
+    has_figures = prepared.quantisation or normal_samples
+    if order.data or (order.calibration and not (has_figures or sources.calibration_is_known)):
         evaluation = evaluate_weights(
             new_weights.module,
             files[-1],
@@ -241,6 +244,7 @@ def make_weights(
     notes = (
         *(loaded.notes if isinstance(loaded, UserModelFile) else ()),
         *sample_notes,
+        *sources.list_warnings(),
         *normalisation_notes,
         *_warn_of_kept_anchors(record),
         *_describe_classes(

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from tinymlaas.client.orders.class_files import classes_of
 from tinymlaas.client.orders.data_set_summary import load_index
+from tinymlaas.client.orders.known_samples import leave_out_known_data
 from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import UsageError
@@ -23,11 +24,13 @@ from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compressed_modules import describe_student, loss_text, percent
 from tinymlaas.contract.module.compression import CompressionReport, Form, Goal
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.requests.combinations import FASTEST_NEEDS_LATENCY, IMAGE_IS_NO_STREAM
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.data.samples import open_samples
+from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.prepare.compression import judging, sandboxed
@@ -60,7 +63,7 @@ def make_compression_request(
     Raises:
         UsageError: a file is not there or cannot be written, or an option makes no sense.
     """
-    if options.calibration is None:
+    if (calibration := options.calibration) is None:
         raise UsageError(
             "compressing needs samples to fit the smaller model with: give --calibration"
         )
@@ -89,8 +92,10 @@ def make_compression_request(
 
         features = read_features(options.features)
     content = read_model(model, DEFAULT_LIMITS.file_bytes)
+    file, options = leave_out_known_data(UserFile.of(content, model.name), options)
+    prepared = file.prepared or Prepared()
     calibration_file = open_samples(
-        options.calibration, "calibration file", training=True, pattern=options.file_pattern
+        calibration, "calibration file", training=True, pattern=options.file_pattern
     )
     classes = classes_of(options.classes, options.classes_encoding) if options.classes else ()
     data = options.data and open_samples(
@@ -123,7 +128,8 @@ def make_compression_request(
         classes=classes,
         module=_inspect_module(content, model.name, options, features),
         features=features,
-        sensor=Sensor.of(options.checked()),
+        sensor=prepared.adapt_for_calibration(Sensor.of(options.checked())),
+        sample_warnings=prepared.list_warnings(),
         timing=board.timing,
         max_cycles=cycles,
         keeps_interface=True,
@@ -190,6 +196,7 @@ def report(
         judge=result.judge,
         reasons=reasons,
         notes=(
+            *request.sample_warnings,
             *result.notes,
             *describe_student(written.student, written.feature_share),
             *_accuracy_warnings(written, request),

@@ -8,12 +8,14 @@ from pathlib import Path
 from tinymlaas.client.delivery.module_files import write_model
 from tinymlaas.client.orders.class_files import classes_of
 from tinymlaas.client.orders.head_files import read_head_description
+from tinymlaas.client.orders.known_samples import leave_out_known_data
 from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.client.orders.sample_files import DATA, open_job_samples
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.requests.options import FeatureKeys, Options, Samples
 from tinymlaas.contract.results.quantisation import Activations, QuantisationReport, Quantised
@@ -103,8 +105,12 @@ def quantise_to_file(
     if options.heads is not None:
         criteria = criteria.model_copy(update={"heads": read_head_description(options.heads)})
     class_source = options.classes
+    configure_sandbox()
+    file = UserFile.of(read_model(model, DEFAULT_LIMITS.file_bytes), model.name)
+    file, options = leave_out_known_data(file, options)
+    prepared = file.prepared or Prepared()
     done = quantise_file(
-        model,
+        file,
         options.calibration,
         options["activations"],
         options["shapes"] or {},
@@ -114,13 +120,13 @@ def quantise_to_file(
         classes=() if class_source is None else classes_of(class_source, options.classes_encoding),
         data=options.data,
         criteria=criteria,
-        sensor=Sensor.of(options),
+        sensor=prepared.adapt_for_calibration(Sensor.of(options)),
         file_pattern=options.file_pattern,
     )
     findings = check_quality_limits(done.report, criteria)
     report = done.report if findings.broken else write_quantised_model(done, target)
     warnings = warnings_beside_verdict(report.warnings, allows_loss=criteria.accept_loss)
-    warnings += findings.doubts
+    warnings += (*findings.doubts, *prepared.list_warnings())
     if not any(map(Code.QUANTISED_AT_CHANCE.matches, findings.broken)):
         warnings += tuple(warn_of_chance(report.evaluation))
     return report.model_copy(update={"warnings": warnings}), findings.broken

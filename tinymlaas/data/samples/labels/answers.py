@@ -56,6 +56,8 @@ def read_answers(
     `tensors` describes the model. Regression targets, masks and boxes are tried first. Otherwise
     `read_class_labels` reads classes, and may raise UsageError.
     """
+    if tensors.sensor and tensors.sensor.ignores_labels:
+        return None, ""
     # Masks and boxes refer to the network's input, which with a camera is not the module's.
     feeds = (tensors.camera.feeds,) if tensors.camera else tensors.inputs
     # With `any_labels`, the labels are not matched to the model's outputs.

@@ -90,9 +90,9 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
                 for role, digest in earlier.prepared.user_files.items()
                 if role in ("recordings", *order.keep)
             }
-            prepared = earlier.prepared.model_copy(
-                update={"min_accuracy": None, "headings": headings, "user_files": user_files}
-            )
+            facts = {"min_accuracy": None, "headings": headings, "user_files": user_files}
+            stale = {} if "calibration" in order.keep else {"calibration_is_known": False}
+            prepared = earlier.prepared.model_copy(update={**facts, **stale})
         if is_packed:
             prepared = (prepared or Prepared()).model_copy(update={"farm_judges": True})
         changes["prepared"] = prepared

@@ -9,12 +9,12 @@ from fastapi import Response
 from pydantic import Field, ValidationError
 
 from tinymlaas.client.jobs.module_download import module_digest
+from tinymlaas.client.orders.known_samples import describe_test
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.wire import format_error
 from tinymlaas.farm.web.api.bodies import File
 from tinymlaas.farm.web.api.errors import HttpError
@@ -71,7 +71,6 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
     if data.digest == training_order.model.digest:
         raise UsageError(Code.TEST_ON_KNOWN_RECORDINGS(file=data.name or "data"))
     test.data.as_stream().seek(0)
-    training_data = report.known_recordings and report.known_recordings.shorten()
     sensor = record.sensor or Sensor()
     fields = {
         "model": File(filename="trained", content=archive.members[TRAINED_MODEL_PATH]),
@@ -87,7 +86,7 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
         "columns": test.columns or sensor.columns or report.columns or None,
         "label_column": test.label_column or sensor.label,
         "group_column": test.group_column or sensor.group,
-        "prepared": Prepared(trained_windows=report.windows, known_recordings=training_data),
+        "prepared": describe_test(report),
         "data": test.data,
         "file_pattern": test.file_pattern,
         "index": test.index,
