@@ -35,7 +35,10 @@ _CYCLES = {
     "serial sums": 6.0,
     "outputs": 15.0,
 }
-"""The cycles for each unit of work. Kinds of work overlap, so most cost less than they do alone."""
+"""The cycles for each unit of work, estimated from the architecture and not measured.
+
+Kinds of work overlap, so most cost less than they do alone.
+"""
 
 
 @dataclass(frozen=True, kw_only=True)
