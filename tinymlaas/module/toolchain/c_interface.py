@@ -13,6 +13,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping, Sequence
 
+from tinymlaas.contract.accelerators import COMPILER_OF, GPU
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.front_ends.stream import Detector
@@ -113,6 +114,10 @@ _STATIC_DATA = """\
  * two instances at the same time.
 """
 
+_ON_A_GPU = """\
+ * With a runner of src/gpu/, the GPU's driver does use the heap and the system, all arenas share
+ * the device's memory, and any status but 0 is an error. The runner's file lists the statuses.
+"""
 _DRIVER = """\
  *
  * Except: it calls a driver, which may make system calls and has one device for all instances.
@@ -255,6 +260,8 @@ def generate_header(
     exceptions = _STATIC_DATA if compiled.static_data else ""
     if compiled.driver_symbols:
         exceptions += _DRIVER
+    if compiled.compiler == COMPILER_OF[GPU]:
+        exceptions += _ON_A_GPU
     return _HEADER.format(
         helpers=steps_header(name, compiled)
         + readings_code(name, compiled, readings, graph_scale, in_use)

@@ -57,6 +57,7 @@ def test_gpu_module_is_only_built_and_reports_no_time(cli: Cli) -> None:
     (report,) = cli("compile", "net.tflite", "--board", "gpu", "--json").json["candidates"]
     assert (report["status"], report["level"], report["bit_exact"]) == ("built", "host", True)
     assert "milliseconds" not in report
+    assert "also at the same time" not in (cli.home / "include/net.h").read_text()
     assert "--gpu is webgpu or cuda" in cli("verify", ZIP, "--gpu", "opencl").err
     assert "is not exported" in cli("export", ZIP, "--as", "cmake").err
 
