@@ -114,10 +114,6 @@ _STATIC_DATA = """\
  * two instances at the same time.
 """
 
-_ON_A_GPU = """\
- * With a runner of src/gpu/, the GPU's driver does use the heap and the system, all arenas share
- * the device's memory, and any status but 0 is an error. The runner's file lists the statuses.
-"""
 _DRIVER = """\
  *
  * Except: it calls a driver, which may make system calls and has one device for all instances.
@@ -258,10 +254,8 @@ def generate_header(
         helpers = conversion_code(name, inputs, outputs) + helpers
         helpers += counts_message_code(name, compiled)
     exceptions = _STATIC_DATA if compiled.static_data else ""
-    if compiled.driver_symbols:
+    if compiled.driver_symbols or compiled.compiler == COMPILER_OF[GPU]:
         exceptions += _DRIVER
-    if compiled.compiler == COMPILER_OF[GPU]:
-        exceptions += _ON_A_GPU
     return _HEADER.format(
         helpers=steps_header(name, compiled)
         + readings_code(name, compiled, readings, graph_scale, in_use)
