@@ -52,6 +52,7 @@ def project(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Path:
             "image",
             "new.onnx",
             *samples,
+            "--accept-loss",  # it is wrong on every labelled sample, on purpose
             "--for",
             "digits-host.zip",
             "--version",
