@@ -284,7 +284,7 @@ def test_student_that_keeps_another_ending_than_the_originals_gets_a_note(
         return n.model(n(operator, n.dense(n("Flatten", "x"), 4, 96)))
 
     asked = replace(request(ending_in(theirs)), student=ending_in(ours), student_name="s")
-    task = load_task(replace(asked, keeps_interface=True), tmp_path)
+    task = load_task(replace(asked, keeps_interface=True, data=None), tmp_path)
     notes = [each for each in task.notes if each.startswith("output ")]
     assert [each.split(" ", 2)[2].partition(":")[0] for each in notes] == said
 

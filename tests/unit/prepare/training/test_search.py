@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import replace
 
 import numpy as np
@@ -191,10 +192,11 @@ def test_the_threshold_gives_about_one_false_alarm_in_a_hundred(count, dimension
 def test_a_note_says_when_new_normal_windows_raise_more_alarms():
     known = make_windows(classes=1)
     louder = make_windows(classes=1, seed=1, group="new", split="test")
-    louder = [replace(x, readings=3 * x.readings) for x in louder]
+    # From half of the windows on, the job stops instead.
+    louder[::3] = [replace(x, readings=3 * x.readings) for x in louder[::3]]
     design = Design(window=32, axes=1, outputs=1, family="variogram")
     (note,) = train_model(make_request(known + louder, design=design)).notes
-    assert "alarm for 100.0% of new normal windows" in note
+    assert re.search(r"alarm for 3\d\.\d% of new normal windows", note)
 
 
 def test_a_note_counts_the_anomalies_that_are_too_short_to_test():
