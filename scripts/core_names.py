@@ -19,17 +19,17 @@ class Core(StrEnum):
     @property
     def hosted(self) -> bool:
         """Whether modules run in a process, of Linux or WebAssembly: there is no memory map."""
-        return self in _HOSTED
+        return self in _HOSTED_CORES
 
     @property
     def small(self) -> bool:
         """Whether its pointers have 16 bits."""
-        return self in _SMALL
+        return self in _SMALL_CORES
 
 
-_HOSTED = (
+_HOSTED_CORES = (
 {hosted})
-_SMALL = (
+_SMALL_CORES = (
 {small})
 '''
 

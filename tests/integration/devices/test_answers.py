@@ -252,10 +252,10 @@ def test_quantised_model_is_compared_on_labelled_samples_for_a_cortex_m4(cli: Cl
     order = store.read_rollout_order(1)
     assert image.decode(store.read_image(order.images[0].digest)).stateless
     model = onnx.load(digits / "digits.onnx")
-    for tensor in model.graph.initializer:  # exchanges all classes
+    for tensor in model.graph.initializer:  # exchanges four classes; at chance it would stop sooner
         values = onnx.numpy_helper.to_array(tensor)
         if 10 in values.shape:
-            rolled = np.roll(values, 1, values.shape.index(10))
+            rolled = np.take(values, [1, 2, 3, 0, *range(4, 10)], values.shape.index(10))
             tensor.CopyFrom(onnx.numpy_helper.from_array(rolled, tensor.name))
     onnx.save(model, cli.home / "rolled.onnx")
     refused = start(cli.home / "rolled.onnx", order.version, "--data", digits / "test_digits.npz")

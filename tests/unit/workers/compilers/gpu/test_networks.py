@@ -5,10 +5,10 @@ from __future__ import annotations
 import shutil
 import subprocess
 from collections.abc import Callable
+from importlib import import_module
 from pathlib import Path
 
 import numpy as np
-import onnxruntime
 import pytest
 from onnx import numpy_helper, parser
 
@@ -16,6 +16,7 @@ from tests.support.optional import needs, optional
 from tests.support.workers.compilers.gpu.running import GpuModule
 from tinymlaas.compiler.memory.planner import BufferPlacement
 from tinymlaas.contract.errors import Failure, UnsupportedModel
+from tinymlaas.models.onnx.ort import ort
 from tinymlaas.workers.compilers.gpu import memory
 from tinymlaas.workers.compilers.gpu.kernels import product, tiles
 
@@ -93,7 +94,7 @@ def recurrent() -> bytes:
 
 
 def check_beside_onnxruntime(model: bytes, *runs: Callable) -> None:
-    session = onnxruntime.InferenceSession(model)
+    session = ort.InferenceSession(model)
     (spec,) = session.get_inputs()
     rng = np.random.default_rng(1)
     is_float = "float" in spec.type
@@ -168,7 +169,7 @@ def test_int64_serves_for_masks_and_indices_of_any_size(tmp_path: Path) -> None:
     }"""
     model = make_model(text, table=(2,))
     x = np.array([0, -1, 3, (1 << 32) + 1, -(1 << 40), 1 << 31])
-    expected_outputs = onnxruntime.InferenceSession(model).run(None, {"x": x})
+    expected_outputs = ort.InferenceSession(model).run(None, {"x": x})
     module = GpuModule(model, tmp_path)
     for run in (module.run_as_c, module.run_by_webgpu):
         for output, expected in zip(run([[x]])[0], expected_outputs, strict=True):
@@ -187,11 +188,12 @@ def test_padding_alone_and_the_largest_float_give_a_valid_shader(tmp_path: Path)
 
 
 def test_dynamically_quantised_onnx_equals_onnxruntime(tmp_path: Path) -> None:
-    from onnxruntime.quantization import QuantType, quantize_dynamic
-
+    tools = import_module(".quantization", ort.__name__)
     text = "(float[1,3,6,5] x) => (float[1,4,4,7] y) { image = Conv(x, w)  y = MatMul(image, m) }"
     (tmp_path / "float.onnx").write_bytes(make_model(text, w=(4, 3, 3, 3), m=(3, 7)))
-    quantize_dynamic(tmp_path / "float.onnx", tmp_path / "int8.onnx", weight_type=QuantType.QUInt8)
+    tools.quantize_dynamic(
+        tmp_path / "float.onnx", tmp_path / "int8.onnx", weight_type=tools.QuantType.QUInt8
+    )
     model = (tmp_path / "int8.onnx").read_bytes()
     module = GpuModule(model, tmp_path)
     assert module.kernels.count("quantise_rows") == 2
