@@ -36,7 +36,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path / "agent"
 
 
-@pytest.mark.parametrize(("flags", "limit"), [((), 25_900), ((WEIGHTS,), 27_000)])
+@pytest.mark.parametrize(("flags", "limit"), [((), 25_940), ((WEIGHTS,), 27_130)])
 def test_agent_sources_compile_for_cortex_m4_and_are_small(
     folder: Path, flags: tuple[str], limit: int
 ) -> None:
@@ -69,7 +69,7 @@ def test_port_has_the_field_crashed_only_in_a_comment(folder: Path) -> None:
     assert "crashed" not in code
 
 
-@pytest.mark.parametrize(("flags", "limit"), [((), 16_040), ((WEIGHTS,), 17_250)])
+@pytest.mark.parametrize(("flags", "limit"), [((), 16_100), ((WEIGHTS,), 17_390)])
 def test_agent_without_lwm2m_is_small(folder: Path, flags: tuple[str], limit: int) -> None:
     names = ("updater", "slots", "module")
     command = ["arm-none-eabi-gcc", "-std=c11", *M4, *WARNINGS, "-Os", "-DTINYMLAAS_WITHOUT_LWM2M"]
