@@ -19,7 +19,7 @@ COSTLY_UNIT_FILES = {
     "client/fleet": "agent_export large_fleet",
     "client/jobs": "following store_gc timeouts",
     "client/jobs/embedded": "race",
-    "client/orders": "class_files orders",
+    "client/orders": "class_files known_samples orders",
     "client/reports": "render_catalog",
     "compiler": (
         "banded benchmark_networks binary_weights compact_weights float_layers fourier functions "
