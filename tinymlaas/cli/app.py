@@ -16,9 +16,13 @@ from tinymlaas.cli.errors import UsageException, explain, is_debug_enabled
 from tinymlaas.cli.lazy import LazyCommand, LazyGroup
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.sandbox.configuration import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, require_job_runner
 from tinymlaas.system import sandbox_choice
-from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE, find_disabling_variable
+from tinymlaas.system.sandbox_choice import (
+    FARM_NO_SANDBOX_HINT,
+    UNSAFE_FLAG,
+    UNSAFE_VARIABLE,
+    find_disabling_variable,
+)
 
 # By heading, in the order of `--help`: each command's module here, and the first line of its help.
 _COMMANDS = {
@@ -222,6 +226,8 @@ def root(
     if context.invoked_subcommand not in _SANDBOXED_COMMANDS:
         return
     if context.invoked_subcommand in _ALWAYS_RUN_JOBS and not context.meta[_ASKS_FOR_HELP]:
+        from tinymlaas.sandbox.configuration import require_job_runner
+
         require_job_runner()
     from tinymlaas.contract.codes import Code
     from tinymlaas.system.settings import writable_cache

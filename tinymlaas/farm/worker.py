@@ -42,11 +42,11 @@ from tinymlaas.farm.worker_process import LIMITS, WorkerProcess, worker_name
 from tinymlaas.module.signing.remote_signer import RemoteSigner
 from tinymlaas.module.signing.result_keys import WorkerResultSigner
 from tinymlaas.module.signing.signer_process import SignerProcess
-from tinymlaas.sandbox.configuration import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, ignore_user_choice
+from tinymlaas.sandbox.configuration import ignore_user_choice
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import fork_server
 from tinymlaas.system.observability.logs import WORKER_SERVICE, configure, get_logger
-from tinymlaas.system.sandbox_choice import UNSAFE_VARIABLE
+from tinymlaas.system.sandbox_choice import FARM_NO_SANDBOX_HINT, UNSAFE_FLAG, UNSAFE_VARIABLE
 from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.system.settings import writable_cache
 from tinymlaas.workers.compilers import registry

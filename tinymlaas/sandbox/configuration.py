@@ -20,14 +20,6 @@ from tinymlaas.system.sandbox_choice import (
 if TYPE_CHECKING:  # loaded when something is contained: the command line names only the variable
     from tinymlaas import sandbox
 
-# Unlike `sandbox_choice.FLAG`, this also applies to a farm's workers.
-UNSAFE_FLAG = "--unsafe-no-sandbox"
-FARM_NO_SANDBOX_HINT = (
-    f"only if you trust everybody who can send jobs, add {UNSAFE_FLAG}, or set "
-    f"{UNSAFE_VARIABLE}=1: a malicious model can then run code with all the farm's rights"
-)
-"""How a farm can go on where there is no sandbox, and at what risk."""
-
 
 def has_job_runner() -> bool:
     """Return whether jobs may run here: this system has a sandbox, or the user does without."""

@@ -19,6 +19,13 @@ from tinymlaas.contract.quantities import on_off, parse
 FLAG = "--no-sandbox"
 VARIABLE = "TINYMLAAS_NO_SANDBOX"
 UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_NO_SANDBOX"  # unlike `VARIABLE`, also for a farm's workers
+# Unlike `FLAG`, this also applies to a farm's workers.
+UNSAFE_FLAG = "--unsafe-no-sandbox"
+FARM_NO_SANDBOX_HINT = (
+    f"only if you trust everybody who can send jobs, add {UNSAFE_FLAG}, or set "
+    f"{UNSAFE_VARIABLE}=1: a malicious model can then run code with all the farm's rights"
+)
+"""How a farm can go on where there is no sandbox, and at what risk."""
 WAY_ON = (
     f"only for files that you trust, add {FLAG}, or set {VARIABLE}=1: a malicious model can then "
     "run code with all your rights"

@@ -29,6 +29,10 @@ def test_starting_loads_no_heavy_library() -> None:
     assert not HEAVY & found
 
 
+def test_the_command_line_starts_without_the_sandbox_package() -> None:
+    assert "tinymlaas.sandbox" not in loaded("import tinymlaas.cli.app")
+
+
 def test_help_loads_no_command() -> None:
     found = loaded(
         "from tinymlaas.cli.app import app\n"
