@@ -54,7 +54,10 @@ def test_random_operators_equal_tflm(case: Case, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_unusual_graphs_on_the_gpu_match_tflm(tmp_path: Path) -> None:
-    model = merged([each for name, each in GRAPHS.items() if name != "long_rows"])
+    # These have an int8 L2_NORMALIZATION, which has no GPU kernel, or sums too long for llvmpipe.
+    left_out = {"inner_output", "reshapes_around_the_core", "late_inputs", "hidden_tensor"}
+    left_out |= {"shared_concatenation", "core_reads_before_a_reshape", "long_rows"}
+    model = merged([graph for name, graph in GRAPHS.items() if name not in left_out])
     check_beside_tflm(model, np.random.default_rng(1), tmp_path)
 
 
