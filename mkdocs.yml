@@ -65,7 +65,9 @@ validation:
     absolute_links: warn
     unrecognized_links: warn
 
+# The design pages are for contributors, who reach them from the home page.
 not_in_nav: |
+  /design/**
   /source/**
 
 nav:
@@ -198,8 +200,4 @@ nav:
           - container-images.md
           - gitops.md
   - Contributing:
-      - native-compiler.md
-      - kernels.md
-      - add-an-operator.md
       - add-a-compiler.md
-      - Decisions: adr/

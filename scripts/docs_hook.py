@@ -29,12 +29,6 @@ _LINK = re.compile(r"(?P<before>\]\()(?P<target>[^)\s#]+)(?P<rest>#[^)\s]*)?(?P<
 _FENCE = re.compile(r"^ *(```|~~~).*?^ *\1", re.MULTILINE | re.DOTALL)
 
 
-def on_config(config: MkDocsConfig) -> MkDocsConfig:
-    """Have an entry of the navigation that is a folder stand for all pages in it, in order."""
-    config.nav = _unfolded(config.nav)
-    return config
-
-
 def on_files(files: Files, config: MkDocsConfig) -> Files:
     """Add the pages from outside, and those below `source/` that any page links to."""
     for path, uri in OUTSIDE.items():
@@ -84,17 +78,6 @@ def site_uri(path: str) -> str:
     if (ROOT / path).is_dir():
         return f"{path.removeprefix(DOCS) if path.startswith(DOCS) else SOURCE + path}/index.md"
     return path.removeprefix(DOCS) if path.startswith(DOCS) else f"{SOURCE}{path}.md"
-
-
-def _unfolded(entry: Any) -> Any:
-    if isinstance(entry, list):
-        return [_unfolded(each) for each in entry]
-    if isinstance(entry, dict):
-        return {title: _unfolded(inner) for title, inner in entry.items()}
-    if isinstance(entry, str) and entry.endswith("/"):
-        pages = sorted((ROOT / DOCS / entry).glob("*.md"), key=lambda p: (p.stem != "index", p))
-        return [entry + page.name for page in pages]
-    return entry
 
 
 def _linked(markdown: str, at: str) -> Iterator[str]:

@@ -8,7 +8,7 @@ from pathlib import Path
 from scripts.surface.listing import Part, owner_of
 
 # These pages are about the project's own code, or about earlier releases.
-_OTHER_PAGES = ("how-it-works.md", "add-an-operator.md", "native-compiler.md", "upgrades.md")
+_OTHER_PAGES = ("how-it-works.md", "upgrades.md")
 _CODE = re.compile(r"```.*?```|`[^`\n]+`", re.S)
 _NAME = re.compile(r"[\w-]*\w")
 # A module's C names and files begin with the module's own name, which differs from page to page.

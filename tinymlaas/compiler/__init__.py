@@ -1,4 +1,4 @@
-"""Our compiler: turns a model's operators into one C module. See docs/native-compiler.md.
+"""Our compiler: turns a model's operators into one C module (docs/design/native-compiler.md).
 
 `tinymlaas.models.graph` reads the model's file. The graph then passes `lower` (to `layers`) →
 `passes` → `kernels` → `memory` → `emit`.

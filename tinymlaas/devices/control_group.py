@@ -2,7 +2,7 @@
 
 Sites differ, so each device gets one score for each signal: how much it has changed from its own
 past. The world changes too, so these scores are tested against those of the control over the same
-hours. docs/adr/0045-a-new-module-is-on-trial.md has the reasons.
+hours. docs/design/fleets-and-rollouts.md#a-control-group has the reasons.
 
 A *site* is where one device works. A *signal* is one measure of a module, such as its errors or its
 classes. In names, `past` and `then` mean the time before the comparison, and `period` and `now` the

@@ -2,7 +2,7 @@
 
 Each signal is a ratio of two sums, such as changed to unchanged answers. The test uses the beta
 distribution, with the number of independent inputs (situations) as the sample size.
-docs/adr/0045-a-new-module-is-on-trial.md has the reasons.
+docs/design/fleets-and-rollouts.md#both-modules-on-the-same-inputs has the reasons.
 """
 
 from __future__ import annotations

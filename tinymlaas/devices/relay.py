@@ -2,7 +2,7 @@
 
 The HTTP API leaves each report in the store, and answers from the device's entry in the list of
 devices. So the server takes reports from the store, and updates a device by writing an order into
-that entry (docs/adr/0087-one-report-serves-any-transport.md).
+that entry (docs/design/fleets-and-rollouts.md#one-report-serves-any-transport).
 """
 
 from __future__ import annotations

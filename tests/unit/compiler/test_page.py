@@ -5,7 +5,7 @@ from tests.support.project.project import ROOT
 
 
 def test_add_operator_page_excerpts_match_the_sources():
-    page = (ROOT / "docs" / "add-an-operator.md").read_text()
+    page = (ROOT / "docs" / "design" / "add-an-operator.md").read_text()
     folders = (ROOT / "tinymlaas/compiler", ROOT / "tinymlaas/models/graph")
     files = [file for folder in folders for file in folder.rglob("*")]
     code = " ".join(" ".join(f.read_text().split()) for f in files if f.suffix in (".py", ".j2"))

@@ -45,10 +45,3 @@ def test_links_in_code_blocks_are_not_rewritten() -> None:
 def test_site_uri_and_repository_path_round_trip() -> None:
     for path in ("SECURITY.md", "docs/farm.md", "examples/plugin", "asyncapi.yaml"):
         assert docs_hook.repository_path(docs_hook.site_uri(path)) == path
-
-
-def test_navigation_folder_expands_to_its_pages() -> None:
-    config: Any = SimpleNamespace(nav=["index.md", {"Decisions": "adr/"}])
-    index, decisions = docs_hook.on_config(config).nav
-    assert index == "index.md"
-    assert decisions["Decisions"][:2] == ["adr/index.md", "adr/0001-record-decisions.md"]

@@ -1,5 +1,5 @@
 """Lowers the operators of a graph to layers.
 
 `lowering` calls the functions in `table`, `float32` and `own_operators`.
-To add one, see docs/add-an-operator.md.
+To add one, see docs/design/add-an-operator.md.
 """

@@ -1,7 +1,7 @@
 """Signs and reads the keyring: which keys may sign for which builders, when, and which are revoked.
 
 It is JSON in a DSSE envelope, signed by a root key that signs nothing else (as TUF's root role,
-with one key: docs/adr/0013-keyring-signed-by-a-root.md). Every change is a new version.
+with one key: docs/design/sandbox-and-signing.md#the-keyring). Every change is a new version.
 
 A statement has no time of its own (docs/security.md), so all times here are compared with the clock
 of the verifier at the moment it verifies.

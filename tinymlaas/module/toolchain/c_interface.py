@@ -1,8 +1,8 @@
 """Generates the fixed C interface of a module: one header and one source.
 
 Four functions need no handle: they keep the arena in one pointer, the module's only writable global
-(docs/adr/0002). Two more take the arena, for several instances. A module that keeps state also has
-a reset.
+(docs/design/modules-and-exports.md#one-writable-word). Two more take the arena, for several
+instances. A module that keeps state also has a reset.
 
 The arena is the block of RAM, supplied by the caller, that holds the inputs, outputs and all
 working memory.

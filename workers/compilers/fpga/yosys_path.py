@@ -1,6 +1,6 @@
 """Lets yosys find its own executable where ``/proc/self/exe`` is missing, which is fatal to it.
 
-In a pod, only a job's first process has that link: docs/adr/0017.
+In a pod, only a job's first process has that link: docs/design/sandbox-and-signing.md.
 """
 
 from __future__ import annotations

@@ -108,7 +108,7 @@ def _compile_to_phase(work: Path, source: str, phase: str, flags: Sequence[str])
     """Run iree-compile on `source` up to `phase`; return the MLIR, also saved as file `phase`."""
     tool = Path(find_tool("iree-compile"))
     command = [str(tool), source, f"--compile-to={phase}", "-o", phase, *flags]
-    # Its $ORIGIN needs /proc/self/exe, which it lacks in a pod: docs/adr/0017.
+    # Its $ORIGIN needs /proc/self/exe, which it lacks in a pod: docs/design/sandbox-and-signing.md.
     variables = os.environ | {"LD_LIBRARY_PATH": str(tool.parent)}
     process = subprocess.run(command, cwd=work, env=variables, capture_output=True, check=False)
     log = process.stderr.decode(errors="replace")

@@ -110,7 +110,7 @@ def dequantise(x: np.ndarray, scale: float, zero: int) -> np.ndarray:
 
 
 def run_tflm(model: bytes, samples: np.ndarray) -> np.ndarray:
-    """Modules promise TFLM's bits (ADR 0006). LiteRT, which rounds otherwise, only reads scales."""
+    """Modules promise TFLM's bits. LiteRT, which rounds otherwise, only reads scales."""
     described, oracle = Interpreter(model_content=model), Oracle(model)
     (given,), (result,) = described.get_input_details(), described.get_output_details()
     steps = quantise(samples, *given["quantization"]).reshape(-1, *given["shape"])

@@ -5,7 +5,7 @@ import re
 import tinymlaas
 from tests.support.project.project import ROOT
 
-_FOR_CONTRIBUTORS = ("how-it-works.md", "add-an-operator.md", "native-compiler.md")
+_FOR_CONTRIBUTORS = ("how-it-works.md",)
 _USED = re.compile(
     r"^\s*from tinymlaas(\S*) import (\([^)]*|.*)|^\s*import tinymlaas(\.\S+| as)"
     r"|(?<![\w\"'./}-])tinymlaas\.(\w+)",

@@ -158,7 +158,7 @@ class Properties:
         """The tasks that the former leader has queued are gone, or they would be done twice."""
         world = self._world
         if any(not leader.is_alive for _, leader in world.lock_holders[-2:]):
-            self._lost_usage += self._only_in_history  # as ADR 0042 allows
+            self._lost_usage += self._only_in_history  # a kill may lose a second of usage
         if not self._has_excuse(session.process):
             for pool in POOLS:
                 for queued in world.find_queue(NAMES.pool_queue(pool)).ready:

@@ -65,7 +65,7 @@ def test_each_template_begins_with_its_inputs() -> None:
         for name, text in TEMPLATES.items()
         if find_declared_inputs(text) != find_inputs(text)
     }
-    assert wrong == {}, "list exactly these inputs, as docs/kernels.md shows"
+    assert wrong == {}, "list exactly these inputs, as docs/design/kernels.md shows"
 
 
 def test_directives_are_indented() -> None:

@@ -6,8 +6,8 @@ A layer is summed *pairwise* if partial sums are added in a tree, for precision.
 `in_order` must add its terms one by one, as TFLite does. `MAX_TAPS` is the most products that a
 soft-float kernel adds as integers before it rounds.
 
-The writers have further conditions on weights, biases and scales. ``docs/kernels.md`` lists them
-all, with what one odd channel costs.
+The writers have further conditions on weights, biases and scales. ``docs/design/kernels.md`` lists
+them all, with what one odd channel costs.
 """
 
 from __future__ import annotations

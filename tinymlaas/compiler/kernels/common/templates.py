@@ -50,7 +50,8 @@ def render(template: str, /, **values: object) -> str:
     """Return the C of `template`, which is a path below ``kernels/``.
 
     A line that begins with ``%`` is a statement of Jinja. The filter ``f32`` writes a float.
-    Templates may use `braces`, `C_TYPES`, `RANGES` and the module `strides`; see docs/kernels.md.
+    Templates may use `braces`, `C_TYPES`, `RANGES` and the module `strides`.
+    See docs/design/kernels.md#templates.
     """
     return _environment().get_template(template).render(values)
 
