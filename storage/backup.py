@@ -61,8 +61,8 @@ def back_up(
     listing = list(work.count("listed", store.list()))
     if not allow_empty and not listing:
         raise UsageError(
-            f"the store {name} is empty, so there is nothing to back up: for a farm, start it and "
-            "load its operator.env; if this is the right store, add --allow-empty"
+            f"the store {name} is empty, so there is nothing to back up. For a farm, start it and "
+            "load its operator.env. If this is the right store, add --allow-empty"
         )
     backup = _Backup(store, DirectoryStore(folder), work)
     backup.copy_listed(

@@ -141,9 +141,9 @@ def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecut
         return False
     if len(won) != 1 or late or stored != b"%d" % won[0]:
         raise StoreError(
-            f"the S3 server does not honour conditional writes (If-None-Match): of {_WRITERS} "
-            f"writers at once {len(won)} won, {'and' if late else 'but not'} one that came later; "
-            "use a server that does, such as AWS S3 or SeaweedFS, and on Ceph 16 a bucket without "
+            f"the S3 server does not honour conditional writes (If-None-Match). Of {_WRITERS} "
+            f"writers at once {len(won)} won, {'and' if late else 'but not'} one that came later. "
+            "Use a server that does, such as AWS S3 or SeaweedFS, and on Ceph 16 a bucket without "
             "versioning"
         )
     return True

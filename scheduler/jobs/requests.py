@@ -47,7 +47,7 @@ def check_sender(delivery: Delivery, tenant: str, verb: str) -> None:
     if delivery.forwarded:
         raise MalformedMessage(
             "the message came through another exchange or was dead-lettered, so its sender is not "
-            "known: publish it to the exchange of requests, without an x-death header"
+            "known. Publish it to the exchange of requests, without an x-death header"
         )
     if not delivery.is_from(tenant):
         raise MalformedMessage(

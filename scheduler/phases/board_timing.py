@@ -220,7 +220,7 @@ class TimeOnBoard(JobPhase):
                 )
         if stored:
             plan.notes += (
-                f"the cycles of {', '.join(stored)} are stored ones, from an earlier job; if the "
+                f"the cycles of {', '.join(stored)} are stored ones, from an earlier job. If the "
                 "board's wait states or caches have changed, ask its owner to delete the stored "
                 "times",
             )

@@ -45,6 +45,6 @@ def real_time_violations(report: CandidateReport) -> Iterator[str]:
     if pace is not None and pace.load is not None and pace.load > 1:
         yield (
             f"it cannot keep up: a hop takes {report.milliseconds:.4g} ms ({report.cycle_level}), "
-            f"and one arrives every {1e3 / pace.hops_per_second:.4g} ms; take a longer hop, a "
+            f"and one arrives every {1e3 / pace.hops_per_second:.4g} ms. Take a longer hop, a "
             "smaller model or a faster board"
         )

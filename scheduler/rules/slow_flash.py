@@ -84,7 +84,9 @@ def _find_other_way(plan: Plan, best: CandidateRow, movable: CandidateRow | None
                 f"to copy its weights to RAM, add --option weights=ram and set --max-ram {needed}"
             )
     if best.summary and best.summary.dtype is DType.FLOAT32 and not order.quantises:
-        return "to make its weights a quarter as large, add --int8 and give --calibration samples"
+        return (
+            "to make its weights a quarter as large, add --int8 and give samples as --calibration"
+        )
     return ""
 
 

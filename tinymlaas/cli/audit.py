@@ -165,7 +165,7 @@ def affected(
             )
     if findings.unjudged:
         warning = (
-            f"modules that record too little of their sources: {len(findings.unjudged):,}; they "
+            f"modules that record too little of their sources: {len(findings.unjudged):,}. They "
             "may be affected too, so repeat the search with the tinymlaas that sent their jobs"
         )
         output.notices((warning,))

@@ -423,8 +423,8 @@ def _open_farm_client(tenant: str | None, farm: str | None) -> Client | HttpClie
         if not settings.is_farm_configured():
             raise UsageError(
                 f"no farm: give --farm URL and set {settings.API_TOKEN_VARIABLE}, or set "
-                f"{' and '.join(settings.REQUIRED)}; 'tinymlaas farm up --private --state DIR' "
-                "starts one here and writes its settings to DIR/env"
+                f"{' and '.join(settings.REQUIRED)}. The command 'tinymlaas farm up --private "
+                "--state DIR' starts one here and writes its settings to DIR/env"
             )
         return _open_amqp_client(tenant)
     from tinymlaas.client.jobs.http.client import HttpClient

@@ -117,7 +117,7 @@ class ModuleReport(CandidateReport):
         """
         if self._job is None:
             raise UsageError(
-                "the report needs the job's results, which a module's file does not hold: get the "
+                "the report needs the job's results, which a module's file does not hold. Get the "
                 "module from tinymlaas.compile or from a job's `load`, or print its summary()"
             )
         path = choose_output(file, self._module.with_suffix(".html"), (), "`file`")

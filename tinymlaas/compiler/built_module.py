@@ -60,27 +60,27 @@ _LESS_STACK = ("-fno-schedule-insns", "-fno-move-loop-invariants")
 # gcc would turn loops into calls of the C library's memcpy, which accesses unaligned words.
 _ALIGNED_ONLY = (ALIGNED_ONLY_FLAG, "-DNN_ALIGNED_ONLY", "-fno-tree-loop-distribute-patterns")
 _CALLS_ESP_NN = (
-    "the export for ESP-IDF calls esp-nn in {} of its layers, which this job did not run: it "
+    "the export for ESP-IDF calls esp-nn in {} of its layers, which this job did not run. It "
     "verified and measured only the generic kernels, so run the export's example on your board"
 )
 _NO_ESP_NN = "no layer calls esp-nn: it takes int8 convolutions, unless RAM is short for them"
 _ON_OUR_MODEL = (
     "its kernels for the ESP32-S3's vector unit ran on tinymlaas's own model of those "
-    "instructions, not on Espressif's simulator: the export's example tests them on your board, "
-    "and --option vector-unit=off gives scalar ones"
+    "instructions, not on Espressif's simulator. The export's example tests them on your board. "
+    "For scalar kernels, give --option vector-unit=off"
 )
 _ON_OUR_P4_MODEL = (
     "its kernels for the ESP32-P4's vector unit ran on tinymlaas's own model of those "
-    "instructions, not on Espressif's simulator: the export's example tests them on your board, "
-    "and --option vector-unit=off gives scalar ones",
-    "the stated time holds for a build of its sources with ESP-IDF or Arduino (--export esp-idf or "
-    "--export arduino), which know the chip's revision; the library in lib/ and a device image run "
-    "plain C instead, which takes several times as long",
+    "instructions, not on Espressif's simulator. The export's example tests them on your board. "
+    "For scalar kernels, give --option vector-unit=off",
+    "the stated time holds for a build of its sources with ESP-IDF or Arduino (--export esp-idf "
+    "or --export arduino), which know the chip's revision. The library in lib/ and a device image "
+    "run plain C instead, which takes several times as long",
 )
 _P4_WITHOUT_QEMU = (
     "it has no kernels for the ESP32-P4's vector unit, which make int8 convolutions several times "
-    "as fast, because only QEMU can check them: install qemu-system-riscv32 on the machine that "
-    "compiles (on Debian: apt-get install qemu-system-misc), and unset TINYMLAAS_SIMULATOR"
+    "as fast. Only QEMU can check them. Install qemu-system-riscv32 on the machine that compiles "
+    "(on Debian: apt-get install qemu-system-misc), and unset TINYMLAAS_SIMULATOR"
 )
 _UNVERIFIED_KERNELS = (
     "another processor may select kernels that this job did not run: 'tinymlaas verify MODULE "

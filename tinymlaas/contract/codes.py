@@ -82,31 +82,31 @@ class Code(Enum):
     # Notes on a job
     DID_NOT_RACE = "did not race: {compilers}{advice}"
     SAMPLES_BESIDE_MODEL = (
-        "the samples beside the model were not used ({files}): give them as --data for an "
-        "accuracy, or as --calibration to quantise with"
+        "the samples beside the model were not used ({files}). To measure the accuracy, give them "
+        "as --data. To quantise with them, give them as --calibration"
     )
     OWN_COMPILER_DEFECT = _Warns(
-        "our own compiler has a bug: {candidates} did not build or gave wrong numbers, so you may "
-        "miss a faster or smaller module; please report it, with the model if you can"
+        "our own compiler has a bug: {candidates} did not build or gave wrong numbers. You may "
+        "miss a faster or smaller module. Please report it, with the model if you can"
     )
     ADAPTER_DEFECT = _Warns(
-        "our adapter for another compiler has a bug, or that compiler has one: "
-        "{candidates} did not build or gave wrong numbers, so you may miss a faster or smaller "
-        "module; please report it, with the model if you can"
+        "our adapter for another compiler has a bug, or that compiler has one: {candidates} did "
+        "not build or gave wrong numbers. You may miss a faster or smaller module. Please report "
+        "it, with the model if you can"
     )
     CANDIDATES_FAILED = _Warns("the module was chosen without {candidates}, which failed: {why}")
     ACCELERATOR_UNUSED = "the module runs on the CPU, not on the board's {chip}; {compiler}: {why}"
     NPU_NOT_USED = "the module runs on the CPU: the profile {board} does not use the board's {npu}"
     OPTION_NOT_USED = (
         "--option {name}={value} has no effect on this module, because {compiler} has no such "
-        "option; choose another compiler with --compiler"
+        "option. Choose another compiler with --compiler"
     )
     COMPRESSED = "the model was compressed; its loss: {loss}"
-    WEAK_CHECK = _Warns("the check is weak: {why}, so a wrong module could pass; {advice}")
+    WEAK_CHECK = _Warns("the check is weak: {why}. A wrong module could pass, so {advice}")
     INTERPRETERS_DISAGREE = _Stops(
         "the model's own scales make {first} and {second} disagree, by up to {share} of the "
-        "output's range, so this module cannot be checked: quantise the float model again, "
-        "with samples of its real inputs"
+        "output's range. So this module cannot be checked. Quantise the float model again, with "
+        "samples of its real inputs"
     )
     BOX_LAYOUT = "the header's _boxes function gives corners in {unit}: {layout}"
     BOX_LAYOUT_OPEN = _Warns(
@@ -117,18 +117,18 @@ class Code(Enum):
     )
     SPLIT_OPEN = _Warns(
         "the header has no _best_class function, since nothing says where the one number of output "
-        "{output} splits the classes: give --meaning logits to split it at 0, --meaning score to "
-        "split it at 0.5, or samples of both classes with --data"
+        "{output} splits the classes. Give --meaning logits to split it at 0, or --meaning score "
+        "to split it at 0.5"
     )
     SPLIT_BY_SAMPLES = (
         "by the samples' labels, output {output} splits the classes at {threshold:g}, as with "
         "--meaning {meaning}"
     )
     BLIND_CAMERA = _Stops(
-        "the model would miss much of the picture: mean and deviation give values from {low:.3g} "
-        "to {high:.3g}, but its input holds {input_low:.3g} to {input_high:.3g}. If it was trained "
-        "on that range, set mean = {mean:.4g} and deviation = {deviation:.4g} in the features; or "
-        "allow the loss with --accept-loss"
+        "the model would miss much of the picture. Your mean and deviation give values from "
+        "{low:.3g} to {high:.3g}, but the model's input holds {input_low:.3g} to {input_high:.3g}. "
+        "If it was trained on that range, set mean = {mean:.4g} and deviation = {deviation:.4g} in "
+        "the features. Otherwise allow the loss with --accept-loss"
     )
     PIXEL_RANGE_DIFFERS = _Warns(
         "check mean and deviation: they give values from {low:.3g} to {high:.3g}, but the model's "
@@ -136,35 +136,36 @@ class Code(Enum):
     )
     NO_BOXES = _Warns("the header has no _boxes function: {why}")
     SUMS_OVERFLOW = _Warns(
-        "extreme inputs can overflow a 32-bit sum ({layers}), and the module then gives the same "
-        "wrong answer as TensorFlow Lite Micro: compile the float model with --calibration "
-        "samples that cover its range"
+        "extreme inputs can overflow a 32-bit sum ({layers}). The module then gives the same wrong "
+        "answer as TensorFlow Lite Micro. Compile the float model instead, and give samples of its "
+        "whole range as --calibration"
     )
     DYNAMIC_SUMS_OVERFLOW = _Warns(
         "extreme inputs may overflow a 32-bit sum of a dynamic-range layer ({layers}), which then "
-        "gives a wrong answer: compile the float model with --int8 and --calibration samples"
+        "gives a wrong answer. Compile the float model with --int8 instead, and give samples as "
+        "--calibration"
     )
     DIVISION_FAULT = _Warns(
         "with its scales, an int8 division ({layer}) can give a large number for a quotient near "
-        "0, in the module as in LiteRT and TensorFlow Lite Micro on a PC: compile the float model "
-        "with --int8 and --calibration samples"
+        "0. LiteRT and TensorFlow Lite Micro on a PC have the same fault. Compile the float model "
+        "with --int8 instead, and give samples as --calibration"
     )
     LOSS_NOT_MEASURED = _Warns(
-        "int8 weights can change the answers, and without samples the loss is not known: give a "
-        "recording or other samples as --calibration, which may also lower it"
+        "int8 weights can change the answers, and without samples the loss is not known. Give a "
+        "recording or other samples as --calibration, which may also lower the loss"
     )
     INT8_WEIGHTS_HARM = _Warns(
         "int8 weights harm this model: on generated inputs its answers move by about {share:.0%} "
-        "of their standard deviation; give typical samples as --calibration, or leave out "
+        "of their standard deviation. Give typical samples as --calibration, or leave out "
         "--int8-weights"
     )
     CALIBRATION_WOULD_HELP = (
-        "int8 weights would have about {share:.0%} less error if they were fitted to samples: "
-        "--data only tests, so give others as --calibration"
+        "int8 weights would have about {share:.0%} less error if they were fitted to samples. "
+        "Those of --data only test the model, so give other samples as --calibration"
     )
     WEIGHTS_NOT_FITTED = _Warns(
-        "the module's int8 weights were fitted to samples, and these are not, so they may be less "
-        "accurate: give samples as --calibration"
+        "the module's int8 weights were fitted to samples, but the new weights were not, so they "
+        "may be less accurate. Give samples as --calibration"
     )
     FEW_INT8_WEIGHTS = (
         "only {share:.0%} of the weights became int8, because only dense, recurrent and pointwise "
@@ -172,14 +173,14 @@ class Code(Enum):
     )
     LAYERS_STAY_FLOAT = (
         "int8 weights would harm {count} of the layers, whose inputs seem to have unlike units or "
-        "large offsets: these stay in float, so {share:.0%} of the weights became int8"
+        "large offsets. These stay in float, so {share:.0%} of the weights became int8"
     )
     INT8_WEIGHTS_MAY_FIT = (
         "with --int8-weights the model may fit: its dense and recurrent layers then take a quarter "
         "of the flash, and no samples are needed"
     )
     SLOW_FLASH = (
-        "reading weights from flash slows the module down: with --option weights=ram it would be "
+        "reading weights from flash slows the module down. With --option weights=ram it would be "
         "about {speedup:.1f} times as fast ({cycles:,} cycles), and need up to {ram_bytes:,} B "
         "more RAM"
     )
@@ -190,35 +191,35 @@ class Code(Enum):
     WAITS_FOR_FLASH = "the module waits for flash during {share:.0%} of its time: {advice}"
     TIME_MARGIN_NARROW = _Warns(
         "the limit of {limit_ms:g} ms is met by {margin:.1%}, but a real chip may take "
-        "{possible_ms:.4g} ms (the time's error is {error}), so measure it on {board}"
+        "{possible_ms:.4g} ms (the time's error is {error}). Measure it on {board}"
     )
     TIME_MARGIN_UNKNOWN = _Warns(
         "the limit of {limit_ms:g} ms is met by {margin:.1%}, but such a time on {board} was never "
-        "compared with a real chip, so measure it"
+        "compared with a real chip. Measure it on your board"
     )
     FIRST_CALL_TOO_SLOW = _Warns(
-        "the first call takes {took_ms:.4g} ms on {board}, more than the limit of {limit_ms:g} ms: "
-        "allow for that whenever sleep or other code has emptied the caches"
+        "the first call takes {took_ms:.4g} ms on {board}, more than the limit of {limit_ms:g} ms. "
+        "Allow for that whenever sleep or other code has emptied the caches"
     )
     SMALLER_MODULE = (
-        "the module takes {share:.0%} of the board's {memory}; {candidate} takes {needed_bytes:,} "
-        "B, in {slowdown:.2f} times the cycles: add {option}"
+        "the module takes {share:.0%} of the board's {memory}. The variant {candidate} takes "
+        "{needed_bytes:,} B, in {slowdown:.2f} times the cycles. To get it, add {option}"
     )
     FASTER_MODULE = (
-        "with more RAM a module would be {speedup:.1f} times as fast, and take {time} (estimated): "
-        "give --max-ram {ram_bytes}"
+        "with more RAM a module would be {speedup:.1f} times as fast, and take {time} (estimated). "
+        "To get it, give --max-ram {ram_bytes}"
     )
     SMALLER_VARIANT = (
         "{candidate} takes {needed_bytes:,} B of flash instead of {used_bytes:,}, in "
-        "{slowdown:.2f} times the cycles ({basis}): add {option}"
+        "{slowdown:.2f} times the cycles ({basis}). To get it, add {option}"
     )
     UNRUN_WRAPPER = _Warns(
-        "this module is only a wrapper for your own build of TFLM, and was not run on its core, "
-        "because our compiler gave no module: {why}"
+        "this module is only a wrapper for your own build of TFLM, and was not run on its core. "
+        "Our compiler gave no module: {why}"
     )
     INSTALL_TVM = "TVM may supply the missing kernel for a verified module: {how}"
     CHANGE_MODEL_OR_ADD_TFLM = (
-        "for a verified module, change that part of the model; to compile and link it as it is, "
+        "for a verified module, change that part of the model. To compile and link it as it is, "
         "set TINYMLAAS_TFLM_ROOT to a TFLM source tree"
     )
     TOO_FEW_SAMPLES = _Warns(
@@ -230,12 +231,12 @@ class Code(Enum):
     )
     UNTRUSTED_POOL = "in pool {pool}, {why}"
     POOL_ASLEEP = _Warns(
-        "pool {pool} has no worker, so this result is that of its compiler as of {time}: if the "
+        "pool {pool} has no worker, so this result is that of its compiler as of {time}. If the "
         "compiler has changed since, ask the farm's operator to start a worker, and compile again"
     )
     POOL_NOT_WOKEN = _Warns(
         "no worker of pool {pool} has started, so its compiler is known only as an earlier release "
-        "described it: ask the farm's operator to start one, and compile again"
+        "described it. Ask the farm's operator to start one, and compile again"
     )
     NO_SANDBOX = _Warns(
         "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
@@ -259,29 +260,29 @@ class Code(Enum):
     USES_PSRAM = "the model does not fit the chip's own RAM, so it was compiled for {board}"
     TENSOR_LISTS_REPLACED = (
         "LiteRT cannot run this file's tensor lists (Flex operators), so they were replaced by "
-        "tensors: the module is compared with that rewritten model, and not with your file"
+        "tensors. The module is compared with that rewritten model, and not with your file"
     )
     SCALAR_KERNELS = (
         "{system} may not save the registers of the chip's vector unit, so the model was "
         "compiled with --option vector-unit=off"
     )
     VECTOR_UNIT_UNUSED = (
-        "outside ESP-IDF and Arduino this module cannot use the chip's vector unit, and is "
-        "slower than stated: for {system}, compile the model with --option vector-unit=off"
+        "outside ESP-IDF and Arduino this module cannot use the chip's vector unit, and is slower "
+        "than stated. For {system}, compile the model with --option vector-unit=off"
     )
     AXES_HAVE_OWN_STEPS = (
-        "the input's axes have different steps, so it takes raw sensor counts and its scale is 1: "
-        "convert real values with {name}_quantise_reading(real, axis), not with "
+        "the input's axes have different steps, so it takes raw sensor counts and its scale is 1. "
+        "Convert real values with {name}_quantise_reading(real, axis), not with "
         "{name}_quantise_input0"
     )
     DIVIDE_BY_STEPS = (
-        "the input's axes have different steps, so it takes raw sensor counts and its scale is 1: "
-        "divide real values by {steps}; in C, a newly compiled module has {name}_quantise_reading "
+        "the input's axes have different steps, so it takes raw sensor counts and its scale is 1. "
+        "Divide real values by {steps}. In C, a newly compiled module has {name}_quantise_reading "
         "for that"
     )
     LEARNT_NOTHING = _Stops(
-        "the model has learnt nothing that the held-out recordings can show, so do not use it: "
-        "check the labels and how they were read ('tinymlaas inspect'), or record more"
+        "the model has learnt nothing that the held-out recordings can show, so do not use it. "
+        "Check how the labels were read ('tinymlaas inspect'). If they are right, record more"
     )
     TOO_FEW_TO_TEST = _Stops(
         "the held-out recordings are too few to tell this model from one that has learnt nothing: "
@@ -289,8 +290,8 @@ class Code(Enum):
     )
     MOSTLY_FALSE_ALARMS = _Stops(
         "the detector raises an alarm for {share:.1%} of the held-out normal windows, so do not "
-        "use it. Train it on normal recordings of all usual conditions, or add --untested to "
-        "train on all that you gave and get no figures"
+        "use it. Train it on normal recordings of all usual conditions. To train on all that you "
+        "gave, without figures, add --untested"
     )
     BELOW_MIN_ACCURACY = _Stops(
         "the accuracy is {accuracy:.1%}, and --min-accuracy asks for {least:.1%}"
@@ -302,39 +303,39 @@ class Code(Enum):
         "header has yours too: {names}"
     )
     READ_BY_POSITION = _Warns(
-        "the module does not know these headings, so the columns were read by position: "
-        "{columns}; if the model takes another order, reorder them or give --columns"
+        "the module does not know these headings, so the columns were read by position: {columns}. "
+        "If the model takes another order, reorder them or give --columns"
     )
     BATCH_ABOVE_ONE = (
-        "the first axis of all inputs and outputs is {batch:,}: if that is a batch, each call "
-        "takes up to {batch:,} times the RAM and time of one sample, so export the model, or give "
-        "its example, with a batch of one"
+        "the first axis of all inputs and outputs is {batch:,}. If that is a batch, each call "
+        "takes up to {batch:,} times the RAM and time of one sample. Then export the model, or "
+        "give its example, with a batch of one"
     )
     KEEPS_CLASS_NAMES = _Warns(
-        "the model does not name its classes, so they keep the module's names, {classes}: if this "
-        "training had others, or another order, give --labels"
+        "the model does not name its classes, so they keep the module's names, {classes}. If this "
+        "training had other classes, or another order, give --labels"
     )
     OTHER_CLASS_NAMES = _Warns(
-        "the classes are now {classes}, and the module's were {former}: update any firmware that "
+        "the classes are now {classes}, and the module's were {former}. Update any firmware that "
         "uses class numbers. A rollout needs --change-answers if a class has a new number"
     )
     KEEPS_NORMALISATION = _Warns(
-        "the features keep the module's mean and std: if this training had others, give them to "
+        "the features keep the module's mean and std. If this training had others, give them to "
         "'tinymlaas image' with --features"
     )
     KEEPS_ANCHORS = _Warns(
-        "the boxes keep the anchors in the module's header: if this training chose others, compile "
+        "the boxes keep the anchors in the module's header. If this training chose others, compile "
         "the model again with these in --heads"
     )
     NO_TIME_TO_COMPARE = _Warns(
         "during an update a device runs two modules, which take {took_ms:.4g} ms of a hop's "
-        "{hop_ms:.4g} ms: buffer the readings, or set the port's compared_inferences to "
-        "TINYMLAAS_NO_COMPARISON, which leaves only the self-test"
+        "{hop_ms:.4g} ms. Buffer the readings. If you cannot, set the port's compared_inferences "
+        "to TINYMLAAS_NO_COMPARISON, which leaves only the self-test"
     )
     SHORT_HOP = (
-        "{name} takes over half of a hop's time, and during an update a device runs two modules: "
-        "buffer the readings, or set the port's compared_inferences to TINYMLAAS_NO_COMPARISON, "
-        "which leaves only the self-test"
+        "{name} takes over half of a hop's time, and during an update a device runs two modules. "
+        "Buffer the readings. If you cannot, set the port's compared_inferences to "
+        "TINYMLAAS_NO_COMPARISON, which leaves only the self-test"
     )
     SLOWER_WEIGHTS = _Warns(
         "an inference takes {ratio:.1f} times as long as with the module's own weights{where}: "
@@ -342,44 +343,44 @@ class Code(Enum):
     )
     WEIGHTS_TOO_SLOW = _Stops(
         "an inference would take {took_ms:.4g} ms, and the module was compiled for at most "
-        "{limit_ms:.4g} ms; that is {ratio:.2f} times as long as with its own weights{where}: "
-        "train again, or compile this model as a new module, which needs a firmware update"
+        "{limit_ms:.4g} ms. That is {ratio:.2f} times as long as with its own weights{where}. "
+        "Train again, or compile this model as a new module, which needs a firmware update"
     )
     TIME_LIMIT_NOW_MISSED = _Warns(
-        "these weights are about as fast as the module's own, or faster, but today's timing model "
-        "gives {took_ms:.4g} ms, more than the limit of {limit_ms:.4g} ms: measure it on a device"
+        "these weights are about as fast as the module's own, or faster. But today's timing model "
+        "gives {took_ms:.4g} ms, more than the limit of {limit_ms:.4g} ms. Measure it on a device"
     )
     TIME_LIMIT_UNCHECKED = _Warns(
         "the module's limit of {limit_ms:.4g} ms was not checked with these weights, as nothing "
-        "here counts its instructions: measure it on a device"
+        "here counts its instructions. Measure it on a device"
     )
     WEIGHTS_BREAK_LIMIT = _Stops(
-        "with these weights the module breaks {limit}: {why}; train again, or give another limit"
+        "with these weights the module breaks {limit}: {why}. Train again, or give another limit"
     )
     WEIGHTS_MEASURED = "with the new weights: {figures}"
     LIMIT_UNCHECKED = _Stops(
-        "{limit} cannot be checked with these weights: {why}; to go without that limit, give "
+        "{limit} cannot be checked with these weights: {why}. To go without that limit, give "
         "--drop-limit {name}"
     )
     LIMIT_DROPPED = _Warns("these weights were not held to the module's limit on {name}")
     LIMIT_NOT_CHECKED_AGAIN = "{limit} was not checked again for this ready image: {why}"
     COMPARED_WITH_FORMER = "on {basis}: {figures}"
     WORSE_THAN_FORMER = _Stops(
-        "the new module is worse on {basis}: {figures}; to take it anyway, give --accept-worse"
+        "the new module is worse on {basis}: {figures}. To take it anyway, give --accept-worse"
     )
     WORSE_ACCEPTED = _Warns("the new module is worse on {basis}, as you have accepted: {figures}")
     MAYBE_WORSE_THAN_FORMER = _Warns(
-        "the new module seems worse on {basis}: {figures}; but this test may favour the former "
-        "module, so put new recordings into a test split to settle it"
+        "the new module seems worse on {basis}: {figures}. This test may favour the former module, "
+        "so put new recordings into a test split to settle it"
     )
     NOT_COMPARED = _Warns("the new module was not compared with the former one here: {why}")
     LIMITS_NOT_RECORDED = _Warns(
         "this module is of an earlier version, which did not record --min-accuracy, --limit, "
-        "--max-error, --max-ram or --max-instructions: they are checked only if you give them again"
+        "--max-error, --max-ram or --max-instructions. They are checked only if you give them again"
     )
     MORE_STACK = _Warns(
         "these weights take {needed_bytes:,} B of stack, where the module's original weights take "
-        "{module_bytes:,} B: check that the firmware has the room"
+        "{module_bytes:,} B. Check that the firmware has the room"
     )
     KEEPS_LEARNT_SCALES = "the model keeps the scales of its training: --calibration is not needed"
     KEEPS_STATE = (
@@ -387,46 +388,46 @@ class Code(Enum):
         "between unrelated samples"
     )
     MIXES_ROWS = _Warns(
-        "the model mixes the rows of a batch, so one sample gets other answers than in training: "
-        "if its input begins with the batch, set batch_first=True in its recurrent and attention "
-        "layers, check each dim=0, and train it again"
+        "the model mixes the rows of a batch, so one sample gets other answers than in training. "
+        "If its input begins with the batch, set batch_first=True in its recurrent and attention "
+        "layers. Check each dim=0 too, and train it again"
     )
     TIME_TAKEN_FOR_BATCH = _Warns(
-        "the model's {layer} takes a single step on {rows:,} independent rows: if these are steps "
-        "of time, it was trained to mix the rows of a batch; set batch_first=True and train again"
+        "the model's {layer} takes a single step on {rows:,} independent rows. If these are steps "
+        "of time, it was trained to mix the rows of a batch. Set batch_first=True and train again"
     )
     # Notes on samples
     AT_CHANCE = _Warns(
-        "{metric} is {value}, which is no better than chance: check that {check}, and that the "
+        "{metric} is {value}, which is no better than chance. Check that {check}, and that the "
         "samples are scaled as in training"
     )
     QUANTISED_AT_CHANCE = _Stops(
         "the float model is no better than chance on these samples, so they cannot serve to "
         "quantise it: {metric} is {value}. Check that they are scaled as in training, and that "
-        "{check}; or quantise anyway with --accept-loss"
+        "{check}. To quantise anyway, give --accept-loss"
     )
     OTHER_SCALE = _Warns(
         "the calibration samples have another scale than --data: their values typically reach "
-        "{calibration:.3g}, and those of --data {data:.3g}; scale both as in training"
+        "{calibration:.3g}, and those of --data {data:.3g}. Scale both as in training"
     )
     LIKELY_LOSS = _Stops(
-        "quantising changes answers that the original gives with high confidence: {change}; give "
+        "quantising changes answers that the original gives with high confidence: {change}. Give "
         "more labelled samples with --data to measure that, or allow it with --accept-loss"
     )
     UNPROVEN_DAMAGE = _Stops(
-        "quantising changes too much: {change}; give more samples, with their true outputs, as "
+        "quantising changes too much: {change}. Give more samples, with their true outputs, as "
         "--data to measure the loss, or allow it with --accept-loss"
     )
     DOUBTFUL_LOSS = _Stops(
-        "quantising loses too much: {change}; give more samples with --data to tell whether that "
+        "quantising loses too much: {change}. Give more samples with --data to tell whether that "
         "is chance, or allow it with --accept-loss"
     )
     POSSIBLE_LOSS = _Warns(
-        "the model may be damaged: {change}; more samples with their true outputs would tell"
+        "the model may be damaged: {change}. To find out, give more samples with their true outputs"
     )
     TOO_SHORT_FOR_DRIFT = _Warns(
-        "the recording is too short to show drift: after half of its {calls:,} calls the model "
-        "still remembers how it began, so the error may go on growing; give a recording that is as "
+        "the recording is too short to show drift. After half of its {calls:,} calls the model "
+        "still remembers how it began, so the error may go on growing. Give a recording that is as "
         "long as the device runs between resets"
     )
     ONLY_WEIGHTS_QUANTISED = (
@@ -446,25 +447,25 @@ class Code(Enum):
     RECORDING_SHORTENED = "{name}: the loss was measured on {played:,} of its {calls:,} calls"
     STATE_NOT_FED_BACK = _Warns(
         "the loss was measured on single calls, but {pairs} looks like state, in which errors add "
-        "up: compile the float model with --state and --calibration to measure that"
+        "up. Compile the float model with --state and --calibration to measure that"
     )
     THRESHOLD_NOT_TESTED = _Stops(
-        "the limit on false alarms cannot be checked on the samples that have set the threshold: "
-        "give other normal ones with --data, or leave the limit out"
+        "the limit on false alarms cannot be checked on the samples that have set the threshold. "
+        "Give other normal samples with --data, or leave the limit out"
     )
     DOUBTFUL_LOGIT = _Warns(
         "output {output!r} was taken for a logit, but a threshold of 0 separates its classes "
-        "badly: if it was trained towards 0 and 1, --meaning score splits it at 0.5"
+        "badly. If it was trained towards 0 and 1, --meaning score splits it at 0.5"
     )
     JUDGED_AT_END = (
         "each recording was played after a reset, and is judged by the hop that ends with it"
     )
     JUDGED_AT_PEAK = (
-        "each recording was played after a reset, and is judged by the hop with its highest score; "
-        "'tinymlaas detect' counts misses and false accepts per hour"
+        "each recording was played after a reset, and is judged by the hop with its highest score. "
+        "To count misses and false accepts per hour, use 'tinymlaas detect'"
     )
     RATE_COUNTS_INFERENCES = (
-        "--rate {rate:g} is read as {rate:g} inferences a second; if it is the sensor's rate, add "
+        "--rate {rate:g} is read as {rate:g} inferences a second. If it is the sensor's rate, add "
         "--stream, which is the number of new readings for each inference"
     )
     RATE_NOT_CHECKED = _Warns("the rate was not checked{against}, since {why}")
@@ -479,11 +480,11 @@ class Code(Enum):
         "--leave-out-classes for a figure without them"
     )
     TEST_ON_KNOWN_RECORDINGS = _Stops(
-        "{file}: the model has learnt from these recordings, so their figure would be too good: "
-        "test it on those of another day or person"
+        "{file}: the model has learnt from these recordings, so their figure would be too good. "
+        "Test it on recordings of another day or person"
     )
     KNOWN_SAMPLES = _Warns(
-        "no accuracy is stated, since the model has learnt from these samples: test it on those "
+        "no accuracy is stated, since the model has learnt from these samples. Test it on samples "
         "of another day or person"
     )
     UNCHECKED_SAMPLES = _Warns(
@@ -491,58 +492,58 @@ class Code(Enum):
         "That was not checked, since `train` cannot read the model's inputs from them"
     )
     CLASS_WITHOUT_FILES = _Stops(
-        "there is no usable recording or sample of {classes}, but only of {others}: add some, or "
-        "add --leave-out-classes to go on without"
+        "there is no usable recording or sample of {classes}, but only of {others}. Add some, or "
+        "add --leave-out-classes to go on without these classes"
     )
     MANY_CHANNELS = _Stops(
-        "has {channels:,} channels: if they are microphones, add --average-channels; if they are "
-        "a sensor's axes, save them as the columns of a CSV or NumPy file"
+        "has {channels:,} channels. If they are microphones, add --average-channels. If they are a "
+        "sensor's axes, save them as the columns of a CSV or NumPy file"
     )
     # Notes on training
     MODULE_HOLDS_DATA = _Warns(
         "the module's record holds some of its training data, such as rows, curves and the names "
-        "of files: before you pass it on, train it again with tinymlaas 0.6.0 or later, also on "
-        "a farm's scheduler"
+        "of files. Before you pass it on, train it again with tinymlaas 0.6.0 or later, also on a "
+        "farm's scheduler"
     )
     FEW_RECORDINGS = _Warns(
-        "few recordings or windows of {classes}: the figures are uncertain with under {wanted} "
-        "of each class, so record more"
+        "there are few recordings or windows of {classes}. The figures are uncertain with under "
+        "{wanted} of each class, so record more"
     )
     CLASS_FROM_ONE_GROUP = _Warns(
         "all of {classes} is from one person, machine or recording, so training and test data "
-        "share that source: the figures may be far too good; record others, or name the groups"
+        "share that source. The figures may be far too good. Record more people or machines, or "
+        "name them with --group-column"
     )
     CLASS_PER_FILE = _Warns(
-        "each class is one file, so the model may only tell these files apart; if they all show "
+        "each class is one file, so the model may only tell these files apart. If they all show "
         "normal running, give --file-pattern '{{group}}' for an anomaly detector"
     )
     LEVEL_TELLS_CLASS = _Warns(
         "the level of {columns} at the start and end of a recording is enough to tell its class. "
-        "That is fine if the classes are steady states, such as postures or gases. If it comes "
-        "from drift or from how the sensor was held, the model will fail on another day: record "
-        "the classes again in mixed order{how}"
+        "That is fine for steady states, such as postures. Otherwise the model may learn only the "
+        "sensor's drift, so record the classes again in mixed order{how}"
     )
     BEYOND_KEPT_RANGE = _Warns(
-        "{share:.0%} of the readings of {axis} are beyond the module's range of ±{limit:.4g}: give "
+        "{share:.0%} of the readings of {axis} are beyond the module's range of ±{limit:.4g}. Give "
         "recordings in the units of its first training, or train a new module without --for"
     )
     FAR_BEYOND_KEPT_RANGE = _Stops(
         "{share:.0%} of the readings of {axis} are beyond the module's range of ±{limit:.4g}, too "
-        "many to train on: give recordings in the units of its first training, or train a new "
+        "many to train on. Give recordings in the units of its first training, or train a new "
         "module without --for"
     )
     OTHER_MAGNITUDE = _Warns(
-        "the readings of {axis} are {factor:.3g} times as large as in the module's training: if "
-        "their unit differs from what devices give it, its answers there will be wrong"
+        "the readings of {axis} are {factor:.3g} times as large as in the module's training. If "
+        "their unit differs from what devices give it, the module's answers there will be wrong"
     )
     OTHER_UNITS = _Stops(
         "the readings of {axes} are {factor:.3g} times as large as in the module's training, and "
-        "its devices keep their units: convert the recordings, or train a new module without "
-        "--for; if the units are the same, give --accept-magnitude"
+        "its devices keep their units. Convert the recordings, or train a new module without "
+        "--for. If the units are the same, give --accept-magnitude"
     )
     UNLIKE_TRAINING = _Warns(
         "the readings of {axes} are {factor:.3g} times as large as in the module's training, so "
-        "its answers may be wrong: give them in the units of that training"
+        "its answers may be wrong. Give them in the units of that training"
     )
     CLASS_NOT_TRAINED = _Warns("left out {classes}, of which there is nothing to train on")
     CLASS_NOT_TESTED = _Warns("there is nothing to test {classes} with: record more")
@@ -557,7 +558,7 @@ class Code(Enum):
     )
     NEAR_COPIES_GROUPED = (
         "{count:,} takes are near copies of others, with another gain, offset, start or noise, as "
-        "{file} is of {other}: each stays with its original, in training or in the test"
+        "{file} is of {other}. Each stays with its original, in training or in the test"
     )
     NEAR_COPIES_LEFT_OUT = (
         "{count:,} takes, such as {file}, are near copies of takes in the test split, and were "
@@ -565,21 +566,21 @@ class Code(Enum):
     )
     NEAR_COPIES_ON_BOTH_SIDES = _Stops(
         "most takes of {classes}, such as {file}, are near copies of one take, so no test can be "
-        "kept free of them: record more takes, or add --untested for a module without an accuracy"
+        "kept free of them. Record more takes, or add --untested for a module without an accuracy"
     )
     TAKES_ALIKE = _Warns(
-        "most takes of {classes}, such as {file}, are one waveform with other noise: if they were "
-        "made from one take, the figures may be far too good; give only the original takes"
+        "most takes of {classes}, such as {file}, are one waveform with other noise. If they were "
+        "made from one take, the figures may be far too good. Give only the original takes"
     )
     NO_ACCURACY_TO_MEET = _Stops(
-        "with --untested there is no accuracy, so --min-accuracy cannot be met: leave one out, "
-        "or give --min-accuracy 0 to lift the limit of the module in --for"
+        "with --untested there is no accuracy, so --min-accuracy cannot be met. Leave out one of "
+        "the two. If the limit comes from the module in --for, give --min-accuracy 0"
     )
     TEST_COPIES_LEFT_OUT = (
         "the test split shares readings with {files}: these readings were left out of training"
     )
     TEST_OVERLAPS_TRAINING = _Stops(
-        "the test split repeats the training data{example}, so its figures would mislead: split by "
+        "the test split repeats the training data{example}, so its figures would mislead. Split by "
         "whole recordings before you cut or copy them, or add --ignore-split to have that done"
     )
     CLOCK_IS_INPUT = _Warns(
@@ -587,12 +588,12 @@ class Code(Enum):
         "only the sensors in --columns"
     )
     GROUPS_ACROSS_SPLITS = _Warns(
-        "the groups {groups} are in both the training and the test split: the figures on new "
+        "the groups {groups} are in both the training and the test split. The figures on new "
         "people, machines or recordings may be lower"
     )
     MANY_FALSE_ALARMS = _Warns(
         "the detector raises an alarm for {share:.1%} of new normal windows, not the {wanted:.0%} "
-        "that its threshold aims at: train it on more normal recordings, of all usual conditions"
+        "that its threshold aims at. Train it on more normal recordings, of all usual conditions"
     )
     BACKGROUND_CLASSES = (
         "the detector reports {events}, and takes {background} as background. "
@@ -600,8 +601,8 @@ class Code(Enum):
     )
     NO_BACKGROUND = _Warns(
         "there are no background recordings. {outcome} Record a few minutes of rest, and of all "
-        "else that the sensor will meet, as a class 'background'; or name such classes with "
-        "--background"
+        "else that the sensor will meet, as a class 'background'. If you have such classes "
+        "already, name them with --background"
     )
     REPETITIONS_FOUND = (
         "{recordings:,} of the recordings repeat their event between pauses, and were divided into "
@@ -614,7 +615,7 @@ class Code(Enum):
     )
     LOOKS_LIKE_TABLE = _Stops(
         "the rows would be trained as a signal, but successive ones are unrelated. If each row is "
-        "a sample of its own, give --table; if they are a signal that is like noise, give its "
+        "a sample of its own, give --table. If they are a signal that is like noise, give its "
         "--rate"
     )
     LOOKS_LIKE_VALUES = _Warns(
@@ -622,7 +623,7 @@ class Code(Enum):
     )
     UNEQUAL_TAKES = (
         "the takes of {name} have up to about {count:,} readings, so longer takes of other classes "
-        "were cut: otherwise the length would reveal the class. For a longer window, record longer "
+        "were cut. Otherwise the length would reveal the class. For a longer window, record longer "
         "takes of {name}"
     )
     WINDOW_NOT_FILLED = _Warns(
@@ -667,11 +668,11 @@ class Code(Enum):
     )
     NEW_NETWORK = (
         "the model is a new network, which learnt the original's answers from {samples:,} "
-        "samples{how}; it may answer differently on inputs unlike these"
+        "samples{how}. It may answer differently on inputs unlike these"
     )
     NO_NEW_NETWORK = "no new network was tried: {why}"
     FEW_STUDENT_SAMPLES = (
-        "{samples:,} samples are few for a new network: it loses less with {wanted:,} or more, "
+        "{samples:,} samples are few for a new network. It loses less with {wanted:,} or more, "
         "besides those of --calibration that are set aside"
     )
     FEATURES_TIME = (
@@ -679,7 +680,7 @@ class Code(Enum):
         "that part"
     )
     CHOSEN_BY_DATA = _Warns(
-        "{rejected} was tried first, but lost too much; this module was then chosen on the samples "
+        "{rejected} was tried first, but lost too much. This module was then chosen on the samples "
         "that also measure its loss, so that loss may be slightly underestimated"
     )
     GROUPS_KEPT_APART = (
@@ -687,11 +688,11 @@ class Code(Enum):
         "{groups}"
     )
     TOO_FEW_GROUPS = _Warns(
-        "{file} has too few groups of each class to hold whole groups out: the loss on new groups "
-        "may be higher; give other samples as --data"
+        "{file} has too few groups of each class to hold whole groups out. The loss on new groups "
+        "may be higher. Give other samples as --data"
     )
     SHARED_GROUPS = _Warns(
-        "{calibration} and {data} both have the groups {groups}: if those are the same people, "
+        "{calibration} and {data} both have the groups {groups}. If those are the same people, "
         "machines or recordings, the loss on new ones may be higher"
     )
     NOT_COMPRESSED = "the module is not compressed: {why}"
@@ -713,7 +714,7 @@ class Code(Enum):
     )
     TRY_OTHER_BOARDS = "'{command}' lists the boards that have room"
     TRY_LARGER_FPGA = (
-        "take a board with a larger FPGA ('tinymlaas boards' lists them) or a smaller model; if it "
+        "take a board with a larger FPGA ('tinymlaas boards' lists them) or a smaller model. If it "
         "lacks LUTs or multipliers, try fewer, as in --option multipliers=4"
     )
     RUN_DOCTOR = "'tinymlaas doctor' lists what this machine is missing, and how to install it"

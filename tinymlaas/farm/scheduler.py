@@ -197,8 +197,8 @@ def _find_pool_keys(trusted: PoolResultKeys, pool: str) -> list[PublicKey]:
 @cache
 def _warn_once_of_missing_key(pool: str) -> None:
     _log.warning(
-        f"stored results of pool {pool} cannot be authenticated, so every job needs its workers: "
-        f"set {KEYRING_VARIABLE} to a keyring that has a key for that pool"
+        f"stored results of pool {pool} cannot be authenticated, so every job needs its workers. "
+        f"Set {KEYRING_VARIABLE} to a keyring that has a key for that pool"
     )
 
 

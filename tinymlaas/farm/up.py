@@ -439,8 +439,8 @@ class _Farm:
             self._next_disk_warning_at = time.monotonic() + _DISK_WARNING_SECONDS
             self.say(
                 f"warning: the disk of {self.wanted.state.absolute()} is almost full, and jobs "
-                "wait when it is: free or enlarge it, or load operator.env and run "
-                "tinymlaas store gc --older-than 30d"
+                "wait when it is. Free or enlarge it, or load operator.env and run tinymlaas store "
+                "gc --older-than 30d"
             )
 
     def _describe_limitations(self) -> Iterator[str]:

@@ -51,7 +51,7 @@ def check_same_outputs(user_model: bytes, model: bytes, summary: ModelSummary) -
             )
         raise UnsupportedModel(
             f"converted to the ONNX operators of opset {summary.opset}, the model gives different "
-            f"results (off by {numerics.max_rel_error:.2g} of the output's range): export it again "
+            f"results (off by {numerics.max_rel_error:.2g} of the output's range). Export it again "
             "with that opset or a later one"
         )
 

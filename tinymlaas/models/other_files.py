@@ -63,12 +63,12 @@ _ZIP = b"PK\x03\x04"
 # Members of the archives of torch.export.save, since PyTorch 2.8 and before.
 _EXPORTED_PROGRAM_MEMBERS = (b"/archive_format", b"serialized_exported_program.json")
 _EXPORTED_PROGRAM = (
-    "a PyTorch exported program, which a farm does not load since that can run code: send the "
+    "a PyTorch exported program, which a farm does not load since that can run code. Send the "
     "files that torch.onnx.export writes, or give it to the tinymlaas command, which converts it "
     "on your machine"
 )
 _CLASSICAL = (
-    "a saved estimator or booster, which a farm does not load since that can run code: send it as "
+    "a saved estimator or booster, which a farm does not load since that can run code. Send it as "
     "ONNX, or give it to the tinymlaas command, which converts it on your machine"
 )
 _COMPILED_MODULE = "a module, which is compiled already: give the model that it was made of"
@@ -86,7 +86,7 @@ _EXECUTORCH = re.compile(rb"(?s).{4}(ET|FT)[0-9]{2}")
 _TENSORFLOW_MEMBERS = (b"model.weights.h5", b"saved_model.pb")
 _TAR_MAGIC_AT = 257
 EON_EXPORT = (
-    "an export of Edge Impulse's EON Compiler, which is C++ code without a model file: download "
+    "an export of Edge Impulse's EON Compiler, which is C++ code without a model file. Download "
     "the TensorFlow Lite model from your project's dashboard, and give that"
 )
 # Both the source and the header that EON writes have these.

@@ -122,6 +122,6 @@ def non_probability_warning(outputs: Sequence[Array], output: TensorSpec | None)
         return None
     return (
         f"output '{output.name}' goes from {min(real):.3g} to {max(real):.3g}, so it is not a "
-        "probability, but 0.5 was used as the threshold for class 1: for a logit, give "
+        "probability. Even so, 0.5 was used as the threshold for class 1. For a logit, give "
         "--meaning logits"
     )

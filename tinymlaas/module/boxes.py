@@ -30,9 +30,9 @@ def require_decoder(archive: Archive) -> BoxDecoder:
     """Return what `find_decoder` does. Raises UsageError if the module has no decoder."""
     if (decoder := find_decoder(archive)) is None:
         raise UsageError(
-            f"the module {archive.manifest.name} gives no boxes: a note of its build says why, and "
-            "may ask for --box-layout or --heads; if there is none, compile its model with "
-            "--meaning boxes, or --meaning heatmap for a grid"
+            f"the module {archive.manifest.name} gives no boxes. A note of its build says why, and "
+            "may ask for --box-layout or --heads. Without such a note, compile its model with "
+            "--meaning boxes (docs/cameras.md#the-layout)"
         )
     return decoder
 

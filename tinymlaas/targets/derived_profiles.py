@@ -111,7 +111,7 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
     elif part.others:
         assumed["flash"] = (
             "it is the smallest chip of its series; others have "
-            f"{', '.join(map(str, part.others))} KiB of flash: give the whole part number, as in "
+            f"{', '.join(map(str, part.others))} KiB of flash. Give the whole part number, as in "
             f"{numbering.example}"
         )
     elif flash_kib < part.flash_kib:

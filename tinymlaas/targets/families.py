@@ -239,8 +239,8 @@ def _match_part(text: str, numbering_name: str, line: str, size: str | None) -> 
     if size not in variants:
         size_codes = ", ".join(f"{code} ({part.flash_kib} KiB)" for code, part in variants.items())
         raise UnknownBoard(
-            f"{text}: no such chip is known with the size code {size}, only with {size_codes}; "
-            "check the part number, or leave out its end and give --flash-size and --ram-size"
+            f"{text}: no such chip is known with the size code {size}, only with {size_codes}. "
+            "Check the part number, or leave out its end and give --flash-size and --ram-size"
         )
     return variants[size]
 

@@ -98,7 +98,7 @@ class MapFile:
                 and re.search(libraries, multilib[0])
             ):
                 raise InvalidBoard(
-                    f"{self._path} has the libraries of the {profile.mcu}'s second core: add the "
+                    f"{self._path} has the libraries of the {profile.mcu}'s second core. Add the "
                     f"core that it was built for, as in {self._path}:{core}, and give --clock"
                 )
         if multilib is None or profile.fpu is Fpu.NONE:
@@ -146,7 +146,7 @@ class MapFile:
                 used_flash = image.stat().st_size  # which has the other segments too
             assumed["firmware"] = (
                 f"the module may use all of this memory, but the firmware takes {used_flash:,} B "
-                f"of {flash[0].name} and {used_ram:,} B of {ram[0].name}; to reserve that, give "
+                f"of {flash[0].name} and {used_ram:,} B of {ram[0].name}. To reserve that, give "
                 f"--max-flash {max(len(flash[0].span) - used_flash, 0)} --max-ram "
                 f"{len(ram[0].span) - used_ram}"
             )
@@ -248,7 +248,7 @@ def _cut_to_chip(region: LinkerRegion, chip: DeviceProfile, notes: dict[str, str
         return region
     notes[str(kind)] = (
         f"{region.name} is limited to the {home.length / 1024:,g} KiB that {chip.mcu} has there at "
-        f"most, although the linker script gives it {len(region.span) / 1024:,.0f} KiB; to change "
+        f"most, although the linker script gives it {len(region.span) / 1024:,.0f} KiB. To change "
         f"that, use --{kind}-size"
     )
     return replace(region, span=range(start, end))

@@ -265,7 +265,8 @@ def _derive_chip_profile(text: str, user_overrides: Overrides) -> Derived | None
     if not (user_overrides.clock and user_overrides.flash and user_overrides.ram):
         raise UnknownBoard(
             f"{text} is a core, so give its chip's clock and memory too, as in --clock 170MHz "
-            "--flash-size 512k --ram-size 128k; 'tinymlaas boards show' writes these into a profile"
+            "--flash-size 512k --ram-size 128k. The command 'tinymlaas boards show' writes these "
+            "into a profile"
         )
     return derived_profiles.from_sizes(
         *core, user_overrides.clock, user_overrides.flash, user_overrides.ram

@@ -288,7 +288,7 @@ def _identify_chip(
         kind, fpu = core
         return derived_profiles.from_sizes(kind, fpu, sizes.clock, sizes.flash, sizes.ram)
     raise InvalidBoard(
-        f"{environment.project.path}: the chip of the board {board} is not known; run 'pio pkg "
+        f"{environment.project.path}: the chip of the board {board} is not known. Run 'pio pkg "
         "install' so that its manifest is there, or give --board the chip's part number or core"
     )
 

@@ -98,7 +98,7 @@ def read(path: Path, user_overrides: Overrides) -> Derived:
     if not (user_overrides.flash and user_overrides.ram):
         raise InvalidBoard(
             f"{path}: nRF Connect's Partition Manager decides the sizes, and {MAP_NAME} is not "
-            "there to show them: build the firmware, or give --flash-size and --ram-size"
+            "there to show them. Build the firmware, or give --flash-size and --ram-size"
         )
     return derivation
 

@@ -57,7 +57,7 @@ def test_wrapper_names_the_cause_and_the_extra_that_gives_a_module(cli: Cli):
     needs("tflite_micro", "tflm")
     (cause, advice, *_), summary = compile_without_tvm(cli, "L2_POOL_2D")
     assert "not run on its core" in summary
-    assert cause.endswith("our compiler gave no module: operator 0 (L2_POOL_2D): not supported")
+    assert cause.endswith("Our compiler gave no module: operator 0 (L2_POOL_2D): not supported")
     assert advice.split()[-1] == install_command("tvm").split()[-1]
     assert re.search("checked +verified", cli("compile", "net.tflite", *BOARD).out)
 

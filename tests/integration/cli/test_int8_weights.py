@@ -121,7 +121,7 @@ def test_calibration_fits_large_offsets_also_in_new_weights_and_in_a_rebuild(cli
         tested = cli("compile", "net.onnx", *options, "--data=x.npy", *accepts)
         said = " ".join((tested.out + tested.err).split())
         assert tested.status == (0 if accepts else 2), said
-        assert "give others as --calibration" in said
+        assert "give other samples as --calibration" in said
     assert "of its standard deviation" in said
 
     labels = ",".join(f"c{number}" for number in range(32))
@@ -138,7 +138,7 @@ def test_calibration_fits_large_offsets_also_in_new_weights_and_in_a_rebuild(cli
 
 @pytest.mark.parametrize(
     ("inputs", "arguments", "reason"),
-    [(8, (), "leave out --int8-weights"), (32, ("--compiler=iree",), "weights as floats")],
+    [(8, (), "Leave out --int8-weights"), (32, ("--compiler=iree",), "weights as floats")],
 )
 def test_a_job_that_would_store_floats_is_refused(cli, inputs, arguments, reason):
     (cli.home / "net.onnx").write_bytes(networks.dense(inputs, 32))

@@ -191,7 +191,7 @@ def test_unicorn_gets_scalar_kernels_and_a_note(tmp_path: Path, monkeypatch) -> 
     monkeypatch.setenv(simulator_choice.VARIABLE, simulator_choice.UNICORN)
     _, compiled = compile_for(separable().to_bytes(), P4, tmp_path, {})
     assert "tk_pie" not in source_of(tmp_path)
-    assert any("only QEMU can check them" in note for note in compiled.notes)
+    assert any("Only QEMU can check them" in note for note in compiled.notes)
 
 
 @pytest.mark.parametrize(

@@ -171,7 +171,7 @@ def test_own_module_that_a_farms_keyring_refuses_names_the_way_on(
     keyring = _keys(other) / "keyring.json"
     module = _signed(cli, tmp_path / "m.zip", "urn:tinymlaas:builder:local:v1")
     words = ("agent", tmp_path / "agent", "--for", module)
-    assert "unset it for this command" in cli(*words, keyring=keyring).refused
+    assert "Unset it for this command" in cli(*words, keyring=keyring).refused
     assert "--updatable" in cli(*words).refused  # the signature is accepted then
     refused = Cli(tmp_path / "third")(*words, keyring=keyring).refused
     assert ("not by a trusted key" in refused, "unset" in refused) == (True, False)

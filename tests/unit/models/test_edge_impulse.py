@@ -27,7 +27,7 @@ def write_export(folder: Path, model: str) -> None:
 @pytest.mark.parametrize("given", ["src.zip", ".", "src", "src/tflite-model/net_compiled.cpp"])
 def test_eon_export_is_pointed_to_its_tflite_model(given: str, tmp_path: Path) -> None:
     write_export(tmp_path / "src", "net_compiled.cpp")
-    with pytest.raises((InvalidModel, UsageError), match=r"EON Compiler.* download the TensorFlow"):
+    with pytest.raises((InvalidModel, UsageError), match=r"EON Compiler.* Download the TensorFlow"):
         read(tmp_path / given)
 
 

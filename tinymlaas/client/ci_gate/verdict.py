@@ -99,7 +99,7 @@ def untimed_notes(rows: Iterable[Row]) -> Iterator[str]:
         if row.now and row.now.cycles is None and row.now.instructions is None:
             yield (
                 f"{row.model} on {row.board}: time is not checked, because it cannot be counted "
-                "for this board; sizes are stable only if the configuration names a compiler and "
+                "for this board. Sizes are stable only if the configuration names a compiler and "
                 "its variant"
             )
 

@@ -163,7 +163,7 @@ def flash_layout_notes(
         f"slots of {layout.slot_bytes:,} bytes at {layout.slots:#x} and the journal at "
         f"{layout.journal:#x}, written {layout.write_bytes} bytes at a time: keep other code out "
         "of this flash",
-        "a boot loader such as MCUboot keeps its second image there: if you have one, change "
+        "a boot loader such as MCUboot keeps its second image there. If you have one, change "
         "these addresses in port.c (on Zephyr, use the Zephyr module instead of port.c)",
     ]
     if layout.former_slot_bytes:

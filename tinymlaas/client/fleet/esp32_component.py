@@ -216,9 +216,9 @@ def _plan_arena(
         warnings.append(
             f"{'with Arduino or Bluetooth, ' if compares else ''}the RAM has no room for the "
             f"{comparing_bytes - min_ram.arena_bytes:,} B in which a device compares new weights "
-            "with the former ones. Self-test, trial and rollback still work; give rollouts --soak "
-            "and labelled --data. If your firmware has that room, define TINYMLAAS_ESP_ARENA_BYTES "
-            "as TINYMLAAS_CODE_ARENA_BYTES"
+            "with the former ones. Self-test, trial and rollback still work, so give rollouts "
+            "--soak and labelled --data. If your firmware has that room, define "
+            "TINYMLAAS_ESP_ARENA_BYTES as TINYMLAAS_CODE_ARENA_BYTES"
         )
     return {"compares": compares, "compares_with_bluetooth": with_bluetooth}
 

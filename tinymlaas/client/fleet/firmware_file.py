@@ -59,11 +59,11 @@ def _extract_single_image(container: firmware_containers.Container) -> bytes:
     if any(_MAGIC in data for data in container.parts.values()):
         names = ", ".join(name[-80:] for name in list(container.parts)[:4])
         raise UsageError(
-            f"the {container.kind} holds more than a single image for MCUboot ({names}): give the "
+            f"the {container.kind} holds more than a single image for MCUboot ({names}). Give the "
             f"signed binary of the one to update, such as zephyr.signed.bin; {_AS_IS}"
         )
     raise UsageError(
-        f"the {container.kind} holds no image for MCUboot, and boot loaders take a binary: give "
+        f"the {container.kind} holds no image for MCUboot, and boot loaders take a binary. Give "
         f"the signed one, such as zephyr.signed.bin, or {container.advice}; {_AS_IS}"
     )
 

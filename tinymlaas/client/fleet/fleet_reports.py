@@ -51,7 +51,7 @@ def answer_report(store: FleetStore, data: bytes) -> ReportAnswer:
         stamp != report_stamp and not stamp.is_older_than(report_stamp) for stamp in stored_stamps
     ):
         raise Rejection(
-            f"{name} has sent a later report, so this one is ignored; if its flash was erased, "
+            f"{name} has sent a later report, so this one is ignored. If its flash was erased, "
             "give it a new key with 'tinymlaas devices add NAME --key HEX'"
         )
     if report_stamp not in stored_stamps:

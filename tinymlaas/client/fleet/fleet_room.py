@@ -114,13 +114,13 @@ def warn_of_uncompared_devices(
                 moved = moved or find_moved_class(former.classes, names)
     if moved and not (plan.change_answers or plan.change_interface or plan.accept_worse):
         fleet.remarks.append(
-            f"{moved}; devices compare classes by number, so they will reject the update: restore "
+            f"{moved}. Devices compare classes by number, so they will reject the update. Restore "
             "the order, or if your firmware follows it, start with --change-answers"
         )
     for obstacle, count in reasons.most_common(3):
         fleet.remarks.append(
             f"{count:,} of {len(running):,} devices cannot compare the new module with theirs: "
-            f"{obstacle}; only their counters are judged, so give --soak and labelled --data"
+            f"{obstacle}. Only their counters are judged, so give --soak and labelled --data"
         )
 
 

@@ -110,7 +110,7 @@ def _load_linked_image(checked: CheckedModule, path: Path) -> tuple[Image, Layer
     if not has_job_runner():
         raise UsageError(
             f"a probe runs the module's image, and {image_path.name} is missing or not the one "
-            "that the farm has signed: download the module on this machine with 'tinymlaas compile "
+            "that the farm has signed. Download the module on this machine with 'tinymlaas compile "
             "--farm' or 'tinymlaas fetch', which write both"
         )
     link_result = images.link_image(checked.archive)

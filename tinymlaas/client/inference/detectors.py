@@ -252,7 +252,7 @@ def _find_scores(archive: Archive, request: DetectorRequest) -> tuple[ModelTenso
     number = scores_index(tensors.outputs)
     if not archive.manifest.is_streaming or number is None:
         raise UsageError(
-            "the module has no detector: that needs an output of class scores, and --stream, "
+            "the module has no detector. That needs an output of class scores, and --stream, "
             "--state or continuous --features when it is compiled"
         )
     return tensors, number
@@ -376,7 +376,7 @@ def _warnings(report: DetectionReport) -> Iterator[str]:
         yield "false accepts per hour are not measured: add recordings without events"
     if early := sum(miss.score is None for miss in report.missed):
         yield (
-            f"{early:,} events could not be detected: they end before the window and the smoothing "
+            f"{early:,} events could not be detected. They end before the window and the smoothing "
             "have filled, or no inference falls within the event or its --tolerance"
         )
     if report.origin is Origin.CHOSEN:

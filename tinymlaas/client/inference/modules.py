@@ -86,7 +86,7 @@ MAX_OUTPUTS_BYTES = 1 << 30
 _ZIP = b"PK"  # what an archive begins with
 _OWN_KEY_UNLISTED = (
     f"your own key has signed it, but only the keyring in {KEYRING_VARIABLE} is trusted while that "
-    "variable is set, as by a farm's env file: unset it for this command"
+    "variable is set, as by a farm's env file. Unset it for this command"
 )
 
 
@@ -712,7 +712,7 @@ def _evaluation_warnings(evaluation: Evaluation) -> Iterator[str]:
     used = any(metric.name in by_labels or metric.name.of_task for metric in evaluation.all_metrics)
     if evaluation.labelled and not used:
         yield (
-            "the labels were not used: they need an output with one class for each sample, or a "
+            "the labels were not used. They need an output with one class for each sample, or a "
             "reconstruction and some normal samples, which have label 0"
         )
     findings = check_default_limits(evaluation, names_option=False)

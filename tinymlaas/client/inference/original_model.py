@@ -77,7 +77,7 @@ def _check_shapes(
         )
         raise UsageError(
             f"--original: the {side} of {name} are {original_shapes}, but those of the module are "
-            f"{module_shapes}: give the model that the module was compiled from"
+            f"{module_shapes}. Give the model that the module was compiled from"
         )
 
 

@@ -290,7 +290,7 @@ class ImageMaker:
         if unknown and not any(group.keys for group in fleet_keys().groups):
             self._remarks.append(
                 "the signature cannot be checked here: its key is not in your keyring, and no "
-                "device reports its keys; each device checks it for itself"
+                "device reports its keys. Each device checks it for itself"
             )
 
     def _submit_job(

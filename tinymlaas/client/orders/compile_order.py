@@ -365,9 +365,9 @@ def _check_size(path: Path, file_role: str) -> None:
     """Reject a sample file that is too large for a farm, and say how to make it smaller."""
     if path.is_file() and path.stat().st_size > MAX_FILE_BYTES:
         raise UsageError(
-            f"the {file_role} {path} is larger than {MAX_FILE_BYTES:,} bytes, the limit of a farm; "
-            "1,000 samples are enough: step = len(x) // 1000; "
-            'np.savez("samples.npz", x=x[::step], labels=labels[::step])'
+            f"the {file_role} {path} is larger than {MAX_FILE_BYTES:,} bytes, the limit of a farm. "
+            'About 1,000 samples are enough: step = len(x) // 1000; np.savez("samples.npz", '
+            "x=x[::step], labels=labels[::step])"
         )
 
 

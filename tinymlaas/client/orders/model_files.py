@@ -358,7 +358,7 @@ def _serialise(model: object, example: object, samples: _Samples) -> Conversion:
         )
     class_phrase = f"the class {model.__name__}" if isinstance(model, type) else None
     raise UsageError(
-        f"the model is {class_phrase or f'an object of type {type(model).__name__}'}: pass a "
-        "model's file or its bytes, an ONNX model, a Keras model, a PyTorch nn.Module or an "
-        "exported program, or a fitted model of scikit-learn, XGBoost, LightGBM or CatBoost"
+        f"the model is {class_phrase or f'an object of type {type(model).__name__}'}, which is not "
+        "supported. Pass a model's file, or a model of ONNX, Keras, PyTorch, scikit-learn, "
+        "XGBoost, LightGBM or CatBoost"
     )

@@ -188,9 +188,7 @@ def _speed_rows(winner: CandidateReport, board: DeviceProfile | None) -> Iterato
     if winner.milliseconds is None:
         yield from _instruction_count_rows(winner)
     yield from _time_rows(winner, board)
-    if (first := winner.first_call) is not None and first.milliseconds is not None:
-        took = report_text.format_3_digits(first.milliseconds)
-        yield "first call", f"{took} ms: {first.cycles:,} cycles, with empty caches"
+    yield from _first_call_rows(winner)
     if winner.time_error is not None and (winner.milliseconds is not None or winner.chip):
         yield "time error", winner.time_error.text
     # With this option, firmware can run an inference in several steps.
@@ -202,6 +200,17 @@ def _speed_rows(winner: CandidateReport, board: DeviceProfile | None) -> Iterato
         basis = "estimated" if winner.cycles is None else "modelled"
         microjoules = report_text.format_3_digits(winner.microjoules)
         yield "energy", f"{microjoules} µJ per inference{power_suffix}, {basis}"
+
+
+def _first_call_rows(winner: CandidateReport) -> Iterator[tuple[str, str]]:
+    """Yield the time of the first call, unless an earlier line has the same figure."""
+    first = winner.first_call
+    if first is None or first.milliseconds is None:
+        return
+    took = report_text.format_3_digits(first.milliseconds)
+    earlier_times = (winner.milliseconds, winner.worst_case and winner.worst_case.milliseconds)
+    if took not in (report_text.format_3_digits(time) for time in earlier_times if time):
+        yield "first call", f"{took} ms: {first.cycles:,} cycles, with empty caches"
 
 
 def _instruction_count_rows(winner: CandidateReport) -> Iterator[tuple[str, str]]:

@@ -489,7 +489,7 @@ def _train_and_write(
     training = job.recordings.training or Training()
     if farm is not None and file.size > MAX_FILE_BYTES:
         raise UsageError(
-            f"the recordings take {file.size:,} bytes, and a farm at most {MAX_FILE_BYTES:,}: give "
+            f"the recordings take {file.size:,} bytes, and a farm at most {MAX_FILE_BYTES:,}. Give "
             "fewer or a lower --rate, or train on this machine with --farm none"
         )
 

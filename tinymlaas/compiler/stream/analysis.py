@@ -106,7 +106,7 @@ def analyse_streaming(
     if hop > steps:
         raise UsageError(
             f"--stream {hop}: the window has only {steps:,} steps of time (axis {axis} of "
-            f"{subject}); the hop is counted in these steps, which are frames if the model takes "
+            f"{subject}). The hop is counted in these steps, which are frames if the model takes "
             f"features{axis_hint}"
         )
     # Plan the stream, and compare the multiply-accumulates of a hop with those of a window.
@@ -157,7 +157,7 @@ def _features_per_flat_frame(spec: TensorSpec, request: StreamRequest, about: st
         return 1
     if request.layout == "bands-first":
         raise UsageError(
-            f"features: {about} is flat and bands-first, so it cannot stream: export the model "
+            f"features: {about} is flat and bands-first, so it cannot stream. Export the model "
             "with an input of bands × frames, and flatten that inside it"
         )
     return frame

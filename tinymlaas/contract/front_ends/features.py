@@ -282,8 +282,9 @@ def _infer_input_layout(features: Features, feeds: TensorSpec, width: int, name:
 def ask_for_layout(input_name: str) -> UsageError:
     """Return the error for a model's input that fits both layouts."""
     return UsageError(
-        f'features: {input_name} can be read in two ways: set layout = "frames-first" or '
-        "\"bands-first\"; 'tinymlaas features check' tells which your training code gives"
+        f'features: {input_name} can be read in two ways. Set layout = "frames-first" or '
+        "\"bands-first\". The command 'tinymlaas features check' tells which your training code "
+        "gives"
     )
 
 
@@ -296,8 +297,8 @@ def _reject_extra_axes(feeds: TensorSpec, width: int, layout: str, name: str) ->
     if len(outer_sizes) > 1:
         raise UsageError(
             f"features: {name} has several planes of frames, such as deltas or microphones, but "
-            f"the features are one plane of {width} for each frame: set deltas, or compute the "
-            "others inside the model; if the planes do follow each other in time, set samples to "
+            f"the features are one plane of {width} for each frame. Set deltas, or compute the "
+            "others inside the model. If the planes do follow each other in time, set samples to "
             "their whole length"
         )
 

@@ -179,7 +179,7 @@ def image_front_end(features: ImageFeatures, feeds: TensorSpec) -> ImageFrontEnd
             )
         raise UsageError(
             f"features: {name} is not one image of 1 or 3 channels, with sides of up to "
-            f"{_MAX_SIDE:,} pixels; if it is a flattened one, set input_width and input_height"
+            f"{_MAX_SIDE:,} pixels. If it is a flattened one, set input_width and input_height"
         )
     fitting = [
         (layout, (height, width, depth))

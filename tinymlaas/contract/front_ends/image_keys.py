@@ -95,8 +95,8 @@ class ImageFeatures(Model):
         # If a key is unknown, it may be a misspelt deviation, and pydantic reports that instead.
         if "deviation" not in translated and translated.keys() <= cls.model_fields.keys():
             raise ValueError(
-                "say how pixels were scaled for training: deviation = 255 gives 0 to 1, mean = "
-                "127.5 and deviation = 127.5 give -1 to 1, and deviation = 1 leaves 0 to 255"
+                "say how pixels were scaled for training. For 0 to 1, set deviation = 255. For -1 "
+                "to 1, set mean = 127.5 and deviation = 127.5. For 0 to 255, set deviation = 1"
             )
         return translated
 
@@ -153,8 +153,8 @@ class ImageFeatures(Model):
                 for numbers in (self.mean, self.deviation)
             )
             return (
-                "mean and deviation are for pixels from 0 to 255, and these seem to be for 0 to 1: "
-                f"write mean = [{mean}] and deviation = [{deviation}]"
+                "mean and deviation are for pixels from 0 to 255, and these seem to be for 0 to 1. "
+                f"Write mean = [{mean}] and deviation = [{deviation}]"
             )
         return None
 

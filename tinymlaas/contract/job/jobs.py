@@ -74,7 +74,7 @@ class Inspection(CodedModel):
             if ram is not None and camera.input.nbytes >= ram:  # no smaller model would help
                 raise UsageError(
                     f"features: a frame takes {camera.input.nbytes:,} B, and the board has {ram:,} "
-                    "B of RAM: have the camera deliver smaller frames, or add external RAM to the "
+                    "B of RAM. Have the camera deliver smaller frames, or add external RAM to the "
                     "board's profile"
                 )
             return self._with_front_end(camera)

@@ -540,7 +540,7 @@ class _SsdFitter(_Fitter):
         ]
         if not heads:
             raise self._misfit(
-                f"no two have four offsets and the scores for {candidates:,} anchors; if each grid "
+                f"no two have four offsets and the scores for {candidates:,} anchors. If each grid "
                 "has outputs of its own, list them in order as box_outputs and score_outputs"
             )
         if len(heads) > 1 and class_count:  # the names may count the background too

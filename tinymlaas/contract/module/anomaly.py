@@ -93,7 +93,7 @@ def find_reconstruction_output(summary: ModelSummary) -> int:
             return number
     raise UsageError(
         f"--anomaly-score needs an autoencoder, but no output has the input's {size:,} elements, "
-        "float32 or quantised; if the model gives a score itself, leave the option out"
+        "float32 or quantised. If the model gives a score itself, leave the option out"
     )
 
 

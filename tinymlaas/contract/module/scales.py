@@ -39,8 +39,9 @@ def describe_scale_change(running: str, new: str, followed: int) -> str:
     if have_other_steps(running, new):
         return (
             f"the module's axes have the steps {_find_steps(new)[:80]}, but the device runs a "
-            f"module with {_find_steps(running)[:80]}: keep these with train --for, or give "
-            "--change-scales and --change-answers if its firmware calls tinymlaas_quantise_readings"
+            f"module with {_find_steps(running)[:80]}. Keep these with train --for. If its "
+            "firmware calls tinymlaas_quantise_readings, you can give --change-scales and "
+            "--change-answers instead"
         )
     for number, (before, after) in enumerate(zip(_parse(running), _parse(new), strict=False)):
         if before != after and not (followed >> min(number, _LAST_BIT)) & 1:
@@ -48,7 +49,7 @@ def describe_scale_change(running: str, new: str, followed: int) -> str:
             function = "tinymlaas_quantise" if side == "input" else "tinymlaas_dequantise"
             return (
                 f"the module's {side} {index} has scale {scale} and zero point {zero}, but the "
-                f"device runs a module with {before[2]} and {before[3]}: have its firmware call "
+                f"device runs a module with {before[2]} and {before[3]}. Have its firmware call "
                 f"{function}, or give --change-scales if the firmware does not depend on them"
             )
     return ""

@@ -7,7 +7,7 @@ core if the Xtensa tools are installed, and otherwise on an RV32 core that stand
 OTHER_CORE = "RV32 in place of Xtensa"
 """The `machine` in the report of a module that was verified on the RV32 stand-in."""
 AS_SOURCE = (
-    "the module is C source for Espressif's tools (--export esp-idf or --export arduino); it was "
+    "the module is C source for Espressif's tools (--export esp-idf or --export arduino). It was "
     "checked on an RV32 core, so sizes and instructions are estimates, and there is no time"
 )
 """The note for the user of a module that was verified on the RV32 stand-in."""
@@ -26,9 +26,9 @@ REJECTED_BY_CLANG = (
 XTENSA_MACHINE = "xtensa-sim"
 """The `machine` in the report of a module that was verified on a simulated Xtensa core."""
 ON_XTENSA = (
-    "the module is C source for Espressif's tools (--export esp-idf or --export arduino); it was "
+    "the module is C source for Espressif's tools (--export esp-idf or --export arduino). It was "
     "compiled by clang and run on a simulated Xtensa core with the ESP32's instructions, not by "
-    "Espressif's gcc or on a chip, so sizes and time are estimates"
+    "Espressif's gcc or on a chip. So sizes and time are estimates"
 )
 """The note for the user of a module that was verified on a simulated Xtensa core."""
 ESP_NN_MACRO = "TK_ESP_NN"

@@ -109,10 +109,10 @@ RULES = (
         {"max_loss", "sequence"},
         without={"stream", "state"},
         client="--max-loss cannot be combined with --sequence, because a model that keeps its "
-        "state in variables cannot be compressed: export the state as inputs and outputs, and add "
+        "state in variables cannot be compressed. Export the state as inputs and outputs, and add "
         "--state",
         order="max_loss cannot be combined with sequence, since a model that keeps its state in "
-        "variables cannot be compressed: export the state as inputs and outputs, and add state",
+        "variables cannot be compressed. Export the state as inputs and outputs, and add state",
     ),
     CombinationRule(
         {"int8_weights", "max_loss"},

@@ -28,8 +28,9 @@ def parse_file_pattern(value: object) -> str:
         or not is_unique
     ):
         raise ValueError(
-            "write the end of a path as in {group}/{label}_*.csv, with {label} and {group} at most "
-            f"once, up to {_MAX_WILDCARDS} of these and *, and some text between them"
+            "write the end of a path as in {group}/{label}_*.csv. Use {label} and {group} at most "
+            f"once each, and up to {_MAX_WILDCARDS} of these and * in all, with some text between "
+            "them"
         )
     return text
 

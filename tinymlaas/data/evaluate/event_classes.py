@@ -159,7 +159,7 @@ class DetectorClasses:
         has = f"it has {name_list(self.names)}" if self.names else "it has no names for them"
         example = "LABEL" if self._only_reportable_class is not None else "LABEL=CLASS"
         raise UsageError(
-            f"the labels {name_list(unknown)} are not classes of the module ({has}): say which are "
+            f"the labels {name_list(unknown)} are not classes of the module ({has}). Say which are "
             f"events with --positive {example}, where * stands for any text"
         )
 

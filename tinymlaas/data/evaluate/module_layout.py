@@ -56,15 +56,6 @@ _FINER_STEPS = (
     "output of their own"
 )
 _SCORE_FIELDS = ("scores", "objectness", "class_numbers", "first_class", "in_percent")
-# The lines of a description of raw heads that the user must fill in.
-_YOLO_LINES = (
-    'for YOLOv8 and its successors, kind = "yolov8"; for YOLOv5 or YOLOv7, kind = "yolov5" and '
-    "anchors = [[width, height, …], …] in pixels, with a list for each stride"
-)
-_SSD_LINES = (
-    'for SSD, kind = "ssd", anchors = [[x, y, width, height], …] in shares of 1, '
-    'variances = [0.1, 0.1, 0.2, 0.2] and order = "xywh"'
-)
 
 
 class LayoutDecision(NamedTuple):
@@ -131,7 +122,8 @@ class DetectorFacts:
         # The scores of one stride alone may look like rows of boxes.
         is_unread = choice is None or self._has_lists_by_stride()
         if is_unread and self._has_raw_heads() and not self.meanings:
-            return LayoutDecision(note=Code.NO_BOXES(why=self._advise_description()))
+            reason = f"the model does not decode its boxes. {self._advise_description()}"
+            return LayoutDecision(note=Code.NO_BOXES(why=reason))
         if choice is None:
             self._check_names_of_other_model()
             return LayoutDecision(note=self._describe_other_model())
@@ -142,19 +134,19 @@ class DetectorFacts:
         if guess.is_possible and guess.doubts and guess.doubts[0].refuses_names and not is_raw:
             raise UsageError(guess.doubts[0].reason)
         if guess.layout is None or doubts:
-            advice = f"; {self._advise_description()}" if is_raw else ""
+            advice = f". {self._advise_description()}" if is_raw else ""
             return LayoutDecision(note=_explain(names[position], doubts, clues.stated, advice))
         layout = self._map_to_pixels(guess.layout)
         sentence = self._describe(layout)
         if _assumes_class_count(layout, clues):
             sentence += (
-                f"; all {layout.scores.count:,} are assumed to be classes: if the last are not, "
+                f". All {layout.scores.count:,} are assumed to be classes: if the last are not, "
                 f"give --labels and {_write_option(clues.stated, ExtraColumns.EXTRAS)}"
             )
         if guess.coordinates is not None and guess.coordinates.assumes_order:
             other_orders = (BoxOrder.CORNERS_Y_FIRST, BoxOrder.CENTRE_AND_SIZE)
             options = " or ".join(_write_option(clues.stated, order) for order in other_orders)
-            sentence += f"; corners with x first are only the convention, which {options} changes"
+            sentence += f". Corners with x first are only the convention, which {options} changes"
         steps = " and ".join(self._list_coarse_steps(layout, clues))
         warning = Code.COARSE_BOXES(steps=steps, advice=_FINER_STEPS) if steps else None
         return LayoutDecision(layout, Code.BOX_LAYOUT(layout=sentence, unit=layout.unit), warning)
@@ -163,7 +155,7 @@ class DetectorFacts:
         sentence = layout.describe([output.name for output in self.summary.outputs])
         if layout.first_class:
             sentence += (
-                f"; the first name, {self.class_names[0][:60]!r}, stands for the background, so "
+                f". The first name, {self.class_names[0][:60]!r}, stands for the background, so "
                 "the classes of its boxes count from 1"
             )
         return sentence
@@ -276,18 +268,20 @@ class DetectorFacts:
         return sum(count > 1 for count in lengths.values()) > 1
 
     def _advise_description(self) -> str:
-        """Return the advice on ``--heads``, with the lines for the kinds that suit the shapes."""
+        """Return the advice on ``--heads``, with the kinds that suit the shapes."""
         shapes = [long_axes(output.shape) for output in self.summary.outputs]
         lengths = [max(shape) for shape in shapes if len(shape) == 2]
         has_offsets = any(len(shape) == 2 and COORDINATES in shape for shape in shapes)
         has_cells = any(map(self._gather_clues().count_anchors, lengths))
-        kinds = [_YOLO_LINES] * (has_cells or not has_offsets or len(set(lengths)) > 1)
-        kinds += [_SSD_LINES] * (has_offsets or not (has_cells or list_grid_strides(self.summary)))
+        kinds = []
+        if has_cells or not has_offsets or len(set(lengths)) > 1:
+            kinds += ["yolov8", "yolov5"]
+        if has_offsets or not (has_cells or list_grid_strides(self.summary)):
+            kinds.append("ssd")
+        kind_lines = " or ".join(f'kind = "{kind}"' for kind in kinds)
         return (
-            "if its outputs are a detector's raw heads, which are relative to anchors or cells, "
-            f"give --heads with a TOML file that has these lines: {'; '.join(kinds)}; "
-            "YOLOv3, YOLOv4, YOLOX and BlazeFace have other formulas, so export these with the "
-            "decoding of their boxes"
+            "If the outputs are a detector's raw heads, give --heads a TOML file with "
+            f"{kind_lines}. See docs/cameras.md#raw-heads"
         )
 
     def _gather_clues(self) -> LayoutClues:
@@ -381,9 +375,9 @@ class DetectorFacts:
         has_logits = layout.heads is not None and layout.heads.activation is not Activation.NONE
         if step > _MAX_SCORE_STEP and not has_logits:
             reasons.append(
-                f"its scores are quantised in steps of {step:.3g}, too coarse for "
-                "values from 0 to 1: export the model with coordinates from 0 to 1, or with the "
-                "scores in an output of their own; if they run to 100, give --box-layout percent"
+                f"its scores are quantised in steps of {step:.3g}, too coarse for values from 0 to "
+                "1. Export the model with coordinates from 0 to 1, or with the scores in an output "
+                "of their own. If they run to 100, give --box-layout percent"
             )
         return [Doubt(reason) for reason in reasons]
 
@@ -455,7 +449,7 @@ def _explain(
         options = (doubt.option, *(_write_option(stated_layout, word) for word in doubt.words))
         return f"give {' or '.join(filter(None, options))}"
 
-    questions = ", and ".join(f"{doubt.reason} ({advise(doubt)})" for doubt in doubts)
+    questions = ". Nor does it show ".join(f"{doubt.reason} ({advise(doubt)})" for doubt in doubts)
     if needs_list:
-        questions += f": give one word for each, as in {_write_option(stated_layout, *first_words)}"
+        questions += f". Give one word for each, as in {_write_option(stated_layout, *first_words)}"
     return Code.BOX_LAYOUT_OPEN(output=output, questions=questions + last_advice)

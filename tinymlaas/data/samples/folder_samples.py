@@ -171,8 +171,8 @@ def _pack_pictures(folder: PictureFolder) -> dict[str, Any]:
     if (total := sum(size for _, size in folder.files)) > MAX_OUT_BYTES:
         raise UsageError(
             f"{folder.path}: its {len(folder.files):,} pictures take {total >> 20:,} MiB, and up "
-            f"to {MAX_OUT_BYTES >> 20} MiB are read at once: give fewer or smaller ones here, "
-            "and all to `tinymlaas run` without --sequence"
+            f"to {MAX_OUT_BYTES >> 20} MiB are read at once. Give fewer or smaller ones here, and "
+            "all to `tinymlaas run` without --sequence"
         )
     contents = [read_input(file, "picture", MAX_PICTURE_BYTES) for file, _ in folder.files]
     arrays: dict[str, Any] = {

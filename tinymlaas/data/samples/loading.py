@@ -456,7 +456,7 @@ def _subsample_note(count: int, total: int, reach: int) -> str:
         return f"{count:,} of the {total:,} samples were used, taken from all over the file"
     return (
         f"{count:,} samples were used, from the first {reach or total:,} only, as the file is so "
-        "large: if it is sorted, shuffle it or save it uncompressed with np.savez"
+        "large. If it is sorted, shuffle it or save it uncompressed with np.savez"
     )
 
 
@@ -635,6 +635,6 @@ def _are_real_values(
     if tensors.beside_float and not real:
         return False, (
             f"is {rows.dtype} beyond what the input was calibrated with, and was treated as "
-            "already quantised: to be explicit, save quantised=True or False in the same file"
+            "already quantised. To be explicit, save quantised=True or False in the same file"
         )
     return real, ""

@@ -63,7 +63,7 @@ def load_module_samples(
     if (size := total * tensors.sample_bytes) > MAX_OUT_BYTES:
         raise UsageError(
             f"{file.name}: its {total:,} samples take {size >> 20:,} MiB; up to "
-            f"{MAX_OUT_BYTES >> 20:,} are read at once: take the first "
+            f"{MAX_OUT_BYTES >> 20:,} are read at once. Take the first "
             f"{total * MAX_OUT_BYTES // size:,}, or cut the recording into a folder of shorter ones"
         )
     for part, _ in parts:

@@ -113,8 +113,7 @@ def _check_finite(rows: Array, spec: TensorSpec, file_indices: Array, name: str)
     problem = f"{name}: sample {file_indices[index]} of '{spec.name}' holds NaN or infinity"
     if np.isnan(rows[index]).any():
         raise UsageError(
-            f"{problem}: fill in its missing values; only a float model takes NaN, if it has an "
-            "imputer or its trees have a branch for missing values (skl2onnx leaves those out of "
-            "a random forest: see docs/classical-models.md)"
+            f"{problem}: fill in its missing values. For the models that can take NaN, see "
+            "docs/classical-models.md#missing-values"
         )
     raise UsageError(f"{problem}, or a number beyond {rows.dtype}")

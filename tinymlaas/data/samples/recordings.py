@@ -229,7 +229,7 @@ def _count_steps_per_row(arrays: Arrays, name: str, spec: TensorSpec, window: Wi
         names = f" ({join_names(headings)[:200]})" if (headings := column_names(arrays)) else ""
         advice = ", or choose with --columns" if row > per_step and is_table(arrays) else ""
         raise UsageError(
-            f"{name}: a row has {row:,} values{names}, but a step of time has {per_step:,}: give a "
+            f"{name}: a row has {row:,} values{names}, but a step of time has {per_step:,}. Give a "
             f"row for each step of a recording, or for each clip{advice}"
         )
     return row // per_step
@@ -288,7 +288,7 @@ def split_into_hops(
     if are_clips and 2 * length < window.length:
         raise UsageError(
             f"{name}: its rows would be clips of {length:,} steps of time, for a window of "
-            f"{window.length:,}: give longer clips, or a row for each step of a recording"
+            f"{window.length:,}. Give longer clips, or a row for each step of a recording"
         )
     # A clip is padded to whole hops, and to at least the `window.hops` that fill a window.
     padded_length = max(-(-length // hop), window.hops) * hop if are_clips else length

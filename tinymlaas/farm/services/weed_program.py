@@ -95,7 +95,7 @@ def claim_folder(program: str, folder: Path, *, has_data: bool) -> None:
     if version.release < writer.release or version.volume_limit != writer.volume_limit:
         raise Failure(
             f"{folder} was written by SeaweedFS {writer}, and {program} is {version}, which could "
-            f"damage it: set {PROGRAM_VARIABLE} to SeaweedFS {writer} or a newer "
+            f"damage it. Set {PROGRAM_VARIABLE} to SeaweedFS {writer} or a newer "
             f"{writer.volume_limit} build, or restore a backup into a new folder"
         )
     if has_data and version == writer and record.exists():  # a full disk must not stop a restart

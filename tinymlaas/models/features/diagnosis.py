@@ -254,8 +254,9 @@ class _SettingsSearch:
                 if trial and trial.error <= TOLERANCE:
                     return (
                         f"your code takes the clip at {rate:,g} Hz but computes its filters for "
-                        f"{default:,} Hz, the library's default; so computed, they match to "
-                        f"{trial.error:.2g}: pass {argument.format(rate)}, and train again"
+                        f"{default:,} Hz, the library's default. Computed in that way, the "
+                        f"features match to {trial.error:.2g}. Pass {argument.format(rate)}, and "
+                        "train again"
                     )
         return None
 

@@ -130,7 +130,7 @@ def _to_sensor_counts(definition: Definition, signal: Array) -> Array:
         or_else = ", or else change resolution" if definition.kind == "motion" else ""
         raise UsageError(
             f"features: the samples reach {abs(counts.flat[farthest]) * step:,g}, but the sensor's "
-            f"range ends at ±{32768 * step:,g}: if they are raw sensor counts, give them as "
+            f"range ends at ±{32768 * step:,g}. If they are raw sensor counts, give them as "
             f"int16{or_else}"
         )
     if definition.arithmetic == "float" and definition.kind != "motion":

@@ -78,6 +78,6 @@ def _dequantise_tensor(x: Tensor, *, activations: bool) -> Tensor:
 
 def _cannot_quantise_error(location: Origin | str) -> UnsupportedModel:
     return UnsupportedModel(
-        f"{location}, cannot be quantised: branches, state, text and loops of no fixed length "
-        "have no integer form; quantise the ONNX or Keras model that it was made from"
+        f"{location}, cannot be quantised: branches, state, text and loops of no fixed length have "
+        "no integer form. Quantise the ONNX or Keras model that it was made from"
     )

@@ -14,7 +14,7 @@ _FLOAT = 1
 _INT64 = 7
 _UNKNOWN = (
     "a value that is none of a OneHotEncoder's categories gives zeros in the module, as with "
-    "handle_unknown='ignore'; the model itself would stop with an error"
+    "handle_unknown='ignore'. The model itself would stop with an error"
 )
 
 

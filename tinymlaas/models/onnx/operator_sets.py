@@ -74,7 +74,7 @@ def _functions_by_key(model: Any) -> dict[Function, Any]:
         if function.domain in KNOWN_DOMAINS:
             raise InvalidModel(
                 f"function {function.name!r} is defined in domain {function.domain!r}, which is "
-                "not the model's own: give it a domain of its own, or inline it with onnx.inliner"
+                "not the model's own. Give it a domain of its own, or inline it with onnx.inliner"
             )
         if key in functions:
             raise InvalidModel(
@@ -123,7 +123,7 @@ def _check_known_operator(node: Any, functions: Mapping[Function, Any]) -> None:
     if node.domain in _PROCESSOR_SPECIFIC_DOMAINS:
         raise InvalidModel(
             f"operator {node.op_type!r} of domain {node.domain!r} was added by onnxruntime for the "
-            "processor that it optimised the model on: give the original model, or save it with "
+            "processor that it optimised the model on. Give the original model, or save it with "
             "graph_optimization_level ORT_ENABLE_BASIC"
         )
     is_known = node.domain in KNOWN_DOMAINS or is_qonnx_quantiser(node)

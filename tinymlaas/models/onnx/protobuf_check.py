@@ -243,7 +243,7 @@ class _WireChecker:
             return _error(f"field {number} of {name} has wire type {wire}", offset)
         return MalformedProtobuf(
             f"field {number} of {name} at byte {offset} is unknown: the file is damaged, or uses a "
-            "newer version of its format; export it for an older version"
+            "newer version of its format. Export it for an older version"
         )
 
 

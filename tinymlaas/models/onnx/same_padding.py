@@ -13,8 +13,8 @@ from tinymlaas.models.onnx.kernel_sizes import POOLS, SAME, kernel_size_of
 
 Shapes = Mapping[str, Sequence[int]]
 NOTE = (
-    "a layer with SAME padding has a stride longer than its kernel: its windows begin at the "
-    "first element, as ONNX specifies, so onnxruntime may give other numbers for your file"
+    "a layer with SAME padding has a stride longer than its kernel. Its windows begin at the first "
+    "element, as ONNX specifies, so onnxruntime may give other numbers for your file"
 )
 
 

@@ -67,7 +67,7 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
         if growing != [(2, 3)] or len(origins[name]) > 1 or name not in final_shapes:
             raise UnsupportedModel(
                 f"output {name!r} depends on {SUPPRESSION}, but does not have one row for each "
-                "selected box of a single such node: end the model at the selected boxes "
+                "selected box of a single such node. End the model at the selected boxes "
                 "(onnx.utils.extract_model)"
             )
         value.type.tensor_type.ClearField("shape")

@@ -156,7 +156,7 @@ def raise_opset(model: Any) -> Any:
     except Exception as error:  # ConvertError, or pybind's translation of other C++ exceptions
         raise UnsupportedModel(
             f"ONNX opset {opset} is older than {OPSET}, and onnx.version_converter cannot convert "
-            f"{_failing_ops(model)} ({first_line(error)}): export the model again with opset "
+            f"{_failing_ops(model)} ({first_line(error)}). Export the model again with opset "
             f"{OPSET} or later"
         ) from error
     if opset < _NO_MODE_OPSET:

@@ -49,8 +49,8 @@ def check_onnx_wire(data: bytes, limits: ModelLimits) -> WireSummary:
     # The location 0 is DEFAULT, which means that the data are in the file.
     if _EXTERNAL in watched or watched.get(_LOCATION, set()) - {0}:
         raise InvalidModel(
-            "a tensor keeps its data in another file (external data): keep both files in one "
-            "folder and give the model's path, upload both in a ZIP file, or save it as one file"
+            "a tensor keeps its data in another file (external data). Keep both files in one "
+            "folder, and give the model's path. To upload them, put both into a ZIP file"
         )
     if counts["Segment"]:
         raise InvalidModel("a tensor is stored in segments: save the model with whole tensors")

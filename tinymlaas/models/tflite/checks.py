@@ -80,7 +80,7 @@ def _reject_precompiled(model: TfliteModel) -> None:
             compiler, accelerator = _COMPILED_MODEL_OPERATORS[operator.name]
             raise UnsupportedModel(
                 f"the model was compiled for {accelerator} by {compiler}, and holds its commands "
-                f"instead of layers: give the TFLite file that went into {compiler}"
+                f"instead of layers. Give the TFLite file that went into {compiler}"
             )
 
 
@@ -88,7 +88,7 @@ def _reject_audio_front_end(model: TfliteModel) -> None:
     if any(operator.name == _FILTER_BANK for graph in model.graphs for operator in graph.operators):
         raise UnsupportedModel(
             "the model is an audio front end of TFLM's Signal operators, like micro_speech's "
-            "audio_preprocessor: compile the model that takes its features instead, with "
+            "audio_preprocessor. Compile the model that takes its features instead. Give it "
             '--features and a file that has kind = "micro", sample_rate = 16000 and hop = 320'
         )
 
@@ -182,9 +182,9 @@ def _check_quantization(tensor_label: str, tensor: TfliteTensor) -> None:
     parameters = tensor.quantization
     if parameters.in_blocks:
         raise UnsupportedModel(
-            f"{tensor_label} has a scale for each block of its values, which is not supported: "
-            "quantise with a scale for each channel, as ai-edge-quantizer's recipes "
-            "static_wi8_ai8 and dynamic_wi4_afp32 do"
+            f"{tensor_label} has a scale for each block of its values, which is not supported. "
+            "Quantise with a scale for each channel, as ai-edge-quantizer's recipes static_wi8_ai8 "
+            "and dynamic_wi4_afp32 do"
         )
     scales = len(parameters.scales)
     if not all(math.isfinite(scale) for scale in parameters.scales):

@@ -96,7 +96,7 @@ class RamUse:
         if not self.fits_psram:
             raise ExportTooLarge(
                 f"{export_name} needs an arena of {self.arena_bytes:,} B, which a heap in "
-                f"{self.board.psram_bytes:,} B of PSRAM cannot give: compile with --objective ram, "
+                f"{self.board.psram_bytes:,} B of PSRAM cannot give. Compile with --objective ram, "
                 "or make the model smaller"
             )
         if (free := self.count_free_bytes(arduino=arduino)) < 0:
@@ -166,7 +166,7 @@ def require_room(
         samples = " with its golden samples" if system is not TFLM else ""
         raise ExportTooLarge(
             f"{export_name} needs {needed:,} B of flash{samples}, but the board has at most "
-            f"{room:,} B for it: quantise the model or make it smaller, or take a board with more "
+            f"{room:,} B for it. Quantise the model or make it smaller, or take a board with more "
             "flash"
         )
 
@@ -186,8 +186,8 @@ def check_memory(board: Esp32Board, archive: Archive, system: BuildSystem) -> Me
     )
     if minimal_use.count_free_bytes() < 0:
         return MemoryCheck(
-            f"the chip's own RAM has no room for a tensor arena of {minimal_use.arena_bytes:,} B; "
-            "allocate it in PSRAM if your board has some, or compile with --objective ram",
+            f"the chip's own RAM has no room for a tensor arena of {minimal_use.arena_bytes:,} B. "
+            "Allocate it in PSRAM if your board has some, or compile with --objective ram",
             fits=False,
         )
     use = _count_ram(board, archive, system, copies_inputs=system is TFLM)

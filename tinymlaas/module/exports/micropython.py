@@ -139,7 +139,7 @@ def check_memory(archive: Archive, files: Mapping[str, bytes]) -> MemoryCheck:
     )
     if peak > ram:
         return MemoryCheck(
-            f"{takes}, but the board has {ram:,} B of RAM: unless its heap is in external RAM, "
+            f"{takes}, but the board has {ram:,} B of RAM. Unless its heap is in external RAM, "
             "make the model smaller, or export it as C, which leaves the weights in flash",
             fits=False,
         )

@@ -65,7 +65,7 @@ def check_memory(manifest: ModuleManifest, files: Mapping[str, bytes]) -> Memory
     if free < 0:
         return MemoryCheck(
             f"Teensyduino would copy this module of {manifest.compiler.name} into its 512 KiB of "
-            "RAM1, which leaves no room for a sketch: compile with --compiler native, whose "
+            "RAM1, which leaves no room for a sketch. Compile with --compiler native, whose "
             "weights stay in flash",
             fits=False,
         )

@@ -83,8 +83,8 @@ def _check_same_interface(model: bytes, file: str, manifest: ModuleManifest) -> 
         if _describe(old) != _describe(new):
             raise UsageError(
                 f"the model in {file} has the {side} {_describe(old)}, but the module has "
-                f"{_describe(new)}: compile that file without options that change them, or adapt "
-                "the application and run 'tinymlaas export MODULE --as tflm' without --array"
+                f"{_describe(new)}. Compile that file without options that change them. Or adapt "
+                "the application, and run 'tinymlaas export MODULE --as tflm' without --array"
             )
 
 

@@ -48,7 +48,7 @@ def trust_on_first_use(settings: Settings, url: str, data: bytes) -> Trust:
     if (recorded_root := _read_known_farm(path)[1]) != root:
         raise VerificationError(
             f"the farm at {url} has changed its keys (root {root[:16]}…, was "
-            f"{recorded_root[:16]}…): if it was reinstalled, delete {path}; if not, someone may be "
+            f"{recorded_root[:16]}…). If it was reinstalled, delete {path}. If not, someone may be "
             "impersonating it"
         )
     check_version(settings.keys / SEEN, keyring, data)

@@ -318,7 +318,7 @@ def _few_keys_warning(keyring: Keyring, builder: str, now: datetime) -> str:
     if signing >= keyring.threshold:
         return ""
     return (
-        f"warning: {builder} has {signing} keys, but a module needs {keyring.threshold}: its "
+        f"warning: {builder} has {signing} keys, but a module needs {keyring.threshold}. Its "
         "modules are refused until you add more with 'tinymlaas keys new' or 'keys add'"
     )
 

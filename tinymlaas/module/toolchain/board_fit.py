@@ -94,7 +94,7 @@ def link(
         if footprint.flash_bytes > limit:
             raise CannotLink(
                 f"the module cannot be linked here: it has {footprint.flash_bytes:,} B, and 16-bit "
-                f"addresses reach {limit:,} B of flash; compile its C with msp430-elf-gcc -mlarge"
+                f"addresses reach {limit:,} B of flash. Compile its C with msp430-elf-gcc -mlarge"
             )
     return footprint
 

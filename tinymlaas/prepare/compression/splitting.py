@@ -146,7 +146,7 @@ def _split_single_file(file: LabelledFile, order: Array, runs: SampleRuns | None
     elif parts is None:
         note = (
             f"neighbours in {file.name} overlap or are alike, and it is too short to keep a "
-            "stretch apart: the loss on new recordings may be higher; give one as --data"
+            "stretch apart. The loss on new recordings may be higher, so give one as --data"
         )
     else:
         note = (

@@ -537,6 +537,6 @@ def _check_student_interface(
         if written(want) != written(have):
             raise UsageError(
                 f"{request.student_name}: its {side} are {written(have)}, and those of "
-                f"{request.model_name} {written(want)}; a student needs the same "
-                "shapes and types as the model that it learns from"
+                f"{request.model_name} {written(want)}. A student needs the same shapes and types "
+                "as the model that it learns from"
             )

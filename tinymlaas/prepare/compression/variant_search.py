@@ -608,8 +608,8 @@ class _VariantSearch:
             )
             raise UnsupportedModel(
                 f"{self._request.model_name}: compressing makes it no smaller, so nothing was "
-                f"written: its float module takes about {self._baseline.smaller_flash(least):,} B "
-                f"of flash, and the smallest int8 form {least.flash_bytes:,} B; compile it as it "
+                f"written. Its float module takes about {self._baseline.smaller_flash(least):,} B "
+                f"of flash, and the smallest int8 form {least.flash_bytes:,} B. Compile it as it "
                 "is, with --objective flash"
             )
         smaller_variants.sort(key=lambda variant: self._ranking_key(variant.form, slack))
@@ -619,7 +619,7 @@ class _VariantSearch:
         )
         if best is not smaller_variants[0]:
             self.notes.append(
-                f"form {smaller_variants[0].form.name} was preferred, but lost too much; "
+                f"form {smaller_variants[0].form.name} was preferred, but lost too much. Form "
                 f"{best.form.name} was then chosen on the samples that also measure its loss, so "
                 "that loss may be slightly underestimated"
             )

@@ -64,8 +64,8 @@ class _ExternalWeights:
         if length < 0 or byte_range.offset + length > size:
             raise UsageError(
                 f"the model {self._model} needs bytes {byte_range.offset:,} to "
-                f"{byte_range.offset + max(length, 0):,} of {byte_range.name}, "
-                f"which has {size:,}: the two files are from different exports, or one is truncated"
+                f"{byte_range.offset + max(length, 0):,} of {byte_range.name}, which has {size:,}. "
+                "The two files are from different exports, or one is truncated"
             )
         self._left -= length
         if self._left < 0:

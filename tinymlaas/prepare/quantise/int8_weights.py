@@ -31,9 +31,8 @@ from tinymlaas.prepare.quantise.source_model import ModelInterface
 # If a smaller share of the weights' bytes is rounded, the user gets a warning.
 _MIN_ROUNDED_SHARE = 0.9
 _NO_LAYER = (
-    "int8 weights need a dense, recurrent or pointwise float layer with at least "
-    f"{MIN_INPUTS} inputs and {MIN_WEIGHTS} weights, and the model has none: leave out "
-    "--int8-weights"
+    f"int8 weights need a dense, recurrent or pointwise float layer with at least {MIN_INPUTS} "
+    f"inputs and {MIN_WEIGHTS} weights, and the model has none. Leave out --int8-weights"
 )
 
 

@@ -183,9 +183,8 @@ def _clean_recordings(request: TrainingRequest, notes: list[str]) -> _UserSplit:
     for_test = [stretch for stretch in stretches if stretch.is_for_testing]
     if not for_training:
         raise UsageError(
-            f"there is nothing to train on: give recordings with {MIN_READINGS} or more "
-            "successive readings of one class, outside the test split; if each row is a sample, "
-            "give --table"
+            f"there is nothing to train on. Give recordings with {MIN_READINGS} or more successive "
+            "readings of one class, outside the test split. If each row is a sample, give --table"
         )
     new_numbers, classes, is_detector = _choose_classes(request, for_training, notes)
     training = _renumber_classes(for_training, new_numbers)

@@ -460,7 +460,7 @@ class DesignSearch:
         nearest = min((x for x in excesses if excesses[x]), key=lambda x: max(excesses[x]))
         raise DoesNotFit(
             f"no model meets the limits: the nearest, {nearest.design.name}, needs "
-            f"{' and '.join(text for _, text in excesses[nearest])}; raise them, or give "
+            f"{' and '.join(text for _, text in excesses[nearest])}. Raise the limits, or give "
             "shorter windows, fewer axes or a lower rate"
         )
 

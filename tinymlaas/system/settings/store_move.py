@@ -36,7 +36,7 @@ def move_store(source: Path, target: Path) -> None:
     except OSError as error:
         raise UsageError(
             f"cannot move your store from the cache folder {source} to {target}: "
-            f"{error.strerror or error}; move it to a folder that is kept, and set TINYMLAAS_STORE "
+            f"{error.strerror or error}. Move it to a folder that is kept, and set TINYMLAAS_STORE "
             "to that"
         ) from None
 

@@ -17,8 +17,8 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.sandbox import WorkKind
 
 _PARTLY_FLOAT = (
-    "{compiler} computes only on integers, and this quantised model leaves layers in float32: "
-    "quantise the input and output of each (in PyTorch, export it after "
+    "{compiler} computes only on integers, and this quantised model leaves layers in float32. "
+    "Quantise the input and output of each (in PyTorch, export it after "
     "torch.ao.quantization.convert), or compile the float model with --calibration SAMPLES.npz"
 )
 

@@ -92,7 +92,7 @@ def _window_overlap_warnings(summary: ModelSummary, program: Program, stream: St
     if stream.state and steps > window.hop:
         notes.append(
             f"a recurrent layer takes {steps:,} steps in each hop of {window.hop:,}, so its state "
-            "gets each step several times: export the model for the steps of one hop"
+            "gets each step several times. Export the model for the steps of one hop"
         )
     return notes
 

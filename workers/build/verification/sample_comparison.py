@@ -175,8 +175,8 @@ def describe_sensitivity(
         return ""
     return (
         f"the model amplifies rounding: for {count:,} of {len(worst):,} inputs, {reference.name} "
-        f"itself is off from float64, by up to {min(worst.max(), 1.0):.0%} of the output's range; "
-        "if it subtracts large and nearly equal numbers, remove the inputs' offset first"
+        f"itself is off from float64, by up to {min(worst.max(), 1.0):.0%} of the output's range. "
+        "If it subtracts large and nearly equal numbers, remove the inputs' offset first"
     )
 
 

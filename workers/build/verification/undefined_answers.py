@@ -37,7 +37,7 @@ Outputs = Sequence[Sequence[Array]]
 
 _REMARK = (
     "{count:,} of {inputs} were not compared: for them {cause}, and the module answers with "
-    "{answer}, unlike the reference; if flat or silent inputs can occur, {advice}"
+    "{answer}, unlike the reference. If flat or silent inputs can occur, {advice}"
 )
 _UNDEFINED_ANSWER_WORDS = {
     "cause": "the model computes NaN or infinity",

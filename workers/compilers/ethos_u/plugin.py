@@ -148,6 +148,6 @@ def _weights_note(module: NpuModule, switches: Switches) -> tuple[str, ...]:
             "since they are copied only if all of them fit",
         )
     return (
-        "the NPU reads its weights from the arena: let the driver's region 0 reach that RAM "
+        "the NPU reads its weights from the arena. Let the driver's region 0 reach that RAM "
         "(NPU_REGIONCFG_0), and keep the flash on for the NPU's commands",
     )

@@ -68,7 +68,7 @@ _NO_ARM = f"no CMSIS-NN for it: set {arm_tree.ROOT_VARIABLE}"
 _HOSTED = f"a module for the host needs a TFLM source tree: name one in {source_tree.VARIABLE}"
 _UNLINKED = (
     "source code for your own build of TFLM, with none of TFLM's code in it: not compiled or "
-    f"linked ({source_tree.VARIABLE} names no tree); numbers and arena are those of the TFLM "
+    f"linked ({source_tree.VARIABLE} names no tree). Numbers and arena are those of the TFLM "
     "interpreter on the host"
 )
 

@@ -236,7 +236,7 @@ def test_a_zipped_pickle_is_not_loaded(send, folder) -> None:
 
     (folder / "model.pkl").write_bytes(pickle.dumps(DecisionTreeClassifier().fit([[0]], [0])))
     (reason,) = send.post(model=files.zip_folder(folder))["reasons"]
-    assert re.match(r"model\.pkl: .* a farm does not load .* send it as ONNX", reason)
+    assert re.match(r"model\.pkl: .* a farm does not load .* Send it as ONNX", reason)
 
 
 def test_a_farm_follows_no_address(send) -> None:

@@ -140,7 +140,7 @@ def test_image_left_by_an_aborted_run_is_erased_by_the_next(
         flashing.ctrl_c()
         assert servers.flash_of(qemu, tmp_path) == before
         said = "reset the board; an image may remain in the unused flash from 0x3800 to 0x4000"
-        said += "; the next run with --flash erases it only if it is complete"
+        said += ". The next run with --flash erases it only if it is complete"
         with pytest.raises(BoardNeedsReset, match=said), flashing.connected() as board:
             board.run(bench.image, [order(HANG)], progress=Later(server.kill))
     assert servers.flash_of(qemu, tmp_path) != before

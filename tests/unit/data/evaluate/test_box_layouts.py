@@ -271,7 +271,7 @@ def test_coordinates_may_come_from_the_index_of_a_peak():
 
 
 def test_the_note_says_if_nothing_has_counted_the_classes():
-    assumption = "all 3 are assumed to be classes"
+    assumption = "All 3 are assumed to be classes"
     assert assumption in make_export("yolov5").decide().note
     assert assumption not in make_export("yolov5").decide(names=3).note
     assert assumption not in make_export("yolov8").decide().note
@@ -365,7 +365,8 @@ def test_fomo_and_raw_heads_get_a_note_on_their_next_step(random):
     for outputs in (grids, lists):
         note = DetectorOutputs(outputs, ("linear:2",) * len(outputs)).decide().note
         assert "give --heads" in note
-        assert "YOLOX and BlazeFace have other formulas" in note
+        assert note.endswith("docs/cameras.md#raw-heads")
+        assert len(note.split()) < 45
     segmentation = DetectorOutputs(grids[:1], ("linear:6",))
     assert segmentation.decide().note is None
 

@@ -223,8 +223,8 @@ def test_event_labels_are_mapped_to_classes(classes, marked, folders, positive, 
 @pytest.mark.parametrize(
     ("classes", "labels", "positive", "said"),
     [
-        (ONE, ["alexa", "tv"], [], "say which are events with --positive LABEL,"),
-        (ONE, ["1", "2", "3"], [], "say which are events with --positive LABEL,"),
+        (ONE, ["alexa", "tv"], [], "Say which are events with --positive LABEL,"),
+        (ONE, ["1", "2", "3"], [], "Say which are events with --positive LABEL,"),
         (WORDS, ["go", "halt"], [], "--positive LABEL=CLASS"),
         (WORDS, ["go"], ["go=unknown"], "a class that is not ignored"),
         (ONE, ["go"], ["og"], "no label or folder has that name; they are 'go'"),

@@ -62,7 +62,7 @@ def test_event_files_accept_points_sample_offsets_and_empty_labels():
     [
         (b"start,end\n1,2\nsoon,4\n", "line 3: the start 'soon' is not a time"),
         (b"start,end\n1,inf\n", "line 2: the end 'inf' is not a time"),
-        (b"5\t0.5\tyes\n", "line 1: the event ends at 0.5.*if the second number is a duration"),
+        (b"5\t0.5\tyes\n", "line 1: the event ends at 0.5.*If the second number is a duration"),
         (b'start_ms,end_ms\n"4,000","5,000"\n', "line 2: '4,000' may have a decimal mark or a"),
         (b"start,end\n#DIV/0!,2\n", "line 2: the start '#DIV/0!' is not a time"),
         (b"file,start,end\na.wav,,2\n", "line 2: the start '' is not a time"),
@@ -120,7 +120,7 @@ def test_one_table_marks_several_recordings(tmp_path):
     found = sources.find_recordings([tmp_path], events, remarks)
     assert [[mark.start for mark in each.marks] for each in found] == [[1], [3], [5]]
     assert "1 events are for other recordings, such as 'gone.wav'" in remarks[0]
-    for text, said in (("1.wav,1,2", "2 recordings are called"), ("1,2", "add a column 'file'")):
+    for text, said in (("1.wav,1,2", "2 recordings are called"), ("1,2", "Add a column 'file'")):
         events.write_text(text)
         with pytest.raises(UsageError, match=said):
             sources.find_recordings([tmp_path], events, [])

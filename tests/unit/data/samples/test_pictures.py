@@ -152,7 +152,7 @@ def test_a_large_folder_is_run_in_pieces_and_thinned_for_calibration(tmp_path, m
     for module in (folder_samples, sample_folders):
         monkeypatch.setattr(module, "MAX_OUT_BYTES", 600)
     monkeypatch.setattr(folder_batches, "_SAMPLE_BYTES_AT_ONCE", 6 * PIXELS.size)
-    with pytest.raises(UsageError, match="give fewer or smaller ones here"):
+    with pytest.raises(UsageError, match="Give fewer or smaller ones here"):
         folder_samples.open_samples(tmp_path, "data")
     pieces = folder_batches.split_pictures(open_folder(tmp_path, "data", FolderChoice()), camera())
     levels = [

@@ -310,7 +310,7 @@ FLAGGED = text([*row, at // 100] for at, row in enumerate(take(0, 0, 200)))
         ({"a/1.csv": FLAGGED, "b/1.csv": FLAGGED}, {}, "give --label-column 4"),
         ({"1.csv": "x,y,z,mode\n" + FLAGGED}, {}, "give --label-column mode"),
         ({"a/acc.csv": FLAGGED, "a/gyro.csv": FLAGGED}, {}, "come from different sensors"),
-        ({"1.csv": FLAGGED}, {"label_column": 1}, "is not a class: name the column"),
+        ({"1.csv": FLAGGED}, {"label_column": 1}, "is not a class. Name the column"),
         ({"1.csv": FLAGGED}, {"file_pattern": "{label}_*"}, "matches no file, such as 1.csv"),
         ({"1.csv": FLAGGED}, {"file_pattern": "{label}{group}"}, "some text between them"),
         ({"1.csv": "x,y,z\n"}, {}, "has no row of numbers"),

@@ -100,9 +100,9 @@ def test_model_input_determines_feature_length_and_order(shape, more, samples, t
         ((1, 3, 101, 40), {}, "several planes"),
         ((1, 3, 101, 40), {"samples": 16000}, "several planes"),
         ((1, 40, 101, 2), {}, "several planes"),
-        ((1, 40, 40), {}, "two ways: set layout"),
-        ((1, 40, 40, 1), {"like": "tf.signal", "window": 400}, "two ways: set layout"),
-        ((1, 1, 40, 40), {"like": "kaldi"}, "two ways: set layout"),
+        ((1, 40, 40), {}, "two ways. Set layout"),
+        ((1, 40, 40, 1), {"like": "tf.signal", "window": 400}, "two ways. Set layout"),
+        ((1, 1, 40, 40), {"like": "kaldi"}, "two ways. Set layout"),
         ((1, 101, 40), {"samples": 8000}, "8,000 samples give 51 frames"),
     ],
 )

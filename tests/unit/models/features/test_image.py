@@ -193,7 +193,7 @@ def test_model_shape_determines_image_size_channels_and_layout(shape, keys, expe
     [
         ((1, 3, 9, 3), {}, "can be read in two ways"),
         ((1, 1800), {"input_height": 20, "input_width": 30}, "can be read in two ways"),
-        ((1, 600), {}, "if it is a flattened one"),
+        ((1, 600), {}, "If it is a flattened one"),
         ((1, 20, 30, 4), {}, "not one image of 1 or 3 channels"),
         ((2, 20, 30, 3), {}, "not one image"),
         ((1, 20, 30, 3), {"input_height": 30, "input_width": 20}, "20 pixels wide and 30 high"),

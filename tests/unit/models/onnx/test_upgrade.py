@@ -127,7 +127,7 @@ def test_opset_upgrade_that_changes_results_is_refused(monkeypatch):
     """Hardmax works on all that follows the axis until opset 12; onnx leaves it as it is."""
     monkeypatch.setattr("tinymlaas.models.onnx.upgrade._flatten_for_hardmax", lambda *_: False)
     old = model(node("Hardmax", axis=1), (2, 3, 4), 11).SerializeToString()
-    with pytest.raises(UnsupportedModel, match=r"different results .*: export it again"):
+    with pytest.raises(UnsupportedModel, match=r"different results .*Export it again"):
         inspect(old, "old.onnx")
 
 

@@ -46,7 +46,7 @@ def test_model_compiled_for_an_accelerator_is_not_reported_as_damaged(operator, 
     code = tree.operatorCodes[0]
     code.builtinCode = code.deprecatedBuiltinCode = schema.BuiltinOperator.CUSTOM
     code.customCode = operator
-    with pytest.raises(UnsupportedModel, match=f"give the TFLite file that went into {compiler}"):
+    with pytest.raises(UnsupportedModel, match=f"Give the TFLite file that went into {compiler}"):
         check_tflite(pack(tree), DEFAULT_LIMITS)
 
 

@@ -88,7 +88,7 @@ def test_windows_cut_by_the_user_are_recognised_although_they_are_far_apart(time
 def test_windows_too_few_to_split_are_used_with_a_warning(rng):
     windows = np.lib.stride_tricks.sliding_window_view(rng.normal(size=100), 60)
     parts = split_samples(file(windows), None)
-    assert "the loss on new recordings may be higher" in parts.notes[0]
+    assert "The loss on new recordings may be higher" in parts.notes[0]
     assert parts.overlap == 60
 
 

@@ -77,7 +77,7 @@ def test_a_files_split_and_resolution_reach_the_worker_in_16_bits(tmp_path: Path
 @pytest.mark.parametrize(
     ("source", "groups", "words"),
     [
-        ((X, Y[1:]), None, "give a row of y for each sample"),
+        ((X, Y[1:]), None, "Give a row of y for each sample"),
         ((RAGGED, Y[1:]), None, "6 recordings, and y 5"),
         ((RAGGED, "sit"), None, "6 recordings, and y 1"),
         ((X, Y), [1, 2], "`groups` has the shape"),

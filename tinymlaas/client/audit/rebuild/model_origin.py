@@ -209,7 +209,7 @@ def _explain_other_model(path: Path, record: ModuleRecord) -> str:
     source = record.origin.converted_from if record.origin else None
     if source is not None and path.is_file() and sha256(path.read_bytes()) == source:
         return (
-            f"{path} is the module's model, but converts to another graph today: use the versions "
+            f"{path} is the module's model, but converts to another graph today. Use the versions "
             "of its libraries, and any files of weights, that it was compiled with"
         )
     if record.origin is None and record.from_float:

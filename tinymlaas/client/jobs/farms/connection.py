@@ -31,7 +31,7 @@ _CONFIRM_SECONDS = 5.0
 # The routing key of each type of request. Every other type is a question about status.
 _VERBS = {CompileRequested.TYPE: COMPILE_KEY, CancelRequested.TYPE: CANCEL_KEY}
 _OPERATOR_ONLY = (
-    "only the farm's operator may see the jobs of all tenants: ask for your own, or set "
+    "only the farm's operator may see the jobs of all tenants. Ask for your own, or set "
     "TINYMLAAS_AMQP_URL to the operator's (a private farm writes it to operator.env)"
 )
 

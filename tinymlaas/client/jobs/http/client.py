@@ -334,7 +334,7 @@ class HttpClient(JobClient):
                 )
         else:
             raise VerificationError(
-                f"{self.url} serves no keyring: if it is a farm with its HTTP API on, get the "
+                f"{self.url} serves no keyring. If it is a farm with its HTTP API on, get the "
                 f"keyring from its operator, and name the file in {KEYRING_VARIABLE}"
             )
         self._remarks += trust.remarks

@@ -163,7 +163,7 @@ class HttpFleet:
         if len(signers) > 1 and (count := len(new_images) * len(signers)) > _MAX_ROLLOUT_IMAGES:
             raise UsageError(
                 f"the {len(signers)} keys that devices may trust need {count} images, but a farm "
-                f"takes {_MAX_ROLLOUT_IMAGES}: choose fewer devices with --to, or one key with "
+                f"takes {_MAX_ROLLOUT_IMAGES}. Choose fewer devices with --to, or one key with "
                 "--sign-with FINGERPRINT"
             )
         # The new version number follows those of earlier rollouts and of the devices.

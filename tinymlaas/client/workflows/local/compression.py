@@ -232,8 +232,8 @@ def _loss_errors(form: Form, request: CompressionRequest, plain: Form | None) ->
     advice = "allow more loss, widen a limit, or give more calibration samples"
     if plain and plain.loss and not judging.is_acceptable(plain.loss, limit, request.criteria):
         advice = (
-            "the 8-bit form loses too much already, and compression starts from it; `tinymlaas "
-            "quantize` can also use int16, but that model is not compressed further"
+            "the 8-bit form loses too much already, and compression starts from it. The command "
+            "`tinymlaas quantize` can also use int16, but that model is not compressed further"
         )
     yield from (
         f"--limit: {violation}"

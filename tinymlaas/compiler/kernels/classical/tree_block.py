@@ -27,7 +27,7 @@ _CODE_BYTES = 900
 _MORE_BYTES = 900
 _ROUNDED = (
     "a forest's votes may be rounded to 16 bits, so a probability is off by up to 2.5e-05, and a "
-    "class that close to the best may win; --option specialise=off keeps them exact"
+    "class that close to the best may win. To keep the votes exact, give --option specialise=off"
 )
 
 

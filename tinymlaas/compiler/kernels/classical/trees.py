@@ -26,7 +26,7 @@ _FLASH_SHARE = 0.5
 """The share of the board's flash that the table may take. The rest is left to the firmware."""
 _ROUNDED = (
     "the trees' votes are rounded to 16 bits, so a probability is off by up to {:.1e}, and a class "
-    "that close to the best may win; --option specialise=off keeps them exact"
+    "that close to the best may win. To keep the votes exact, give --option specialise=off"
 )
 
 

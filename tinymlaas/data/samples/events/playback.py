@@ -128,7 +128,7 @@ class Player:
         if len(self._tensors.inputs) > 1 or not one_channel or motion:
             raise UsageError(
                 f"{self._sources[min(self._wavs)].path}: is audio, but the model does not take one "
-                "channel of audio; if the model's input is features, compile it with --features"
+                "channel of audio. If the model's input is features, compile it with --features"
             )
 
     def estimate_hop_count(self, lead: int, tail: int) -> int | None:
@@ -220,7 +220,7 @@ class Player:
                 if not resumes and number * self._tensors.sample_bytes > MAX_OUT_BYTES:
                     raise UsageError(
                         f"{marked.name}: is too long for a module of "
-                        f"{self._manifest.compiler.name}, which cannot be run in pieces: cut it "
+                        f"{self._manifest.compiler.name}, which cannot be run in pieces. Cut it "
                         "into parts, or use --compiler native"
                     )
                 hop_count += 1
@@ -403,7 +403,7 @@ def _label_events(
             raise UsageError(
                 f"{source.marked_in}, line {mark.line:,}: the event starts at "
                 f"{file.to_log_timestamp(start):,.10g} s, but {source.path.name} ends at "
-                f"{file.to_log_timestamp(seconds):,.2f} s; if these are not seconds, say so in a "
+                f"{file.to_log_timestamp(seconds):,.2f} s. If these are not seconds, say so in a "
                 "heading, as in start_ms or start_sample"
             )
         if (number := label_classes[mark.label]) is not None:

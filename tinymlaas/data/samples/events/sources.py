@@ -317,7 +317,7 @@ def _with_table_events(
         if not mark.file and len(sources) > 1:
             raise UsageError(
                 f"{events}, line {mark.line:,}: does not say which of the {len(sources):,} "
-                "recordings it is for: add a column 'file', or put a label file of the same name "
+                "recordings it is for. Add a column 'file', or put a label file of the same name "
                 "beside each recording"
             )
         matches = _find_by_name(mark.file, sources, by_stem) if mark.file else [0]
@@ -374,7 +374,7 @@ def _split_events_by_folder(
     if len(matching) > 1 and not all(shared[folder] == len(folder) for folder in matching):
         raise UsageError(
             f"{events}: has events for {source.path.name} in {len(shared):,} folders, and it is "
-            f"not clear which is {source.path}: name its folder as the table does"
+            f"not clear which is {source.path}. Name its folder as the table does"
         )
     # Events that name no folder are always kept.
     matching.add(())

@@ -198,7 +198,7 @@ def _read_coco(
                 )
     except (ValueError, TypeError, LookupError, ArithmeticError, AttributeError, RecursionError):
         raise UsageError(
-            f"{path}: is not COCO JSON: it needs images with id, file_name, width and height; "
+            f"{path}: is not COCO JSON. It needs images with id, file_name, width and height; "
             "categories with id; and annotations with image_id, category_id and bbox"
         ) from None
     if not images_by_id and path.parent != pictures[0].parent.absolute():

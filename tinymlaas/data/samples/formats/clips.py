@@ -101,7 +101,7 @@ class Clips(ABC):
         is_waveform = spec is not None and spec.size and spec.size == max(spec.shape, default=1)
         if spec is None or not is_waveform or (front_end and front_end.features.kind == "motion"):
             raise UsageError(
-                f"{self._name}: is audio, but the model does not take one channel of audio; if its "
+                f"{self._name}: is audio, but the model does not take one channel of audio. If its "
                 "input is features, compile it with --features FILE.toml"
             )
         rates = list(self._resamplers)
@@ -346,7 +346,7 @@ def check_one_rate(name: str, rates: Sequence[int]) -> None:
     if len(rates) > 1:
         raise UsageError(
             f"{name}: the recordings have different rates, such as {rates[0]:,} and {rates[-1]:,} "
-            "Hz, and the model does not say its own: convert them, as with 'sox IN.wav -r RATE "
+            "Hz, and the model does not say its own. Convert them, as with 'sox IN.wav -r RATE "
             "OUT.wav'"
         )
 

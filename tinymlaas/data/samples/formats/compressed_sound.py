@@ -46,8 +46,9 @@ def decode(contents: Sequence[bytes], start: int, count: int, name: str) -> list
         return _decode_files(contents, start, count)
     if not is_linux():
         raise NeedsLinux(
-            f"{name}: compressed sound is decoded in a sandbox, which {system_name()} lacks: "
-            f"convert it to WAV; or, only if you trust it, set {sandbox_choice.VARIABLE}=1"
+            f"{name}: compressed sound is decoded in a sandbox, which {system_name()} lacks. "
+            "Convert it to WAV. If you trust the file, you can instead set "
+            f"{sandbox_choice.VARIABLE}=1"
         )
     return sandbox.call(
         _decode_files,

@@ -315,6 +315,6 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
     features = ImageFeatures.model_validate(keys | {"mean": mean, "deviation": deviation})
     remark = (
         f"pictures were given to the model {'in grey' if depth == 1 else 'as RGB'}, from {low} to "
-        f"{high} as the range of its input suggests; to change that, use --features"
+        f"{high} as the range of its input suggests. To change that, use --features"
     )
     return image_front_end(features, spec), [remark]

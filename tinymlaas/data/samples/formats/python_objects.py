@@ -199,8 +199,8 @@ def to_array(source: Any, name: str) -> Array:
         array = np.asarray(source.toarray() if hasattr(source, "toarray") else source)
     except (ValueError, TypeError, RuntimeError):
         raise UsageError(
-            f"samples: '{name}' cannot be made one array: give samples of one shape, the pair "
-            "(x, y), or a dictionary with an array for each input"
+            f"samples: '{name}' cannot be made one array. Give samples of one shape, the pair (x, "
+            "y), or a dictionary with an array for each input"
         ) from None
     if array.dtype.kind == "O" and array.ndim:
         if all(isinstance(cell, str) for cell in array.flat):
@@ -275,8 +275,8 @@ def _check_lengths(samples: Any, truth: Array) -> None:
     shape = first.shape if hasattr(first, "shape") else to_array(first, naming.ANONYMOUS).shape
     if not truth.ndim or tuple(shape[:1]) != truth.shape[:1]:
         raise UsageError(
-            f"samples: in (x, y), x has the shape {tuple(shape)} and y {truth.shape}: give a row "
-            "of y for each sample; several inputs go into a dictionary, by their names"
+            f"samples: in (x, y), x has the shape {tuple(shape)} and y {truth.shape}. Give a row "
+            "of y for each sample. Several inputs go into a dictionary, by their names"
         )
 
 
@@ -383,7 +383,7 @@ def attach_groups(options: Options) -> Options:
     if not fitting:
         raise UsageError(
             f"`groups` has {len(groups):,} values, and neither `data` nor `calibration` has as "
-            f"many samples in memory: give each its own, {example}, or save them in its file"
+            f"many samples in memory. Give each its own, {example}, or save them in its file"
         )
     # Of a pair (x, y), only x tells whether both options have the same samples.
     if len({id(x[0] if isinstance(x, tuple) else x) for x in fitting.values()}) > 1:

@@ -185,6 +185,6 @@ def _is_chunk(start: bytes, room: int) -> bool:
 
 def _header_error(name: str, problem: str) -> UsageError:
     return UsageError(
-        f"{name}: the WAV header contradicts itself: {problem}; correct the program that wrote it, "
+        f"{name}: the WAV header contradicts itself: {problem}. Correct the program that wrote it, "
         "or import the file into an audio editor as raw data and save it again"
     )

@@ -184,7 +184,7 @@ def _fit_mask_pictures(masks: Array, outputs: Sequence[TensorSpec], file: str) -
             return truth, largest
     raise UsageError(
         f"{file}: its masks do not suit output '{outputs[largest].name[:80]}' of shape "
-        f"{outputs[largest].shape}: each pixel must hold the number of a class, or 255 to leave it "
+        f"{outputs[largest].shape}. Each pixel must hold the number of a class, or 255 to leave it "
         "out"
     )
 
@@ -202,9 +202,9 @@ def _as_masks(values: Array, classes: int | None) -> Truth | None:
 def _read_boxes(values: Array, picture: TensorSpec, file: str) -> Truth:
     """Check `values` [samples, boxes, 5], and return them with the size of the input `picture`."""
     form = (
-        f"{file}: '{BOXES}' must have the shape (samples, boxes, {_BOX}), with rows of class, "
-        "centre x, centre y, width and height as shares of the picture, and class "
-        f"{NO_BOX} in unused rows"
+        f"{file}: '{BOXES}' must have the shape (samples, boxes, {_BOX}). Its rows have the class, "
+        f"centre x, centre y, width and height as shares of the picture. Write the class {NO_BOX} "
+        "in unused rows"
     )
     if values.ndim != 3 or values.shape[2] != _BOX:
         raise UsageError(f"{form}; it has {values.shape}")

@@ -181,13 +181,13 @@ def _choose_stamps(
     if are_bursts:
         remark = (
             f"'{heading[:40]}' seems to show bursts of {packets.size:,} readings, so each is a "
-            "take; if they are packets of a steady sensor, give "
-            f"--rate {float(f'{packets.steady_rate:.3g}'):g}"
+            "take. If they are packets of a steady sensor, give --rate "
+            f"{float(f'{packets.steady_rate:.3g}'):g}"
         )
     else:
         remark = (
             f"'{heading[:40]}' seems to tell when packets of {packets.size:,} readings arrived, so "
-            "the rate is that of their count; if they are bursts of a faster sensor, give its "
+            "the rate is that of their count. If they are bursts of a faster sensor, give its "
             "--rate"
         )
     table = replace(table, remarks=(*table.remarks, remark))

@@ -160,8 +160,8 @@ class _Coder:
         start = f"line {line} holds {repr(cell[:40]) if cell else 'nothing'} in {location}"
         if cell in self._alike:
             raise UnknownCategory(
-                f"{start}, where the model has several categories that differ only in spaces or "
-                "in how a letter is encoded: merge them, and fit it again"
+                f"{start}, where the model has several categories that differ only in spaces or in "
+                "how a letter is encoded. Merge them, and fit it again"
             )
         category_list = join_names([repr(category[:40]) for category in column.categories])
         raise UnknownCategory(f"{start}, where the model knows only {category_list}")

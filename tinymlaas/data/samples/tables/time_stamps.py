@@ -86,8 +86,8 @@ def check_timing(
     if (jumps := np.flatnonzero(steps < 0)).size:
         remarks.append(
             f"{column} jumps back in {_format_occurrences(len(jumps))}, first after line "
-            f"{line_before(int(jumps[0])):,}: the rows were not sorted; if they are several "
-            "recordings, split the file"
+            f"{line_before(int(jumps[0])):,}. The rows were left in that order. If they are "
+            "several recordings, split the file"
         )
     # Not the median: readings that arrive in packets have many short steps and a few long ones.
     usual_step = _find_usual_step(steps, 0.9)

@@ -95,7 +95,7 @@ def remove_copies(data: DataSet) -> DataSet:
     if len(cleaned.classes) < 2 <= len(data.classes):
         raise UsageError(
             f"the classes {join_names(data.classes)} have the same readings, as in "
-            f"{min(unique.copies)}: give only one folder of copies, or name the real classes with "
+            f"{min(unique.copies)}. Give only one folder of copies, or name the real classes with "
             "--file-pattern"
         )
     return cleaned

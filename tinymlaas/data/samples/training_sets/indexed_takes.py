@@ -334,7 +334,7 @@ def _name_values(values: Array | None, starts: list[int], of_row: str | None) ->
 def _check_classes(labels: Array, file: str) -> None:
     if labels.dtype.kind == "f" and (wrong := labels[labels != np.rint(labels)]).size:
         raise UsageError(
-            f"{file}: the label {wrong[0]:g} is not a class: name the column of classes with "
-            "--label-column, or the readings with --columns; to predict such values, give "
-            "train --regression their column"
+            f"{file}: the label {wrong[0]:g} is not a class. Name the column of classes with "
+            "--label-column, or the readings with --columns. To predict such values, give train "
+            "--regression their column"
         )

@@ -478,8 +478,8 @@ def _describe_features(table: Table, inputs: Sequence[int]) -> list[str]:
     if 2 * len(names) <= len(inputs):
         return []
     return [
-        f"the rows were read as a signal, but columns such as {names[0][:40]} suggest features: "
-        "if each row is a sample of its own, give --table"
+        f"the rows were read as a signal, but columns such as {names[0][:40]} suggest features. If "
+        "each row is a sample of its own, give --table"
     ]
 
 

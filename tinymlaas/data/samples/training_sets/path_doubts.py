@@ -129,6 +129,6 @@ def describe_outer_folder(files: FileList, classes: Sequence[str]) -> list[str]:
     if len(inner_classes) < 2:
         return []
     return [
-        f"all recordings are in {folder_name}, so they have one class, {classes[0]!r}; if the "
+        f"all recordings are in {folder_name}, so they have one class, {classes[0]!r}. If the "
         f"classes are {join_names(inner_classes)}, give that folder as the data set"
     ]

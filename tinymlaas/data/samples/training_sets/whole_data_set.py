@@ -290,7 +290,7 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         notes += describe_outer_folder(files, data_set.classes)
     if options.index is None and not options.table and _may_hide_takes(data_set, reader):
         notes.append(
-            "each class was read as one unbroken recording; if a file has several takes, give each "
+            "each class was read as one unbroken recording. If a file has several takes, give each "
             "a row in the table that `inspect --index FILE` writes"
         )
     notes = [*notes, *reader.notes, *data_set.notes]

@@ -55,7 +55,7 @@ SCOPES = tuple(f"{area}:{verb}" for area in AREAS for verb in ("read", "write"))
 OWN_CLUSTER = "kubernetes"
 """The issuer that stands for the cluster in which the scheduler runs."""
 NEEDS_CLAIMS = (
-    "give the rule claims, or everybody who has an account at the issuer could be a tenant; if "
+    "give the rule claims, or everybody who has an account at the issuer could be a tenant. If "
     'that is meant, write claims = { sub = "*" }'
 )
 

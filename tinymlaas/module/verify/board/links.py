@@ -149,6 +149,6 @@ def _open_serial_port(address: str) -> _SerialLink:
         if getattr(error, "errno", None) in _DEVICE_FAULTS:
             raise LinkFailed(f"{path} cannot be opened: {reason}") from None
         raise UsageError(
-            f"--serial {address}: {path} cannot be opened as a serial device: {reason}; is the "
-            "board plugged in, is the port free, and do you have permission to use it?"
+            f"--serial {address}: {path} cannot be opened as a serial device: {reason}. Check that "
+            "the board is plugged in, that the port is free, and that you have permission to use it"
         ) from None

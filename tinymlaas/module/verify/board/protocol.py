@@ -267,7 +267,7 @@ class HarnessClient:
             advice = "is the harness flashed and running, and are the port and baud rate correct?"
         elif kind == "x":
             advice = (
-                "if an inference takes longer, raise --timeout; otherwise the module has crashed "
+                "if an inference takes longer, raise --timeout. Otherwise the module has crashed "
                 "there, so check that the board has its core and enough stack, and reset it"
             )
         else:
@@ -278,6 +278,6 @@ class HarnessClient:
 
     def _damaged_requests_error(self) -> BoardFailed:
         return BoardFailed(
-            f"{_TRIES} requests arrived damaged at {self._link.name}: are baud rate, parity and "
+            f"{_TRIES} requests arrived damaged at {self._link.name}. Are baud rate, parity and "
             "stop bits (8N1) the same at both ends, and does the board lose bytes?"
         )

@@ -256,6 +256,6 @@ def _locate_fault(
         except NotEnoughBreakpoints:
             pass
     return ModuleFailed(
-        f"the module took {fault.cause} at {location}; the board was restored: check that the "
+        f"the module took {fault.cause} at {location}. The board was restored. Check that the "
         "board's profile has the right core, extensions and RAM"
     )

@@ -191,7 +191,7 @@ def _connect(
         ) from None
     except (Disconnected, GdbError) as error:
         raise BoardUnavailable(
-            f"{host}:{port} does not answer as a GDB server ({error}): check the port, that no "
+            f"{host}:{port} does not answer as a GDB server ({error}). Check the port, that no "
             "other debugger is attached, and that the server has found the chip"
         ) from None
 

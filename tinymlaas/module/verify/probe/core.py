@@ -230,7 +230,7 @@ class HaltedCore(ABC):
         if self._ram_differs:
             raise BoardNeedsReset(
                 "the RAM reads back changed after it was restored; DMA or another core may be "
-                "writing there: reset the board, and choose another place with --ram-address"
+                "writing there. Reset the board, and choose another place with --ram-address"
             )
 
     def _abandon_restore(self, error: Exception) -> BoardNeedsReset:

@@ -162,7 +162,7 @@ class Flash:
                 changed[:_MAX_LISTED_CHANGES]
             ) + f" and {unlisted_count:,} more" * (unlisted_count > 0)
             self._warn(
-                f"the flash has changed during the run, in the sectors at {address_list}: unless "
+                f"the flash has changed during the run, in the sectors at {address_list}. Unless "
                 "the firmware writes there whenever it starts, check its settings, and name unused "
                 "sectors with --flash-range"
             )
@@ -202,8 +202,8 @@ class Flash:
         """Erase these flash `sectors`, and leave the core reset and halted."""
         span = range(sectors[0].start, sectors[-1].stop)
         advice = (
-            f"an image may remain in the unused flash from {span.start:#x} to {span.stop:#x}; "
-            "the next run with --flash erases it only if it is complete, so otherwise erase these "
+            f"an image may remain in the unused flash from {span.start:#x} to {span.stop:#x}. The "
+            "next run with --flash erases it only if it is complete, so otherwise erase these "
             "sectors with your flashing tool"
         )
         try:

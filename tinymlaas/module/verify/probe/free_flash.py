@@ -69,7 +69,7 @@ class FreeFlash:
         if _bytes_of(run) < size:
             raise WrongBoard(
                 f"the image needs {size:,} bytes of flash in one piece, but only "
-                f"{_bytes_of(run):,} are erased and safe to borrow: name unused sectors with "
+                f"{_bytes_of(run):,} are erased and safe to borrow. Name unused sectors with "
                 "--flash-range, or leave --flash out to run from RAM"
             )
         if (

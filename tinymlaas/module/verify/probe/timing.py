@@ -85,8 +85,8 @@ class Stopwatch:
         if self._unsteadiness is None:
             return tuple(self._remarks)
         warning = (
-            f"the cycle counts are unsteady ({self._unsteadiness}), so they cannot be trusted: "
-            "start QEMU with -icount shift=6; on a real board, stop DMA and other cores"
+            f"the cycle counts are unsteady ({self._unsteadiness}), so they cannot be trusted. "
+            "Start QEMU with -icount shift=6. On a real board, stop DMA and other cores"
         )
         return (warning, *self._remarks)
 

@@ -136,9 +136,9 @@ def _add_modelled_cycles(
     update: dict[str, object] = {}
     if clock_hz and device.clock_hz and abs(clock_hz / device.clock_hz - 1) > 0.05:
         remark = (
-            f"the core runs at {clock_hz / 1e6:g} MHz, not at the {device.clock_hz / 1e6:g} "
-            f"MHz of {device.name}: clock and wait states are as the board's firmware has set "
-            "them, or as after a reset if there is none"
+            f"the core runs at {clock_hz / 1e6:g} MHz, not at the {device.clock_hz / 1e6:g} MHz of "
+            f"{device.name}. Clock and wait states are as the board's firmware has set them, or as "
+            "after a reset if there is none"
         )
         update["remarks"] = (*measurement.remarks, remark)
     if work is None:

@@ -81,8 +81,8 @@ def _load_file(data: bytes) -> Any:
         raise
     except Exception as error:  # a pickle can raise anything
         raise InvalidModel(
-            f"cannot be loaded ({first_line(error)}): it is damaged, is from another version of "
-            "its library, or needs your own code; pass the fitted object to tinymlaas.compile"
+            f"cannot be loaded ({first_line(error)}). It is damaged, is from another version of "
+            "its library, or needs your own code. Pass the fitted object to tinymlaas.compile"
         ) from None
     if not classical_libraries.is_model(model):
         raise InvalidModel(

@@ -119,7 +119,7 @@ def find_formulas(step: Any, width: int) -> list[Formula] | None:
     if _WAS_TESTED.get():
         raise UnsupportedModel(
             f"{type(step).__name__} looks for certain values, as ==, isin, map and replace do, and "
-            "a module computes only arithmetic: apply it yourself, also in the firmware, and fit "
+            "a module computes only arithmetic. Apply it yourself, also in the firmware, and fit "
             "the model again without that step"
         )
     return formulas

@@ -81,7 +81,7 @@ def _read_categories(booster: Any, dump: Any, tree_model: TreeModel) -> None:
     if len(features) != len(lists):
         raise UnsupportedModel(
             "LightGBM does not record which columns had pandas's type 'category' if some of them "
-            "are ordered, or others are categorical too: train on their integer codes"
+            "are ordered, or others are categorical too. Train on their integer codes"
         )
     tree_model.from_pandas = True
     for feature, values in zip(features, lists, strict=True):

@@ -199,8 +199,8 @@ def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str)
                 slope, offset = slope.astype(np.float32), offset.round(12)
                 return _add_line(nodes, write(nodes, x), slope, offset)
     raise UnsupportedModel(
-        f"the function {whose} is not supported; a module computes only functions such as a "
-        "logarithm, an exponential or a root of each value: apply it yourself, also in the "
+        f"the function {whose} is not supported. A module computes only functions such as a "
+        "logarithm, an exponential or a root of each value. Apply it yourself, also in the "
         "firmware, and fit the model again without that step"
     )
 

@@ -189,7 +189,8 @@ class _Search:
             if excesses and not trials:
                 raise DoesNotFit(
                     f"no detector meets the limits: the smallest, {design.name}, needs "
-                    f"{' and '.join(excesses)}; raise them, or give fewer axes or a lower rate"
+                    f"{' and '.join(excesses)}. Raise the limits, or give fewer axes or a lower "
+                    "rate"
                 )
             score = None
             if not excesses:
