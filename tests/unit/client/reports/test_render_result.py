@@ -17,6 +17,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.models.evaluation import Evaluation, Interval, Metric, MetricName
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.module.manifest import Level, RegionUse
+from tinymlaas.contract.module.timing import FirstCall
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -256,3 +257,11 @@ def test_next_step_suggests_esp_idf_for_an_esp32_and_else_cmake(board: str, syst
 @pytest.mark.parametrize(("share", "text"), [(0.1234, "12.3%"), (9.999, "1,000%"), (25, "2,500%")])
 def test_a_large_percentage_has_no_exponent(share: float, text: str) -> None:
     assert percent(share) == text
+
+
+@pytest.mark.parametrize(("first_ms", "is_shown"), [(2.0, False), (2.001, False), (2.4, True)])
+def test_the_first_call_is_shown_only_if_its_time_is_new(first_ms: float, is_shown: bool) -> None:
+    first_call = FirstCall(cycles=round(first_ms * 120_000), milliseconds=first_ms)
+    won = WON.model_copy(update={"milliseconds": 2.0, "first_call": first_call})
+    result = CompileResult(status=ResultStatus.DONE, module="m.zip", chosen=0, candidates=(won,))
+    assert ("first call" in dict(summary_rows.brief(result, BOARD))) == is_shown
