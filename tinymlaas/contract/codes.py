@@ -113,7 +113,8 @@ class Code(Enum):
         "the header has no _boxes function, since output {output} does not show {questions}"
     )
     COARSE_BOXES = _Warns(
-        "the detector's output has {steps}, so _boxes may miss or misplace objects: {advice}"
+        "the detector's output has {steps}, so _boxes may miss or misplace objects. To mend that, "
+        "{advice}"
     )
     SPLIT_OPEN = _Warns(
         "the header has no _best_class function, since nothing says where the one number of output "
@@ -650,7 +651,7 @@ class Code(Enum):
     )
     RATE_ASSUMED = (
         "the recordings state no rate, so the features have a nominal {rate:g} Hz and no log is "
-        "resampled to that; give the module readings at the rate of the recordings"
+        "resampled to that. Give the module readings at the rate of the recordings"
     )
     # Reasons
     REQUEST_EXPIRED = _Stops(

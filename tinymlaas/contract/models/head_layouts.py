@@ -130,7 +130,9 @@ class _Fitter:
     def _misfit(self, reason: str) -> UsageError:
         shapes = [f"{x.name[:60]!r} {list(x.shape)}" for x in self._outputs[:_MAX_SHAPES_SHOWN]]
         shapes += ["…"] * (len(self._outputs) > _MAX_SHAPES_SHOWN)
-        return UsageError(f"--heads does not fit the outputs {', '.join(shapes)}: {reason}")
+        return UsageError(
+            f"--heads does not fit the outputs: {reason}. The outputs are {', '.join(shapes)}"
+        )
 
     def _find_outputs(self, names: Sequence[str]) -> list[int]:
         numbers = {output.name: number for number, output in enumerate(self._outputs)}
@@ -409,15 +411,15 @@ class _YoloFitter(_Fitter):
 
     def _describe_columns(self) -> str:
         class_count = self._count_stated_classes()
-        advice = 'if they have further columns, such as key points, count these as in columns = ["'
+        advice = 'If they have further columns, such as key points, count these as in columns = ["'
         advice += '", "'.join(self._description.roles) + '", 51]'
         if self._description.kind is HeadKind.YOLOV5:
             width = self._count_other_columns(COORDINATES) + class_count
-            return f"none has {self._anchor_count} anchors of {width:,} columns; {advice}"
+            return f"none has {self._anchor_count} anchors of {width:,} columns. {advice}"
         bins = self._description.bins or " or ".join(map(str, _USUAL_BINS))
         return (
-            f"none has 4 sides of {bins} bins with the scores of {class_count:,} classes: check "
-            f"bins and the classes; {advice}"
+            f"none has 4 sides of {bins} bins with the scores of {class_count:,} classes. Check "
+            f"bins and the classes. {advice}"
         )
 
     def _list_parts(self, head: _Head, strides: Sequence[int]) -> Iterator[HeadPart]:

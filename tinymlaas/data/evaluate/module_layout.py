@@ -140,7 +140,7 @@ class DetectorFacts:
         sentence = self._describe(layout)
         if _assumes_class_count(layout, clues):
             sentence += (
-                f". All {layout.scores.count:,} are assumed to be classes: if the last are not, "
+                f". All {layout.scores.count:,} are assumed to be classes. If the last are not, "
                 f"give --labels and {_write_option(clues.stated, ExtraColumns.EXTRAS)}"
             )
         if guess.coordinates is not None and guess.coordinates.assumes_order:
@@ -443,13 +443,13 @@ def _explain(
     first_words = [doubt.words[0] for doubt in doubts if doubt.words]
     needs_list = len(first_words) > 1
 
-    def advise(doubt: Doubt) -> str:
+    def ask(doubt: Doubt) -> str:
         if doubt.words and needs_list:
-            return " or ".join(filter(None, (*doubt.words, doubt.option)))
+            return f"{doubt.reason} ({' or '.join(doubt.words)})"
         options = (doubt.option, *(_write_option(stated_layout, word) for word in doubt.words))
-        return f"give {' or '.join(filter(None, options))}"
+        return f"{doubt.reason}. To settle that, give {' or '.join(filter(None, options))}"
 
-    questions = ". Nor does it show ".join(f"{doubt.reason} ({advise(doubt)})" for doubt in doubts)
+    questions = ". Nor does it show ".join(map(ask, doubts))
     if needs_list:
         questions += f". Give one word for each, as in {_write_option(stated_layout, *first_words)}"
     return Code.BOX_LAYOUT_OPEN(output=output, questions=questions + last_advice)

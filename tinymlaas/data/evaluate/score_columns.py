@@ -50,11 +50,11 @@ def refuse_names(names: Sequence[str], class_count: int, advice: str = "") -> Do
     name_count = "1 name" if len(names) == 1 else f"{len(names):,} names"
     reason = f"--labels has {name_count}, but the detector has {classes}: give one name for each"
     if len(names) == class_count:
-        advice = f"{names[0][:60]!r} stands for the background, which is no class"
+        advice = f"The name {names[0][:60]!r} stands for the background, which is no class"
     elif len(names) == class_count + 1:
-        leave_out = f"if {names[0][:60]!r} stands for the background, leave it out"
-        advice = f"{leave_out}; {advice}" if advice else leave_out
-    return Doubt(f"{reason}; {advice}" if advice else reason, refuses_names=True)
+        leave_out = f"If {names[0][:60]!r} stands for the background, leave it out"
+        advice = f"{leave_out}. {advice}" if advice else leave_out
+    return Doubt(f"{reason}. {advice}" if advice else reason, refuses_names=True)
 
 
 def question_first_score(other_kind: ScoreKind) -> Doubt:
@@ -222,12 +222,12 @@ class ScoreColumnChooser:
     def _refuse_names(self, reading: Reading) -> Doubt:
         advice = ""
         if len(self._names) < reading.class_count:
-            advice = f"if its last columns are no scores, add {ExtraColumns.EXTRAS} to --box-layout"
+            advice = f"If its last columns are no scores, add {ExtraColumns.EXTRAS} to --box-layout"
         if len(self._names) == reading.class_count - 1 and reading.kind is ScoreKind.CLASSES:
             other_kind = self._other_kind()
-            advice = f"if its first score is the {other_kind}, give --box-layout {other_kind}"
+            advice = f"If its first score is the {other_kind}, give --box-layout {other_kind}"
         if len(self._names) == self._score_count > reading.skipped + reading.class_count:
-            advice = f"if all its scores are of classes, give --box-layout {ScoreKind.CLASSES}"
+            advice = f"If all its scores are of classes, give --box-layout {ScoreKind.CLASSES}"
         return refuse_names(self._names, reading.class_count, advice)
 
     def _other_kind(self) -> ScoreKind:

@@ -126,7 +126,7 @@ def test_the_advice_on_several_questions_works_as_printed(random):
         [np.dstack([empty_boxes(random) / 8, random.uniform(0.3, 0.7, (SAMPLES, 126, 4))])]
     )
     note = export.decide(meanings=BOXES).note
-    assert "(classes or objectness or --labels with" in note
+    assert "(classes or objectness)" in note
     assert note.endswith("as in --box-layout classes,pixels")
     assert export.decide(words="classes,pixels", meanings=BOXES).layout is not None
     second_note = export.decide(words="objectness", meanings=BOXES).note

@@ -117,6 +117,6 @@ def _choose_clock(name: str, rows: Sequence[tuple[IndexRow, LogSpan]]) -> str:
         if shift > max_shift and round(shift / span.period) > 1 and span.has_start(row, clock):
             raise UsageError(
                 f"{name}: its times fit two clocks, which differ by {shift:.4g} seconds in "
-                f"{row.file}: {_ADVICE}"
+                f"{row.file}. To choose one, {_ADVICE}"
             )
     return clocks[0]
