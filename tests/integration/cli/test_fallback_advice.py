@@ -86,7 +86,7 @@ def test_limit_in_the_note_on_flash_chooses_the_smaller_variant(cli: Cli):
     (cli.home / "net.onnx").write_bytes(quantised(n.model(n.conv("x", 48, 48, 3, 3, pads=[1] * 4))))
     fast = cli("compile", "net.onnx", *BOARD, "--json").json
     (note,) = (each for each in fast["notes"] if "B of flash instead of" in each)
-    small = cli("compile", "net.onnx", *BOARD, "--json", *note.split(": add ")[1].split()).json
+    small = cli("compile", "net.onnx", *BOARD, "--json", *note.split(", add ")[1].split()).json
     before, after = (each["candidates"][each["chosen"]] for each in (fast, small))
     assert after["status"] == "verified"
     assert 1.5 * after["flash_bytes"] < before["flash_bytes"]

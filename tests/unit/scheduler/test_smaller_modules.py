@@ -33,7 +33,7 @@ def notes_for(board_flash, limits=Limits()):  # noqa: B008
 
 def test_a_winner_that_fills_the_board_names_the_fastest_much_smaller_module():
     (note,) = notes_for(1000)
-    assert note.startswith("the module takes 90% of the board's flash; ")
+    assert note.startswith("the module takes 90% of the board's flash. ")
     assert note.endswith(" c takes 400 B, in 1.30 times the cycles. To get it, add --max-flash 400")
 
 

@@ -123,7 +123,7 @@ def test_settings_lost_through_a_wrong_flash_range_are_reported(
             board.run(bench.image, [order(FAULT)])
     assert b"settings" not in servers.flash_of(qemu, tmp_path)[STORE:]
     (warning,) = warnings
-    assert f"in the sectors at {STORE:#x}: " in warning
+    assert f"in the sectors at {STORE:#x}. " in warning
 
 
 @pytest.mark.slow

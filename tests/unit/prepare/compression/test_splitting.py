@@ -142,7 +142,7 @@ def test_only_recording_of_each_class_is_divided_with_a_warning(rng):
 
 def test_groups_in_both_files_are_named(rng):
     parts = split_samples(given := people(rng, 12), people(rng, 2))
-    assert "both have the groups 'person 0', 'person 1':" in parts.notes[0]
+    assert "both have the groups 'person 0', 'person 1'." in parts.notes[0]
     assert not set(given.groups[parts.fitting]) & set(given.groups[parts.choosing])
 
 

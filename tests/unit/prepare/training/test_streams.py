@@ -184,7 +184,7 @@ def test_an_impossible_request_says_what_to_change(fields, message):
 
 @pytest.mark.slow
 def test_a_detector_must_keep_up_with_its_sensor():
-    with pytest.raises(DoesNotFit, match="cycles of 200;"):
+    with pytest.raises(DoesNotFit, match=r"cycles of 200\. Raise"):
         train_detector(make_request([make_log()], stream=2, max_cycles_per_second=5000))
 
 
