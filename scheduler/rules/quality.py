@@ -145,8 +145,9 @@ def _is_of_alarms(metric: Metric, evaluation: Evaluation) -> bool:
 
 def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateReport:
     """Add to a report what its chip's own arithmetic has damaged, and the limits that it breaks."""
-    loss = report.own_arithmetic.loss if report.own_arithmetic else None
-    if loss is None or loss.evaluation is None or limits.loss is not None:
+    arithmetic = report.own_arithmetic
+    loss = arithmetic and arithmetic.loss
+    if arithmetic is None or loss is None or loss.evaluation is None or limits.loss is not None:
         return report  # --max-loss replaces the default limits, and checks the others itself
     relative_limits = [limit for limit in limits.metrics or () if limit.name in AGAINST_ORIGINAL]
     findings = check_user_limits(loss.evaluation, relative_limits)
@@ -155,7 +156,10 @@ def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateRe
     if not limits.accept_loss:
         damage = check_measured_losses(loss.evaluation)
         doubts += damage.doubts
-        if damage.broken:
+        has_quantised = arithmetic.calibration is not None
+        if has_quantised and (at_chance := describe_chance_stop(loss.evaluation)):
+            broken += (at_chance,)
+        elif damage.broken:
             reason = f"the chip's arithmetic has damaged the model: {headline(damage.broken)}"
             broken += (f"{reason}; --accept-loss allows that",)
     shortfalls = tuple(dict.fromkeys((*(report.shortfalls or ()), *broken)))

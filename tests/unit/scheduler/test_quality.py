@@ -266,6 +266,15 @@ def test_max_loss_replaces_the_default_limits_for_a_chips_own_arithmetic() -> No
     assert check_own_arithmetic(report, Limits(loss=0.3)).shortfalls is None
 
 
+def test_vendors_quantiser_is_stopped_by_samples_at_chance_as_ours_is() -> None:
+    guesses = evaluate_guesses(200, 104)
+    quantised = chip_report(guesses, calibration=sha256(b"samples"))
+    (reason,) = check_own_arithmetic(quantised, Limits()).shortfalls or ()
+    assert reason.code == "quantised-at-chance"
+    assert check_own_arithmetic(quantised, Limits(accept_loss=True)).shortfalls is None
+    assert check_own_arithmetic(chip_report(guesses), Limits()).shortfalls is None
+
+
 def test_too_few_samples_for_a_limit_on_a_chips_arithmetic_leave_a_doubt() -> None:
     report = check_own_arithmetic(chip_report(evaluate_changed_classes(0, 20)), FEW_CHANGES)
     assert report.shortfalls is None
