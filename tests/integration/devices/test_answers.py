@@ -263,6 +263,22 @@ def test_quantised_model_is_compared_on_labelled_samples_for_a_cortex_m4(cli: Cl
     assert re.search(r"against the module of digits-1: .*accuracy", " ".join(refused.err.split()))
 
 
+@pytest.mark.slow
+def test_rollout_takes_the_option_that_the_stop_at_chance_names(cli: Cli) -> None:
+    store = FleetStore(DirectoryStore(cli.home / "store"), "local")
+    facts = DeviceFacts(name="pump", board="mps2-an386", **facts_from_profile("mps2-an386"))
+    store.write_devices(DeviceList(devices=(DeviceStatus(facts=facts, online=True),)))
+    digits = ROOT / "examples/digits"
+    with np.load(digits / "test_digits.npz") as arrays:
+        np.savez(cli.home / "shifted.npz", **{**arrays, "labels": (arrays["labels"] + 1) % 10})
+    options = ("--compiler", "native", "--calibration", "shifted.npz")
+    command = ("rollout", "start", digits / "digits.onnx", *options)
+
+    assert "--accept-loss" in str(cli(*command))
+    accepted = cli(*command, "--accept-loss")
+    assert accepted.status == 0, accepted
+
+
 @pytest.mark.parametrize(
     ("names", "is_meant", "warns"), [("ba", False, True), ("ba", True, False), ("ax", False, False)]
 )

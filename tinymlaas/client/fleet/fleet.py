@@ -112,8 +112,8 @@ class Fleet(Devices):
         On `data`, or else on `calibration`, it is first compared with the module that devices run.
         With `modules`, the updatable ones in the devices' firmware, nothing is compiled: each gets
         an image of the model's weights. These must meet the module's limits, which the keywords
-        `min_accuracy`, `limits`, `max_error`, `max_ram`, `max_time`, `max_instructions` and
-        `accept_loss` replace. `drop_limits` names those of them that are not to hold.
+        `min_accuracy`, `limits`, `max_error`, `max_ram`, `max_time` and `max_instructions`
+        replace. `drop_limits` names those of them that are not to hold. `accept_loss`,
         `leave_out_classes` and `average_channels` are as for `compile`, also without `modules`.
 
         Raises:

@@ -156,6 +156,5 @@ def make_images(
             f"({devices[0].code_id[:12]}): give that firmware's module as --for MODULE.zip"
         )
     arguments = {name: options[name] for name in ("compiler", "objective", "calibration")}
-    if options.average_channels:
-        arguments["average_channels"] = True
+    arguments |= {name: True for name in ("accept_loss", "average_channels") if options[name]}
     return maker.make(model, [x for x in devices if not x.code_id], arguments, say, meaning)

@@ -121,7 +121,7 @@ SAMPLE_LIMITS = ("min_accuracy", "limits")
 COST_LIMITS = ("max_ram", "max_time", "max_instructions")
 WEIGHTS_LIMITS = (*SAMPLE_LIMITS, *COST_LIMITS, "max_error", "accept_loss", "leave_out_classes")
 """The options that replace a module's limits for new weights, or say how these are judged."""
-SAMPLE_SWITCHES = ("leave_out_classes", "average_channels")
+SAMPLE_SWITCHES = ("accept_loss", "leave_out_classes", "average_channels")
 """The options by which any rollout takes samples that would be refused."""
 DETECTOR = "threshold=T,…"
 REPEATABLE = (*PAIRS, STATES, MEANINGS, LIMITS)
