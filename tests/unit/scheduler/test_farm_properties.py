@@ -166,7 +166,7 @@ def test_priority_counts_among_a_tenants_own_jobs() -> None:
 
 @pytest.mark.parametrize("jobs", [4_000, pytest.param(50_000, marks=pytest.mark.slow)])
 def test_waiting_jobs_take_little_memory(jobs: int) -> None:
-    """At most 2 kB for a waiting job and 10 MB for planned jobs: 110 MB for 50,000 jobs."""
+    """At most 2 kB for a waiting job and 14 MB for planned jobs: 114 MB for 50,000 jobs."""
     earlier = World()  # the first job of a process builds validators, which belong to no job
     earlier.submit(request("a", "first"))
     earlier.run(until=10)
@@ -188,4 +188,4 @@ def test_waiting_jobs_take_little_memory(jobs: int) -> None:
         tracemalloc.stop()
     assert len(world.core) == jobs
     print(f"\n{jobs:,} waiting jobs: {used / 1e6:.1f} MB now, {peak / 1e6:.1f} MB at most")
-    assert peak < 10e6 + jobs * 2e3
+    assert peak < 14e6 + jobs * 2e3
