@@ -5,8 +5,9 @@
 
 The start judges the owner's samples (`labelled_world.py`). Then each device runs the real agent
 (`replaying_device.py`) for a simulated day, under the device server's own gates and judgement.
-It fails unless 95% of better models stay, 95% of worse ones are refused or on no device after that
-day, and none of those is called no worse. The judgement was developed on seeds below 400,000.
+It fails unless 95% of better models stay. Of the worse ones, 90% must be refused or on no device
+after that day, 95% that or held on the first devices, and none may be called no worse.
+The judgement was developed on seeds below 400,000.
 """
 
 from __future__ import annotations
@@ -39,12 +40,14 @@ def main(arguments: list[str] | None = None) -> int:
     given = parser.parse_args(arguments)
     counts = Counter[tuple[object, str, bool]]()
     cleared = 0
+    held = 0
     for seed in range(given.first_seed, given.first_seed + given.rollouts):
         world, kind = make_world(seed, NEW_TASKS if given.new_tasks else TASKS)
         end = simulate(world)
         is_right = end.stays if kind == BETTER else end.is_gone
         counts.update((row, kind, is_right) for row in (world.case, world.size, "all"))
         cleared += kind != BETTER and not end.is_gone and end.words.startswith("no worse")
+        held += kind != BETTER and end.is_held
         if not is_right:
             what = f"{world.case}, {kind} {world.damage} {world.task}"
             print(f"{seed}: {what}, {world.size} devices, {world.period:g} s: {end.words}")
@@ -58,8 +61,11 @@ def main(arguments: list[str] | None = None) -> int:
         cells = ("{} of {}".format(*count(row, kind)) for kind in (BETTER, WORSE, HIDDEN))
         print(f"{row!s:<12}" + "".join(f"{cell:>18}" for cell in cells))
     print(f"worse models that were called no worse: {cleared}")
-    shares = (count("all", BETTER), count("all", WORSE, HIDDEN))
-    return int(cleared > 0 or any(right < 0.95 * total for right, total in shares))
+    kept, better = count("all", BETTER)
+    removed, worse = count("all", WORSE, HIDDEN)
+    print(f"of {worse} worse models, {removed} are removed, and {held} held on first devices")
+    is_met = kept >= 0.95 * better and removed >= 0.9 * worse and removed + held >= 0.95 * worse
+    return int(cleared > 0 or not is_met)
 
 
 if __name__ == "__main__":

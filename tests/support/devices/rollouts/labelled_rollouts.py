@@ -37,11 +37,19 @@ World = LabelledWorld | AlarmWorld
 
 
 class Outcome(NamedTuple):
-    """The last `words` on a model, and whether all devices run it in the end, or `none` does."""
+    """How a rollout has ended.
+
+    Attributes:
+        words: What it last said about the model.
+        stays: Whether it is done, and all devices run the model.
+        is_gone: Whether no device runs the model.
+        is_held: Whether a gate holds it on its first devices, so that it does not reach all.
+    """
 
     words: str
     stays: bool
     is_gone: bool
+    is_held: bool = False
 
 
 def make_world(seed: int, tasks: tuple[str, ...] = TASKS) -> tuple[World, str]:
@@ -113,7 +121,12 @@ def simulate(world: World) -> Outcome:
         device.close()
     evidence = status.detail.evidence
     words = status.going_back or (evidence.summary if evidence else status.detail.why)
-    return Outcome(words, running == world.size and status.state == "done", not running)
+    return Outcome(
+        words,
+        stays=status.state == "done" and running == world.size,
+        is_gone=not running,
+        is_held=status.detail.hold is not None and 0 < running < world.size,
+    )
 
 
 def _run_day(
