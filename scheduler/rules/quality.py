@@ -146,7 +146,7 @@ def _is_of_alarms(metric: Metric, evaluation: Evaluation) -> bool:
 def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateReport:
     """Add to a report what its chip's own arithmetic has damaged, and the limits that it breaks."""
     arithmetic = report.own_arithmetic
-    loss = arithmetic and arithmetic.loss
+    loss = arithmetic.loss if arithmetic else None
     if arithmetic is None or loss is None or loss.evaluation is None or limits.loss is not None:
         return report  # --max-loss replaces the default limits, and checks the others itself
     relative_limits = [limit for limit in limits.metrics or () if limit.name in AGAINST_ORIGINAL]
