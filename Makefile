@@ -109,10 +109,10 @@ deploy-check: setup  ## render deploy/k8s/ and hold every object against schemas
 wheel: setup  ## build the wheel into out/, in the place of older ones, which an image would take too
 	@rm -f out/tinymlaas-*.whl; $(PYTHON_IN_VENV) -m hatchling build -t wheel -d out
 
-images:  ## build a farm's container images with Docker, Podman or Buildah: docs/container-images.md
+images:  ## build a farm's container images with Docker, Podman or Buildah: docs/farm/container-images.md
 	@scripts/setup.sh containers && $(PYTHON_IN_VENV) -m deploy.build_images $(IMAGES)
 
-compose:  ## start a whole farm in containers, and build its images if they are missing; docs/compose.md has its variables
+compose:  ## start a whole farm in containers, and build its images if they are missing; docs/farm/compose.md has its variables
 	@scripts/setup.sh containers && $(PYTHON_IN_VENV) -m deploy.compose \
 		$(TENANTS:%=--tenant %) $(WITHOUT:%=--without %) $(RENEW:%=--renew %) \
 		$(call option,CLIENT_PORTS,client-ports) $(call option,NIGHTLY_GC,nightly-gc) \

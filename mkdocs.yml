@@ -70,67 +70,82 @@ not_in_nav: |
   /design/**
   /source/**
 
+# Each section is a folder of docs/.
 nav:
   - Home: index.md
   - Getting started:
-      - quickstart.md
-      - train.md
-      - record.md
-      - notebooks.md
-      - windows-macos.md
-      - troubleshooting.md
+      - start/quickstart.md
+      - start/train-a-model.md
+      - start/record.md
+      - start/notebooks.md
+      - start/windows-macos.md
+      - start/troubleshooting.md
   - Tutorials:
       - tutorials/setup.md
       - tutorials/pytorch.md
       - tutorials/keras.md
       - tutorials/firmware.md
       - tutorials/scikit-learn.md
-  - Guides:
+  - Models:
       - Compile:
-          - compile-a-model.md
-          - model-sources.md
-          - choose-a-compiler.md
-          - accuracy.md
-          - compression.md
-          - faster-network.md
-          - ram.md
-          - time-and-energy.md
+          - models/compile-a-model.md
+          - models/model-sources.md
+          - models/choose-a-compiler.md
+          - models/accuracy.md
+          - models/compression.md
+          - models/faster-network.md
+          - models/ram.md
+          - models/time-and-energy.md
       - Inputs and kinds of models:
-          - features.md
-          - cameras.md
-          - streams.md
-          - detectors.md
-          - classical-models.md
+          - models/features.md
+          - models/cameras.md
+          - models/streams.md
+          - models/detectors.md
+          - models/classical-models.md
       - Targets:
-          - boards.md
-          - linux.md
-          - accelerators.md
-      - Ship a module:
-          - firmware.md
-          - exports.md
-          - migrate.md
-          - measure-on-a-board.md
-          - ci.md
-          - evidence.md
-      - Update devices:
-          - devices.md
-          - updatable-weights.md
-          - device-agent.md
-          - own-transport.md
-          - zephyr.md
-          - device-keys.md
-          - lwm2m-clients.md
-      - Use a farm:
-          - browser.md
-          - http.md
-          - client.md
-          - webhooks.md
+          - models/choose-a-board.md
+          - models/linux.md
+          - models/accelerators.md
+          - models/add-a-compiler.md
+  - Firmware:
+      - firmware/use-a-module.md
+      - firmware/exports.md
+      - firmware/migrate.md
+      - firmware/measure-on-a-board.md
+      - firmware/ci.md
+      - firmware/evidence.md
+  - Devices:
+      - devices/update-a-fleet.md
+      - devices/updatable-weights.md
+      - devices/device-agent.md
+      - devices/own-transport.md
+      - devices/zephyr.md
+      - devices/device-keys.md
+      - devices/lwm2m-clients.md
+  - Use a farm:
+      - service/browser.md
+      - service/http-api.md
+      - service/client.md
+      - service/webhooks.md
+  - Run a farm:
+      - farm/run-a-farm.md
+      - farm/store.md
+      - farm/tenants.md
+      - farm/sign-in.md
+      - farm/network.md
+      - farm/observability.md
+      - farm/compose.md
+      - Kubernetes:
+          - Install and operate: farm/kubernetes-install.md
+          - farm/kubernetes-components.md
+          - farm/container-images.md
+          - farm/gitops.md
   - Concepts:
-      - how-it-works.md
-      - verified.md
-      - security.md
-      - figures.md
-      - glossary.md
+      - concepts/how-it-works.md
+      - concepts/verified.md
+      - concepts/security-model.md
+      - concepts/figures.md
+      - concepts/glossary.md
   - Reference:
       - Interfaces:
           - Commands: reference/cli.md
@@ -182,22 +197,7 @@ nav:
           - Rules of rollouts: reference/rollouts.md
           - The agent's port: reference/agent-port.md
           - The ESP32 component: reference/esp32.md
-          - Device image format: device-image-format.md
+          - Device image format: reference/device-image-format.md
       - Releases:
           - Changelog: changelog.md
           - Upgrade guide: reference/upgrades.md
-  - Operations:
-      - farm.md
-      - store.md
-      - tenants.md
-      - sign-in.md
-      - network.md
-      - observability.md
-      - compose.md
-      - Kubernetes:
-          - Install and operate: kubernetes.md
-          - kubernetes-components.md
-          - container-images.md
-          - gitops.md
-  - Contributing:
-      - add-a-compiler.md

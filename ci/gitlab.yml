@@ -1,4 +1,4 @@
-# A job for GitLab CI; docs/ci.md says how to include it.
+# A job for GitLab CI; docs/firmware/ci.md says how to include it.
 tinymlaas-check:
   image: python:3.11-bookworm
   variables:

@@ -1,10 +1,10 @@
 """Creates a farm's secrets: ``python -m deploy.secrets --out DIR --tenant acme``.
 
-Each role (docs/farm.md) gets a user of RabbitMQ and credentials for S3, each compiler's pool a
-signing key. The status page gets its token, and the keyring, which is public, is written as well.
-Apply ``DIR/secrets.yaml`` with ``kubectl apply -f``, and ``DIR/tenants.yaml`` too if RabbitMQ's
-operators create its users. Existing secrets and options are kept: to add a tenant, run it again
-with one more ``--tenant``. ``DIR/store/`` has each Secret as JSON, for a store of secrets.
+Each role (docs/farm/run-a-farm.md) gets a user of RabbitMQ and credentials for S3, each compiler's
+pool a signing key. The status page gets its token, and the keyring, which is public, is written as
+well. Apply ``DIR/secrets.yaml`` with ``kubectl apply -f``, and ``DIR/tenants.yaml`` too if
+RabbitMQ's operators create its users. Existing secrets and options are kept: to add a tenant, run
+it again with one more ``--tenant``. ``DIR/store/`` has each Secret as JSON, for a store of secrets.
 After ``--without`` and ``--renew`` it prints the commands that end the former access.
 """
 

@@ -60,7 +60,7 @@ def steps(cluster: Cluster, removed: Sequence[str], renewed: Sequence[str]) -> I
         yield f"# At your S3 provider, delete the former keys or IAM role of: {roles}"
     for tenant in removed:
         yield f"# With Helm, also take devices.{tenant} out of your values."
-    yield "# docs/tenants.md says what these commands leave, and how to erase a tenant's data."
+    yield "# docs/farm/tenants.md says what these commands leave, and how to erase a tenant's data."
 
 
 def _queue_deletions(cluster: Cluster, removed: Sequence[str]) -> Iterator[str]:

@@ -12,7 +12,7 @@ HEAD = """\
 
 Sorted by core. `flash` and `RAM` are what an application may use.
 [Board profiles](board-profiles.md#profile) explains the columns.
-[Boards](../boards.md) shows how to add one.
+[Boards](../models/choose-a-board.md) shows how to add one.
 
 """
 HEADINGS = ("board", "MCU", "core", "extensions", "MHz", "flash", "RAM", "simulator")
@@ -40,7 +40,7 @@ def _row(board: DeviceProfile) -> tuple[str, ...]:
         clock,
         _size(board, MemoryKind.FLASH),
         _size(board, MemoryKind.RAM),
-        f"[{board.simulator}](../boards.md#esp32-and-esp32-s3)"
+        f"[{board.simulator}](../models/choose-a-board.md#esp32-and-esp32-s3)"
         if record_of(board.core).source_only
         else board.simulator or "–",
     )

@@ -13,7 +13,7 @@ HEAD = """\
 
 The wording of notes, reasons and hints may change, so let your program read their codes.
 
-In `--json` and the [HTTP API](../http.md), an object lists those of its sentences in `codes`:
+In `--json` and the [HTTP API](../service/http-api.md), an object lists those of its sentences in `codes`:
 
 ```json
 {"code": "not-timed", "level": "informs", "text": "the candidates could not be timed: …", "fields": {"why": "…"}}

@@ -100,11 +100,11 @@ It is derived from the [abilities](plugin-interface.md#abilities) that the compi
 | --- | --- |
 | yes | you get a module that is checked against the reference on your own file |
 | as int8 | the hardware or the library computes only integers: add `--calibration`, and `--accept-loss` if int8 harms a layer |
-| in float | the compiler computes the integer layers in float, so [integer kernels win a race](../choose-a-compiler.md#who-races) |
+| in float | the compiler computes the integer layers in float, so [integer kernels win a race](../models/choose-a-compiler.md#who-races) |
 | no | see the numbered reason below the table |
 """
 _FOOT = """\
-With [TFLM's source tree](../choose-a-compiler.md#cmsis-nn-and-tflm), `tflm` takes ONNX models and all options; the tests try that only with a stand-in for the tree.
+With [TFLM's source tree](../models/choose-a-compiler.md#cmsis-nn-and-tflm), `tflm` takes ONNX models and all options; the tests try that only with a stand-in for the tree.
 `cmsis-nn` is tested with a stand-in for Arm's sources too.
 """
 

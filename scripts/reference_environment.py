@@ -21,7 +21,7 @@ def _secret_file(name: str, readers: str) -> Variable:
 
 _SPANS = (
     "where spans are sent, by OTLP over HTTP. OpenTelemetry's other variables work too: "
-    "[traces](../observability.md#traces)"
+    "[traces](../farm/observability.md#traces)"
 )
 VARIABLES = (
     Variable("OTEL_EXPORTER_OTLP_ENDPOINT", "scheduler, workers", _SPANS, "no spans"),
@@ -35,20 +35,21 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_API_ACCESS",
         "scheduler",
-        "a TOML file of [tokens with scopes, and OIDC providers](../http.md#tokens)",
+        "a TOML file of [tokens with scopes, and OIDC providers](../service/http-api.md#tokens)",
     ),
     Variable(
         "TINYMLAAS_API_AUDIENCE",
         "clients",
         "the audience of the tokens that a client gets from "
-        "[GitHub Actions](../sign-in.md#github-actions)",
+        "[GitHub Actions](../farm/sign-in.md#github-actions)",
         "the farm's URL",
     ),
     Variable("TINYMLAAS_API_TOKEN", "clients", "the tenant's token, from `farm up --private`"),
     Variable(
         "TINYMLAAS_API_TOKENS",
         "scheduler",
-        "`TENANT=TOKEN` for each token of the [HTTP API](../http.md#tokens), separated by commas "
+        "`TENANT=TOKEN` for each token of the [HTTP API](../service/http-api.md#tokens), "
+        "separated by commas "
         "or spaces; a token has 16 to 256 ASCII characters",
         "no API",
     ),
@@ -56,25 +57,27 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_API_TOKEN_FILE",
         "clients",
-        "a file with the token, which is [read for each request](../sign-in.md#renewal); it takes "
+        "a file with the token, which is [read for each request](../farm/sign-in.md#renewal); it "
+        "takes "
         "precedence over `TINYMLAAS_API_TOKEN`",
     ),
     Variable(
         "TINYMLAAS_API_URL",
         "clients",
         "the address of the HTTP API, from `farm up`; "
-        "`compile` [then uses that farm](../http.md#with-tinymlaas)",
+        "`compile` [then uses that farm](../service/http-api.md#with-tinymlaas)",
     ),
     Variable(
         "TINYMLAAS_BOARDS",
         "command line",
-        "folders with [board profiles](../boards.md#add-a-board) of your own, separated as in "
+        "folders with [board profiles](../models/choose-a-board.md#add-a-board) of your own, "
+        "separated as in "
         "`PATH`",
     ),
     Variable(
         "TINYMLAAS_BOARD_POOLS",
         "scheduler",
-        "[pools of real boards](../farm.md#boards) as `POOL=BOARD`, separated by commas",
+        "[pools of real boards](../farm/run-a-farm.md#boards) as `POOL=BOARD`, separated by commas",
         "none",
     ),
     Variable(
@@ -97,13 +100,13 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_CMSIS_NN_ROOT",
         "command line, workers",
-        "[Arm's CMSIS-NN sources](../choose-a-compiler.md#cmsis-nn-and-tflm), "
+        "[Arm's CMSIS-NN sources](../models/choose-a-compiler.md#cmsis-nn-and-tflm), "
         "or an SDK that has them",
     ),
     Variable(
         "TINYMLAAS_COMPILERS",
         "command line, farm",
-        "folders with [compilers](../add-a-compiler.md) of your own, separated as in `PATH`",
+        "folders with [compilers](../models/add-a-compiler.md) of your own, separated as in `PATH`",
     ),
     Variable("TINYMLAAS_DEBUG", "command line", "if set, an internal error prints its traceback"),
     Variable(
@@ -153,7 +156,8 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_HTTP_PREFIX",
         "scheduler",
-        "[path](../network.md#a-path-prefix) at which a proxy serves the pages and the HTTP API, "
+        "[path](../farm/network.md#a-path-prefix) at which a proxy serves the pages and the HTTP "
+        "API, "
         "as in `/tinymlaas`",
         "the header `X-Forwarded-Prefix`, else none",
     ),
@@ -167,7 +171,8 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_KEYRING",
         "clients, command line, scheduler, workers",
-        "the [keyring](../security.md#signing) that says whose modules and stored results are "
+        "the [keyring](../concepts/security-model.md#signing) that says whose modules and stored "
+        "results are "
         "trusted; the scheduler reads there which modules need a new signature",
         "your own keys",
     ),
@@ -181,7 +186,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_LOG_FORMAT",
         "scheduler, workers, signer",
-        "`console` for people, or `json`: [logs](../observability.md#logs)",
+        "`console` for people, or `json`: [logs](../farm/observability.md#logs)",
         "`console`",
     ),
     Variable(
@@ -199,14 +204,15 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_NO_SANDBOX",
         "command line, Python",
-        "`1` runs parsers and compilers [without the sandbox](../security.md#without-a-sandbox), "
+        "`1` runs parsers and compilers [without the "
+        "sandbox](../concepts/security-model.md#without-a-sandbox), "
         "as `--no-sandbox` does; a farm ignores it",
         "`0`",
     ),
     Variable(
         "TINYMLAAS_POLICY",
         "scheduler",
-        "TOML file with [limits and tenant classes](../farm.md#policy)",
+        "TOML file with [limits and tenant classes](../farm/run-a-farm.md#policy)",
         "the defaults there",
     ),
     Variable(
@@ -231,14 +237,15 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_READDED_TENANTS",
         "scheduler",
-        "when removed tenants were [added again](../tenants.md#add-a-removed-tenant-again), as in "
+        "when removed tenants were [added again](../farm/tenants.md#add-a-removed-tenant-again), "
+        "as in "
         "`lab=2027-01-31T09:30:00Z`; earlier entries of the access file do not admit to them",
         "none",
     ),
     Variable(
         "TINYMLAAS_REMOVED_TENANTS",
         "scheduler",
-        "[removed tenants](../tenants.md), separated by commas or spaces; their "
+        "[removed tenants](../farm/tenants.md), separated by commas or spaces; their "
         "tokens and jobs are refused, and their webhooks are not called",
         "none",
     ),
@@ -298,7 +305,7 @@ VARIABLES = (
         "TINYMLAAS_SEAWEEDFS_MASTER",
         "command line",
         "URL of SeaweedFS's master, which `store erase` asks to "
-        "[remove the deleted bytes](../tenants.md#what-the-server-keeps)",
+        "[remove the deleted bytes](../farm/tenants.md#what-the-server-keeps)",
         "they stay",
     ),
     Variable(
@@ -325,12 +332,13 @@ VARIABLES = (
         "TINYMLAAS_STATUS_PROXY_HEADER",
         "scheduler",
         "header in which an authenticating proxy names the user of the [status "
-        "page](../farm.md#status-page), as in `X-Forwarded-User`",
+        "page](../farm/run-a-farm.md#status-page), as in `X-Forwarded-User`",
     ),
     Variable(
         "TINYMLAAS_STATUS_TOKEN",
         "scheduler",
-        "token that opens the [status page](../farm.md#status-page): 16 to 256 ASCII characters "
+        "token that opens the [status page](../farm/run-a-farm.md#status-page): 16 to 256 ASCII "
+        "characters "
         "without spaces",
         "no page, unless a proxy is set",
     ),
@@ -345,7 +353,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_TFLM_ROOT",
         "command line, workers",
-        "[TensorFlow Lite Micro's sources](../choose-a-compiler.md#cmsis-nn-and-tflm), "
+        "[TensorFlow Lite Micro's sources](../models/choose-a-compiler.md#cmsis-nn-and-tflm), "
         "or an SDK that has them",
     ),
     Variable(
@@ -365,19 +373,21 @@ VARIABLES = (
         "TINYMLAAS_UNSAFE_OLD_BROKER",
         "`farm up`, scheduler",
         "`1` lets several tenants share a RabbitMQ that "
-        "[cannot keep them apart](../tenants.md#several-tenants-need-a-recent-rabbitmq)",
+        "[cannot keep them apart](../farm/tenants.md#several-tenants-need-a-recent-rabbitmq)",
         "`0`",
     ),
     Variable(
         "TINYMLAAS_WEBHOOK_HOSTS",
         "scheduler",
-        "[hosts that webhooks may be sent to](../webhooks.md#allow-hosts), separated by commas",
+        "[hosts that webhooks may be sent to](../service/webhooks.md#allow-hosts), separated by "
+        "commas",
         "none: webhooks are off",
     ),
     Variable(
         "TINYMLAAS_WEED",
         "`farm up`",
-        "[your own SeaweedFS program](../security.md#whose-programs-we-run), 4.18 or newer",
+        "[your own SeaweedFS program](../concepts/security-model.md#whose-programs-we-run), 4.18 "
+        "or newer",
         "the one that pip has installed",
     ),
 )

@@ -26,7 +26,7 @@ All messages are CloudEvents 1.0 in structured JSON mode over AMQP 0-9-1.
 Their content type is `application/cloudevents+json`.
 [asyncapi.yaml](../../asyncapi.yaml) describes them for machines.
 `tinymlaas/contract/schemas/` has a JSON Schema for each.
-[Python and AMQP clients](../client.md#send-a-job-from-any-language) shows how to send one.
+[Python and AMQP clients](../service/client.md#send-a-job-from-any-language) shows how to send one.
 
 - All names on RabbitMQ begin with `TINYMLAAS_QUEUE_PREFIX`, if it is set.
 - A message from a client has at most 256 KiB.

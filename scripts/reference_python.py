@@ -24,7 +24,7 @@ If a release changes one of them, its changelog says what to write instead.
 _OPTIONS = """\
 # Options of a job
 
-`tinymlaas compile` and `submit`, [Python](python.md), the [HTTP API](../http.md) and [`tinymlaas.toml`](../ci.md) take the same options, with the same values.
+`tinymlaas compile` and `submit`, [Python](python.md), the [HTTP API](../service/http-api.md) and [`tinymlaas.toml`](../firmware/ci.md) take the same options, with the same values.
 `--max-ram 64k` is `max_ram="64k"` or `max_ram=65536`.
 Where an option has two names, both work everywhere.
 

@@ -55,5 +55,5 @@ has_namespaces() {
 
 require_namespaces() {
   has_namespaces || die "these tests need the sandbox, but user namespaces are forbidden here:" \
-    "allow them (docs/security.md#requirements), or run plain 'make test' without CI=true"
+    "allow them (docs/concepts/security-model.md#requirements), or run plain 'make test' without CI=true"
 }

@@ -186,7 +186,7 @@ main() {
   if [ "$MISSING_PACKAGES" != 0 ] || ! is_ready; then
     check_disk
     has_namespaces || say "there are no user namespaces here, so the demos and 'make test' will run" \
-      "without the sandbox; to allow it, see docs/security.md#requirements"
+      "without the sandbox; to allow it, see docs/concepts/security-model.md#requirements"
   fi
   [ "$MISSING_PACKAGES" = 0 ] || scripts/system-packages.sh "${SYSTEM[@]}"
   if ! is_ready; then

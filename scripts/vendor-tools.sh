@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Add the vendors' compilers that only slow tests need to .venv: nncase with .NET 7, and xcore-opt.
-# Installing xmos-ai-tools accepts XMOS's licence: see docs/accelerators.md#xcoreai.
+# Installing xmos-ai-tools accepts XMOS's licence: see docs/models/accelerators.md#xcoreai.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

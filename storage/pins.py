@@ -42,7 +42,7 @@ _MAX_PIN_BYTES = 4096
 _MIN_PREFIX_DIGITS = 8
 _READERS = 8
 _FLEET_IMAGE = re.compile(rf"{keys.FLEETS}([^/]+)/images/")
-# The magic and the model's digest, at their offsets in docs/device-image-format.md.
+# The magic and the model's digest, at their offsets in docs/reference/device-image-format.md.
 _IMAGE_HEADER = re.compile(rb".{64}TMLI.{104}(.{32})", re.DOTALL)
 
 ImageModels = dict[Key, str | None]  # the model of each image or module that has been read

@@ -26,7 +26,7 @@ foreach(label tinymlaas_slots tinymlaas_journal)
   dt_nodelabel(partition NODELABEL ${label})
   if(NOT partition)
     message(FATAL_ERROR "The devicetree has no flash partition with the node label ${label}. "
-      "docs/zephyr.md in the tinymlaas module shows how to add it.")
+      "docs/devices/zephyr.md in the tinymlaas module shows how to add it.")
   endif()
 endforeach()
 

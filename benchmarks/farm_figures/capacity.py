@@ -21,7 +21,10 @@ _IDLE_SECONDS = 20.0
 _HISTORY_SECONDS = 3.0  # until the last job is in the history
 _WORKER_SECONDS = "tinymlaas_worker_cpu_seconds_total"
 _MIN_WORKERS = {"one scheduler": 25, "three replicas": 80}
-MIN_NATIVE_WORKERS = {"one scheduler": 5, "three replicas": 50}  # the sizes in docs/farm.md
+MIN_NATIVE_WORKERS = {
+    "one scheduler": 5,
+    "three replicas": 50,
+}  # the sizes in docs/farm/run-a-farm.md
 _MAX_REQUESTS = 15
 
 

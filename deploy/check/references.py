@@ -17,7 +17,8 @@ from tinymlaas.farm.web.api.tokens import READDED_VARIABLE
 from tinymlaas.system.settings import PREFIX_VARIABLE, TENANT_VARIABLE
 
 _PROXY = "outbound-proxy"  # a Secret that all roles share
-# Created by hand for a cluster (docs/kubernetes.md), besides what `deploy.secrets` creates.
+# Created by hand for a cluster (docs/farm/kubernetes-install.md), besides what `deploy.secrets`
+# creates.
 BY_HAND = {("Secret", name) for name in ("registry", "status-page-tls", "farm-tls", _PROXY)}
 OF_THE_CLUSTER = {
     "Namespace",

@@ -1,1 +1,1 @@
-"""A whole farm on one machine, with Docker Compose or podman-compose: docs/compose.md."""
+"""A whole farm on one machine, with Docker Compose or podman-compose: docs/farm/compose.md."""

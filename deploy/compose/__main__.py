@@ -1,7 +1,7 @@
 """Starts a whole farm with Compose, brings it up to date, or backs it up: ``make compose``.
 
 It builds images that are missing, and makes keys and passwords, which later runs keep.
-Each option is a variable of ``make compose``: docs/compose.md.
+Each option is a variable of ``make compose``: docs/farm/compose.md.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 # Written by `python -m deploy.generate` from deploy/k8s/overlays/dev and additions.yaml.
-# Start it with `make compose`, which writes the folder state/: docs/compose.md.
+# Start it with `make compose`, which writes the folder state/: docs/farm/compose.md.
 name: tinymlaas
 x-podman:
   in_pod: false

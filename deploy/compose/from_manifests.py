@@ -32,7 +32,7 @@ from tinymlaas.farm.private_servers import NO_PROXY_VARIABLES
 
 _HEAD = """\
 # Written by `python -m deploy.generate` from deploy/k8s/overlays/dev and additions.yaml.
-# Start it with `make compose`, which writes the folder state/: docs/compose.md.
+# Start it with `make compose`, which writes the folder state/: docs/farm/compose.md.
 """
 _OURS = "tinymlaas/"
 _SETTINGS = {"TINYMLAAS_S3_ENDPOINT": "http://s3:8333", "TINYMLAAS_LOG_LEVEL": "${LOG_LEVEL:-INFO}"}

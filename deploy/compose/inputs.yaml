@@ -1,5 +1,5 @@
 # Written by `python -m deploy.generate` from deploy/k8s/overlays/dev and additions.yaml.
-# Start it with `make compose`, which writes the folder state/: docs/compose.md.
+# Start it with `make compose`, which writes the folder state/: docs/farm/compose.md.
 secretVariables:
   scheduler:
     TINYMLAAS_API_TOKENS:
@@ -94,7 +94,7 @@ configMaps:
       log.console = true
       log.console.level = info
       log.file = false
-      # A task, and a request that waits, stay unacknowledged for long: docs/farm.md.
+      # A task, and a request that waits, stay unacknowledged for long: docs/farm/run-a-farm.md.
       consumer_timeout = 14400000
       # More than a task's 24 MiB; what a tenant sends beyond it RabbitMQ refuses, not the scheduler's memory.
       max_message_size = 33554432

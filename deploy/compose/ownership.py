@@ -38,7 +38,7 @@ from tinymlaas.storage.port import ObjectStore, ObjectUnusable
 
 _SECOND_FARM_ADVICE = (
     "to run a second farm, set COMPOSE_PROJECT_NAME and other ports in {}: "
-    "docs/compose.md#run-a-second-farm"
+    "docs/farm/compose.md#run-a-second-farm"
 )
 _MARK = ".tinymlaas-keys"
 # These scripts run in the service `volume-owners`, which mounts the data volumes below /volumes.

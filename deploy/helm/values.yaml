@@ -1,7 +1,7 @@
 # A namespace has one farm, and its objects have the same names as with kustomize.
-# The chart creates neither the Namespace nor Secrets: docs/kubernetes.md.
+# The chart creates neither the Namespace nor Secrets: docs/farm/kubernetes-install.md.
 
-# The components of docs/kubernetes-components.md.
+# The components of docs/farm/kubernetes-components.md.
 components:
   priorities: true
   # One of these three, and one of the next two.
@@ -38,7 +38,7 @@ components:
   openshift: false
 
 # Other images than the release's, such as scheduler: registry.example.com/scheduler@sha256:…
-# docs/container-images.md lists ours; the others are rabbitmq and seaweedfs.
+# docs/farm/container-images.md lists ours; the others are rabbitmq and seaweedfs.
 images: {}
 # A mirror, which has each image as REGISTRY/NAME with the same digest.
 registry: ""
@@ -51,15 +51,15 @@ imagePullSecrets: []  # [{name: registry}]
 settings: {}
 # The time limit of a task. A worker's drain and its pod's grace period follow from it.
 buildSeconds: 1500
-# The rest of the scheduler's policy.toml: docs/farm.md.
+# The rest of the scheduler's policy.toml: docs/farm/run-a-farm.md.
 policy: ""
-# The HTTP API's scoped tokens and OIDC issuers, as TOML: docs/sign-in.md.
+# The HTTP API's scoped tokens and OIDC issuers, as TOML: docs/farm/sign-in.md.
 apiAccess: ""
 # The content of keyring.json, if the ConfigMap `keyring` is not applied with the Secrets.
 keyring: ""
 # For company-ca: the CAs to trust beside the image's, as PEM.
 companyCa: ""
-# For outbound-proxy, which also needs network.proxy. A URL with a password goes into a Secret: docs/network.md.
+# For outbound-proxy, which also needs network.proxy. A URL with a password goes into a Secret: docs/farm/network.md.
 outboundProxy:
   url: ""  # http://proxy.example.com:3128
   noProxy: []  # besides the cluster's names and private addresses: [.example.com, 34.118.224.0/20]

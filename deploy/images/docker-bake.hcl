@@ -1,4 +1,4 @@
-# All images of the farm: docs/kubernetes.md says how. Nothing has a default that decides what is inside.
+# All images of the farm: docs/farm/kubernetes-install.md says how. Nothing has a default that decides what is inside.
 #   make wheel
 #   BASE_IMAGE=debian@sha256:… CMSIS_NN=../CMSIS-NN TFLM=../tflite-micro REGISTRY=registry.example.com/tinymlaas \
 #     docker buildx bake -f deploy/images/docker-bake.hcl --allow fs.read=../CMSIS-NN \
@@ -28,7 +28,7 @@ variable "SOURCE" {
   default = ""
 }
 
-# Trees of sources, as folders; that of TFLM with its third-party headers (docs/choose-a-compiler.md).
+# Trees of sources, as folders; that of TFLM with its third-party headers (docs/models/choose-a-compiler.md).
 variable "CMSIS_NN" {
   default = "../CMSIS-NN"
 }

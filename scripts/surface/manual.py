@@ -9,6 +9,7 @@ from scripts.surface.listing import Part, owner_of
 
 # These pages are about the project's own code, or about earlier releases.
 _OTHER_PAGES = ("how-it-works.md", "upgrades.md")
+_OTHER_FOLDERS = ("adr", "design")
 _CODE = re.compile(r"```.*?```|`[^`\n]+`", re.S)
 _NAME = re.compile(r"[\w-]*\w")
 # A module's C names and files begin with the module's own name, which differs from page to page.
@@ -17,11 +18,11 @@ _MODULE_PREFIX = re.compile(r"^[A-Za-z]*(?=[_-])")
 
 def read_shown_names(root: Path) -> frozenset[str]:
     """Return the names in the manual's code blocks and code spans, and in the examples."""
-    pages = (root / "README.md", *root.glob("docs/*.md"), *root.glob("docs/reference/*.md"))
+    pages = (root / "README.md", *root.glob("docs/**/*.md"), *root.glob("examples/**/*.md"))
     code = [
         span
-        for page in (*pages, *root.glob("examples/**/*.md"))
-        if page.name not in _OTHER_PAGES
+        for page in pages
+        if page.name not in _OTHER_PAGES and page.parent.name not in _OTHER_FOLDERS
         for span in _CODE.findall(page.read_text(encoding="utf-8"))
     ]
     for suffix in ("py", "c", "cpp", "ino"):

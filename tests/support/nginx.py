@@ -33,8 +33,8 @@ class Nginx:
 
 
 def documented_server(replacements: Mapping[str, object]) -> str:
-    """Return the example of docs/network.md, with other addresses and files."""
-    page = (ROOT / "docs/network.md").read_text(encoding="utf-8")
+    """Return the example of docs/farm/network.md, with other addresses and files."""
+    page = (ROOT / "docs/farm/network.md").read_text(encoding="utf-8")
     (server,) = re.findall(r"^```nginx\n(.*?)^```", page, re.DOTALL | re.MULTILINE)
     for old, new in {"listen 443": "listen ADDRESS", **replacements}.items():
         assert old in server

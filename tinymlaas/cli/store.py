@@ -228,7 +228,9 @@ def erase(
             output.line(line)
     elif report.keys:
         output.line("nothing was deleted: add --yes, which cannot be undone")
-        output.notices((f"remove the tenant {tenant} first, if it is served: docs/tenants.md",))
+        output.notices(
+            (f"remove the tenant {tenant} first, if it is served: docs/farm/tenants.md",)
+        )
 
 
 def _remove_deleted_bytes(bucket: S3Store) -> tuple[bool, tuple[str, ...]]:

@@ -1,7 +1,7 @@
 """Defines the farm's roles and their rights on the broker and in the bucket.
 
-The scheduler is one role, the workers of each pool are one, and each tenant is one. `docs/farm.md`
-lists them.
+The scheduler is one role, the workers of each pool are one, and each tenant is one.
+`docs/farm/run-a-farm.md` lists them.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ def require_decoder(archive: Archive) -> BoxDecoder:
         raise UsageError(
             f"the module {archive.manifest.name} gives no boxes. A note of its build says why, and "
             "may ask for --box-layout or --heads. Without such a note, compile its model with "
-            "--meaning boxes (docs/cameras.md#the-layout)"
+            "--meaning boxes (docs/models/cameras.md#the-layout)"
         )
     return decoder
 

@@ -1,8 +1,9 @@
 """Encodes and decodes a module's image: the file that a device runs from a flash slot.
 
-The header is signed, and holds the digest of all that follows it. docs/device-image-format.md has
-the layout, and `tinymlaas/devices/agent/module.h` the same in C. An image of format 1 holds code;
-one of format 2 holds only weights (`weights_image.py`), for code that is part of the firmware.
+The header is signed, and holds the digest of all that follows it.
+docs/reference/device-image-format.md has the layout, and `tinymlaas/devices/agent/module.h` the
+same in C. An image of format 1 holds code; one of format 2 holds only weights (`weights_image.py`),
+for code that is part of the firmware.
 """
 
 from __future__ import annotations

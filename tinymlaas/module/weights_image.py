@@ -1,6 +1,7 @@
 """Encodes and decodes the content of an image of weights: constants, class names and thresholds.
 
-docs/device-image-format.md has the layout. The header is that of every image (`image.py`).
+docs/reference/device-image-format.md has the layout. The header is that of every image
+(`image.py`).
 """
 
 from __future__ import annotations

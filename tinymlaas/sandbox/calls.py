@@ -368,7 +368,9 @@ class _JobReader:
             status = None
         if reason == "setup":
             text = one_line(str(ending.get("said")))[:200]
-            raise no_sandbox_error(f"{text}; docs/security.md#requirements says what it needs")
+            raise no_sandbox_error(
+                f"{text}; docs/concepts/security-model.md#requirements says what it needs"
+            )
         if reason is not None:
             # Too many files are reported as "memory", and an unknown reason as "sandbox".
             stop_reason = (

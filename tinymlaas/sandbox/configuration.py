@@ -34,7 +34,8 @@ def require_job_runner() -> None:
     """
     if not has_job_runner():
         raise NeedsLinux(
-            f"there is no sandbox on {system_name()}: use a farm or Linux (docs/windows-macos.md); "
+            f"there is no sandbox on {system_name()}: use a farm or Linux "
+            "(docs/start/windows-macos.md); "
             f"or, {sandbox_choice.WAY_ON}"
         )
 

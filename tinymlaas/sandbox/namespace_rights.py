@@ -61,8 +61,8 @@ def diagnose_obstacle(root: Path = Path("/")) -> NamespaceObstacle:
         return _apparmor_obstacle(root)
     # Not every container runtime leaves a file by which it is known.
     return NamespaceObstacle(
-        "allow user namespaces here (docs/security.md#requirements); if this is a container, "
-        + _CONTAINER_OPTIONS
+        "allow user namespaces here (docs/concepts/security-model.md#requirements); if this is a "
+        "container, " + _CONTAINER_OPTIONS
     )
 
 

@@ -15,7 +15,9 @@ from sklearn import metrics
 from tests.integration.accuracy.tasks import Task
 from tinymlaas.models.onnx.ort import ort
 
-LOST_RECALL = 0.35  # docs/accuracy.md: 20 points are damage, and 15 more must not go unnoticed
+LOST_RECALL = (
+    0.35  # docs/models/accuracy.md: 20 points are damage, and 15 more must not go unnoticed
+)
 LOST_ALARMS = 0.25  # the same for false alarms, of which 10 points are damage
 LOST_R2 = 0.5  # half of a value's variance
 _LOWER_IS_BETTER = ("disagreement", "error", "false-alarms")

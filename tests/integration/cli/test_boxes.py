@@ -114,7 +114,7 @@ def run_firmware(folder, frame, source=FIRMWARE):
 
 
 def run_manuals_example(folder, frame, count=1):
-    examples = (x for x in blocks(read_page("docs/cameras.md"), "c") if "boxes[" in x)
+    examples = (x for x in blocks(read_page("docs/models/cameras.md"), "c") if "boxes[" in x)
     example = "".join(islice(examples, count)).replace("model_", "cam_").replace("MODEL_", "CAM_")
     until_inference = FIRMWARE.partition("  const int32_t count")[0]
     source = until_inference.replace("cam_box boxes[10];", "") + example + "}"

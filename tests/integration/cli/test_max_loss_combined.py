@@ -43,7 +43,7 @@ def outputs(cli: Cli, chosen: dict, data: str) -> np.ndarray:
 
 
 def error(want: np.ndarray, got: np.ndarray) -> float:
-    """Return the RMS difference of the worst value, over its range (docs/compression.md)."""
+    """Return the RMS difference of the worst value, over its range (docs/models/compression.md)."""
     return float(np.max(np.sqrt(np.mean((got - want) ** 2, axis=0)) / np.ptp(want, axis=0)))
 
 

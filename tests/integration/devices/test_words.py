@@ -33,7 +33,7 @@ def test_firmware_hears_the_words_and_a_rollout_installs_the_module(
     assert int(score[1]) >= 13 and int(score[2]) <= 4  # noqa: PT018 - one verdict
     by_run = re.findall(r"hop \d+, ([\d.]+ s: \w+)", said)
     assert re.findall(r"^[\d.]+ s: \w+$", said, re.MULTILINE) == by_run
-    page = (ROOT / "docs/streams.md").read_text()
+    page = (ROOT / "docs/models/streams.md").read_text()
     assert [each in page for each in re.findall(r"^\$ (tinymlaas .*)", said, re.M)] == [True] * 2
 
     image = make_image(read_archive((folder / "words-mps2-an386.zip").read_bytes()), cache).image

@@ -12,25 +12,25 @@ from tinymlaas.system import guardian
 @pytest.mark.parametrize(
     "name",
     [
-        "docs/compile-a-model.md",
-        "docs/choose-a-compiler.md",
-        "docs/migrate.md",
-        "docs/classical-models.md",
-        "docs/accuracy.md",
-        "docs/time-and-energy.md",
-        "docs/linux.md",
-        "docs/client.md",
-        "docs/notebooks.md",
-        "docs/evidence.md",
-        "docs/verified.md",
-        "docs/exports.md",
-        "docs/measure-on-a-board.md",
-        "docs/farm.md",
-        "docs/http.md",
-        "docs/observability.md",
-        "docs/security.md",
-        "docs/device-keys.md",
-        "docs/updatable-weights.md",
+        "docs/models/compile-a-model.md",
+        "docs/models/choose-a-compiler.md",
+        "docs/firmware/migrate.md",
+        "docs/models/classical-models.md",
+        "docs/models/accuracy.md",
+        "docs/models/time-and-energy.md",
+        "docs/models/linux.md",
+        "docs/service/client.md",
+        "docs/start/notebooks.md",
+        "docs/firmware/evidence.md",
+        "docs/concepts/verified.md",
+        "docs/firmware/exports.md",
+        "docs/firmware/measure-on-a-board.md",
+        "docs/farm/run-a-farm.md",
+        "docs/service/http-api.md",
+        "docs/farm/observability.md",
+        "docs/concepts/security-model.md",
+        "docs/devices/device-keys.md",
+        "docs/devices/updatable-weights.md",
     ],
 )
 def test_doc_page_commands_produce_the_documented_output(name: str) -> None:
@@ -42,7 +42,7 @@ def test_doc_page_commands_produce_the_documented_output(name: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("heading", ["Ethos-U", "GPU", "FPGA"])
 def test_an_accelerators_commands_produce_the_documented_output(heading: str) -> None:
-    sections = read_page("docs/accelerators.md").split("\n## ")
+    sections = read_page("docs/models/accelerators.md").split("\n## ")
     (section,) = (each for each in sections if each.startswith(f"{heading}\n"))
     with guardian.scratch_folder("test-pages") as folder:
         assert run(section, newcomer(folder), environment_of(folder), SECONDS) == []

@@ -44,10 +44,10 @@ def test_a_tutorial_ends_in_firmware_that_prints_the_classes(name: str, last_lin
 @pytest.mark.parametrize(
     ("name", "write_files"),
     [
-        ("docs/features.md", own_files.write_audio_files),
-        ("docs/cameras.md", own_files.write_camera_files),
-        ("docs/streams.md", own_files.write_motion_files),
-        ("docs/train.md", lambda folder: write_logs(folder / "recordings")),
+        ("docs/models/features.md", own_files.write_audio_files),
+        ("docs/models/cameras.md", own_files.write_camera_files),
+        ("docs/models/streams.md", own_files.write_motion_files),
+        ("docs/start/train-a-model.md", lambda folder: write_logs(folder / "recordings")),
     ],
 )
 def test_a_guide_works_with_the_readers_own_model(

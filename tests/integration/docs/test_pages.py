@@ -81,9 +81,9 @@ def test_titled_code_block_is_saved_as_a_file_and_not_run(tmp_path: Path) -> Non
 def test_a_newcomer_follows_the_readme_and_then_the_quickstart() -> None:
     with guardian.scratch_folder("test-pages") as folder:
         newcomer(folder)
-        for page in map(read_page, ("README.md", "docs/quickstart.md")):
+        for page in map(read_page, ("README.md", "docs/start/quickstart.md")):
             assert run(page, folder, environment_of(folder), SECONDS) == []
-        firmware_compiles(folder, read_page("docs/quickstart.md"))
+        firmware_compiles(folder, read_page("docs/start/quickstart.md"))
         assert run_readme_firmware(folder) == "species 2\n"
 
 
@@ -126,7 +126,9 @@ def compiles_as_c_and_cpp(folder: Path, include: str, *sources: str) -> None:
 
 @pytest.mark.slow
 def test_a_board_is_added_as_the_page_says() -> None:
-    page = read_page("docs/boards.md").partition("## Add a core")[0]  # that has a test of its own
+    page = read_page("docs/models/choose-a-board.md").partition("## Add a core")[
+        0
+    ]  # that has a test of its own
     with guardian.scratch_folder("test-pages") as folder:
         (profile,) = blocks(page, "toml")
         (newcomer(folder) / "my-l476.toml").write_text(profile)
@@ -135,7 +137,7 @@ def test_a_board_is_added_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_models_are_checked_as_the_page_says() -> None:
-    page = read_page("docs/ci.md")
+    page = read_page("docs/firmware/ci.md")
     with guardian.scratch_folder("test-pages") as folder:
         shutil.copytree(ROOT / "examples" / "digits", folder, dirs_exist_ok=True)
         (folder / "tinymlaas.toml").write_text(*blocks(page, "toml"))
@@ -146,7 +148,7 @@ def test_models_are_checked_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_a_compiler_is_added_as_the_page_says() -> None:
-    page = read_page("docs/add-a-compiler.md")
+    page = read_page("docs/models/add-a-compiler.md")
     (told,) = blocks(page, "toml")
     given = (ROOT / "examples" / "plugin" / "compiler.toml").read_text()
     assert told in given, "the page shows the example's own compiler.toml"
@@ -156,7 +158,7 @@ def test_a_compiler_is_added_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_a_fleet_is_updated_as_the_page_says() -> None:
-    page = read_page("docs/devices.md")
+    page = read_page("docs/devices/update-a-fleet.md")
     with guardian.scratch_folder("test-pages") as folder:
         assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
         command = [sys.executable, "-c", *blocks(page, "python")]
@@ -173,7 +175,7 @@ $ tinymlaas devices add pump-1
 ```
 """
     with guardian.scratch_folder("test-pages") as folder:
-        for page in (before, read_page("docs/tenants.md")):
+        for page in (before, read_page("docs/farm/tenants.md")):
             assert run(page, folder, environment_of(folder), SECONDS) == []
 
 
@@ -185,7 +187,7 @@ def test_modules_arrive_over_a_custom_transport_as_documented() -> None:
 
 
 def test_the_agent_goes_into_a_firmware_as_the_page_says() -> None:
-    page = read_page("docs/device-agent.md")
+    page = read_page("docs/devices/device-agent.md")
     with guardian.scratch_folder("test-pages") as folder:
         assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
         classify, turn, sleep = blocks(page, "c")
@@ -204,7 +206,7 @@ def test_the_agent_goes_into_a_firmware_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_a_module_goes_into_a_firmware_as_the_page_says() -> None:
-    page = read_page("docs/firmware.md")
+    page = read_page("docs/firmware/use-a-module.md")
     with guardian.scratch_folder("test-pages") as folder:
         newcomer(folder)
         names = ("recognise.c", "two.c", "turns.c")

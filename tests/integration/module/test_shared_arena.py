@@ -60,7 +60,9 @@ def run_three_streams(cli: Cli, model: bytes) -> int:
     result = cli("compile", "kws.tflite", "--board", "nucleo-f446re", *options).json
     folder = shutil.copytree(DIGITS.parent / "bare_metal", cli.home / "firmware")
     shutil.unpack_archive(cli.home / result["module"], folder)
-    (example,) = (x for x in blocks(read_page("docs/firmware.md"), "c") if "stream_run" in x)
+    (example,) = (
+        x for x in blocks(read_page("docs/firmware/use-a-module.md"), "c") if "stream_run" in x
+    )
     (folder / "streams.c").write_text(example)
     (folder / "main.c").write_text(MAIN)
 

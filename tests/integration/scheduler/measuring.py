@@ -19,7 +19,7 @@ NUMBERS = {
     Objective.FLASH: "flash_bytes",
     Objective.RAM: "ram_bytes",
 }
-# Each compiler with each of its variants, as docs/compile-a-model.md has them.
+# Each compiler with each of its variants, as docs/models/compile-a-model.md has them.
 VARIANTS: tuple[tuple[str, Mapping[str, str]], ...] = (
     ("native", {"objective": "latency"}),
     ("native", {"objective": "flash"}),

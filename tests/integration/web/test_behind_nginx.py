@@ -1,4 +1,4 @@
-"""A real farm behind the nginx of docs/network.md, with TLS, a path prefix and default limits."""
+"""A real farm behind the nginx of docs/farm/network.md: TLS, a path prefix and default limits."""
 
 from __future__ import annotations
 

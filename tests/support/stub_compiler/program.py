@@ -1,7 +1,7 @@
 """The stub compiler itself: one element-wise operator to C, with what its options ask beside it.
 
-A program of its own, run as docs/add-a-compiler.md says, that imports little and late: tests start
-it a thousand times. See the package's docstring for what the options mean.
+A program of its own, run as docs/models/add-a-compiler.md says, that imports little and late: tests
+start it a thousand times. See the package's docstring for what the options mean.
 """
 
 import json

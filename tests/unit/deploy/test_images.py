@@ -149,7 +149,7 @@ def test_every_board_has_its_pool_toolchain_and_simulator():
             assert f"! -name {record.runner} " in pruning
     shared = {"native", "gpu"}  # they run in the image of tvm
     assert {f"worker-{name}" for name in set(registry.BUILT_IN) - shared} <= set(NAMES)
-    manual = (ROOT / "docs" / "kubernetes.md").read_text()
+    manual = (ROOT / "docs/farm/kubernetes-install.md").read_text()
     assert [name for name in registry.BUILT_IN if f"`{name}`" not in manual] == []
 
 
@@ -189,7 +189,7 @@ def test_documented_build_command_grants_access_to_sibling_folders():
     beside = re.findall(r'^variable "(\w+)" {\n  default = "\.\./', bake, re.M)
     assert beside == ["CMSIS_NN", "TFLM"]
     commands = re.findall(
-        r"^docker buildx bake .*", (ROOT / "docs" / "container-images.md").read_text(), re.M
+        r"^docker buildx bake .*", (ROOT / "docs/farm/container-images.md").read_text(), re.M
     )
     assert commands
     for command in commands:

@@ -30,7 +30,7 @@ def written() -> dict[str, dict[str, str]]:
 
 @pytest.mark.parametrize("heading", ["Remove a tenant", "Replace a tenant's credentials"])
 def test_the_printed_commands_are_those_of_the_manual(heading, capsys):
-    page = (ROOT / "docs" / "kubernetes.md").read_text()
+    page = (ROOT / "docs/farm/kubernetes-install.md").read_text()
     block = re.search(rf"^### {heading}\n.*?^```\n(.*?)\n```", page, re.M | re.S)[1]
     first, *others = block.splitlines()
     assert secrets.main(shlex.split(first)[3:]) == 0

@@ -212,7 +212,8 @@ def test_module_at_its_limit_is_blamed_at_most_at_the_stated_rate(
     assert proven == [False, True]
 
 
-# About one worse model in fifteen stays (docs/figures.md#devices), and these two are among them.
+# About one worse model in fifteen stays (docs/concepts/figures.md#devices), and these two are among
+# them.
 UNPROVEN = {
     31: "a deaf detector's day looks like a quiet one",
     35: "the compared inputs do not prove that classes are exchanged",

@@ -19,18 +19,18 @@ def turned(uri: str, markdown: str) -> str:
 @pytest.mark.parametrize(
     ("uri", "link", "there"),
     [
-        ("farm.md", "security.md#signing", "security.md#signing"),
-        ("farm.md", "../CHANGELOG.md#new", "changelog.md#new"),
-        ("changelog.md", "docs/farm.md#roles", "farm.md#roles"),
+        ("index.md", "farm/store.md#pins", "farm/store.md#pins"),
+        ("index.md", "../CHANGELOG.md#new", "changelog.md#new"),
+        ("changelog.md", "docs/farm/store.md#pins", "farm/store.md#pins"),
         ("changelog.md", "README.md", "index.md"),
         ("reference/messages.md", "../../asyncapi.yaml", "../source/asyncapi.yaml.md"),
-        ("farm.md", "../examples/plugin/", "source/examples/plugin/index.md"),
+        ("index.md", "../examples/plugin/", "source/examples/plugin/index.md"),
         ("source/examples/plugin/index.md", "elementwise.py", "elementwise.py.md"),
-        ("source/examples/publish/README.md.md", "../../docs/client.md", "../../../client.md"),
-        ("client.md", "screenshots/overview.png", "screenshots/overview.png"),
-        ("farm.md", "https://example.com/x", "https://example.com/x"),
-        ("farm.md", "gone.md", "gone.md"),
-        ("farm.md", "#roles", "#roles"),
+        ("source/examples/publish/README.md.md", "../../docs/index.md", "../../../index.md"),
+        ("farm/store.md", "../screenshots/overview.png", "../screenshots/overview.png"),
+        ("index.md", "https://example.com/x", "https://example.com/x"),
+        ("index.md", "gone.md", "gone.md"),
+        ("index.md", "#roles", "#roles"),
     ],
 )
 def test_repository_link_is_rewritten_for_the_site(uri: str, link: str, there: str) -> None:
@@ -39,9 +39,9 @@ def test_repository_link_is_rewritten_for_the_site(uri: str, link: str, there: s
 
 def test_links_in_code_blocks_are_not_rewritten() -> None:
     code = "```\n[x](../CHANGELOG.md)\n```"
-    assert turned("farm.md", f"{code}\n[x](../CHANGELOG.md)") == f"{code}\n[x](changelog.md)"
+    assert turned("index.md", f"{code}\n[x](../CHANGELOG.md)") == f"{code}\n[x](changelog.md)"
 
 
 def test_site_uri_and_repository_path_round_trip() -> None:
-    for path in ("SECURITY.md", "docs/farm.md", "examples/plugin", "asyncapi.yaml"):
+    for path in ("SECURITY.md", "docs/farm/store.md", "examples/plugin", "asyncapi.yaml"):
         assert docs_hook.repository_path(docs_hook.site_uri(path)) == path

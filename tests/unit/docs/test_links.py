@@ -106,16 +106,21 @@ def test_every_markdown_file_that_git_has_is_checked() -> None:
     listed = subprocess.run(
         ["git", "ls-files", "*.md"], cwd=ROOT, capture_output=True, text=True, check=True
     )
-    assert {"README.md", "SECURITY.md", "docs/farm.md"} <= set(docs_links.markdown_files())
+    assert {"README.md", "SECURITY.md", "docs/index.md"} <= set(docs_links.markdown_files())
     assert set(listed.stdout.split()) <= set(docs_links.markdown_files())
 
 
+def test_links_and_anchors_of_all_markdown_files_lead_somewhere() -> None:
+    assert list(docs_links.repository_faults(ROOT, docs_links.markdown_files())) == []
+
+
 def test_pages_referenced_by_code_and_manifests_exist() -> None:
-    """Messages, help and comments send people to the manual, as `docs/farm.md#roles`."""
-    command = ["git", "grep", "-IohE", r"docs/[a-z/-]+\.md(#[a-z-]+)?", "--", ":!tests", ":!*.md"]
-    command.append(":!*/published_times.csv")  # its links lead to the manuals of other projects
+    """Messages, help, comments and tests name pages by their path, with or without an anchor."""
+    pattern = r"(^|[^/a-z]|\./)docs/[a-z0-9/-]+\.md(#[a-z0-9_-]+)?"  # not within a URL
+    planted = (":!tests/unit/docs/test_links.py", ":!tests/unit/docs/test_hook.py")
+    command = ["git", "grep", "-IohE", pattern, "--", *planted, ":!*/surface/test_surface.py"]
     listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
-    named = sorted(set(listed.stdout.split()))
+    named = {match[match.index("docs/") :] for match in listed.stdout.splitlines()}
     assert len(named) > 10
     faults = {name: docs_links._fault(ROOT, ROOT / "any.md", name) for name in named}
-    assert not any(faults.values()), faults
+    assert {name: fault for name, fault in faults.items() if fault} == {}

@@ -11,12 +11,14 @@ import pytest
 from tests.support.project.project import ROOT
 
 FOLDERS = ("tinymlaas", "broker", "scheduler", "storage", "workers")
-RUNBOOKS = (ROOT / "docs/observability.md").read_text(encoding="utf-8").partition("## Runbooks")[2]
+RUNBOOKS = (
+    (ROOT / "docs/farm/observability.md").read_text(encoding="utf-8").partition("## Runbooks")[2]
+)
 # Words in backticks that no command, path or name begins with.
 QUOTED = re.compile(
     r"`((?:a|the|no|internal|cannot|does|refuses|job|RabbitMQ) ?[^`]* [^`]*|refuses: …)`"
 )
-TROUBLESHOOTING = (ROOT / "docs/troubleshooting.md").read_text(encoding="utf-8")
+TROUBLESHOOTING = (ROOT / "docs/start/troubleshooting.md").read_text(encoding="utf-8")
 # The first cell of each row of its tables.
 MESSAGES = re.findall(r"^\| `([^`]+)` \|", TROUBLESHOOTING, re.MULTILINE)
 

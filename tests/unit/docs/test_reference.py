@@ -65,7 +65,7 @@ def test_farm_accepts_each_documented_example_message(name: str) -> None:
 
 
 def test_documented_minimal_request_is_valid() -> None:
-    page = (ROOT / "docs" / "client.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/service/client.md").read_text(encoding="utf-8")
     (shown,) = re.findall(r"^ *```json\n(.*?)^ *```", page, re.DOTALL | re.MULTILINE)
     parse(shown.encode(), CompileRequested)
 

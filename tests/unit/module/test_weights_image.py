@@ -1,4 +1,4 @@
-"""An image of weights has the bytes that docs/device-image-format.md gives."""
+"""An image of weights has the bytes that docs/reference/device-image-format.md gives."""
 
 from __future__ import annotations
 

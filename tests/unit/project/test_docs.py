@@ -38,9 +38,18 @@ def test_the_index_of_the_design_lists_every_page() -> None:
     assert {"index.md", *links} == {page.name for page in folder.glob("*.md")}
 
 
+def test_each_section_of_the_navigation_is_one_folder_with_all_its_pages() -> None:
+    navigation = (ROOT / "mkdocs.yml").read_text(encoding="utf-8").partition("\nnav:\n")[2]
+    for section in navigation.split("\n  - ")[1:]:
+        pages = {ROOT / "docs" / name for name in re.findall(r"\S+/\S+\.md", section)}
+        (folder,) = {page.parent for page in pages}
+        assert pages == set(folder.glob("*.md"))
+    assert [page.name for page in (ROOT / "docs").glob("*.md")] == ["index.md"]
+
+
 def test_package_changelog_and_manual_name_one_version() -> None:
     assert f'\nversion = "{__version__}"\n' in (ROOT / "pyproject.toml").read_text(encoding="utf-8")
     assert f"\n## {__version__}\n" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
-    for page in ("gitops.md", "container-images.md", "windows-macos.md"):
+    for page in ("farm/gitops.md", "farm/container-images.md", "start/windows-macos.md"):
         text = (ROOT / "docs" / page).read_text(encoding="utf-8")
         assert set(re.findall(r"[ :=v](\d+\.\d+\.\d+)\b(?!\.)", text)) == {__version__}, page

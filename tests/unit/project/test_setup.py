@@ -240,7 +240,10 @@ def test_servers_that_the_user_had_stay_as_they_were(machine: Machine) -> None:
     [
         ({"TOO_OLD": "1", "PYTHON": "python3"}, "Python 3.11 or newer is needed"),
         ({"FREE_KB": "2600000"}, "which has 2.6 GB free; make room"),
-        ({"NO_NAMESPACES": "1", "NEEDS_SANDBOX": "true"}, "docs/security.md#requirements"),
+        (
+            {"NO_NAMESPACES": "1", "NEEDS_SANDBOX": "true"},
+            "docs/concepts/security-model.md#requirements",
+        ),
     ],
 )
 def test_an_unfit_machine_gets_one_line_before_any_download(

@@ -26,7 +26,7 @@ LOADED = "etc/apparmor.d/bwrap-userns-restrict"
         ({"proc/sys/user/max_user_namespaces": "0"}, "user.max_user_namespaces=15000", "apparmor"),
         ({"proc/sys/kernel/unprivileged_userns_clone": "0"}, "userns_clone=1", "apparmor"),
         ({APPARMOR: "1", ".dockerenv": ""}, "--security-opt seccomp=", "sudo"),
-        ({APPARMOR: "0"}, "docs/security.md", "sudo"),
+        ({APPARMOR: "0"}, "docs/concepts/security-model.md", "sudo"),
     ],
 )
 def test_each_namespace_restriction_has_a_fix_command(

@@ -9,7 +9,7 @@ from tests.support.project.project import ROOT
 from tinymlaas.contract.device import Core, DeviceProfile, MemoryRegion
 from tinymlaas.targets.check import check_file
 
-PAGE = (ROOT / "docs" / "boards.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs/models/choose-a-board.md").read_text(encoding="utf-8")
 REFERENCE = (ROOT / "docs" / "reference" / "board-profiles.md").read_text(encoding="utf-8")
 
 

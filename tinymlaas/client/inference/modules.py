@@ -480,7 +480,8 @@ def run_samples(
 
     The result has an evaluation if the samples have labels, and have not trained the module.
     With the file of the `original` model, which is run in the sandbox, it compares the two, also
-    without labels. `meanings` say what the outputs are, as for `compile` (see docs/accuracy.md).
+    without labels. `meanings` say what the outputs are, as for `compile` (see
+    docs/models/accuracy.md).
 
     The result has an object detector's `boxes`, as its C function gives them for `min_score`
     (0.25), `max_iou` (0.45) and room for `max_boxes` (100).

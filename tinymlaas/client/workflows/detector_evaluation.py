@@ -64,7 +64,7 @@ def evaluate_detector(
     file_pattern: str | None = None,
     average_channels: bool = False,
 ) -> DetectionReport:
-    """Measure the misses, false accepts and delay of a stream's detector; see docs/detectors.md.
+    """Measure a stream detector's misses, false accepts and delay; see docs/models/detectors.md.
 
     `recordings` are files or folders, or logs in memory as `run_samples` takes them, and
     `sandbox` is as for `compile`.

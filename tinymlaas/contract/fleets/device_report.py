@@ -1,8 +1,9 @@
 """Decodes the report that a device's agent writes, and defines the answer to it.
 
 Over LwM2M, DTLS vouches for the device, and the report is only its state. Over any other transport
-it also has the device's properties, a rising number and an HMAC. docs/device-image-format.md has
-the layout, and `tinymlaas/devices/agent/updater.c` the same in C.
+it also has the device's properties, a rising number and an HMAC.
+docs/reference/device-image-format.md has the layout, and `tinymlaas/devices/agent/updater.c` the
+same in C.
 
 The *agent* is the C code on a device that installs modules and reports on them.
 """

@@ -15,7 +15,7 @@ WITHOUT_VECTOR_KERNELS = (
     "It has no kernels for the ESP32-S3's vector unit, which make our int8 convolutional "
     "benchmarks at least 3.5 times as fast (modelled)"
 )
-"""What an ESP32-S3 loses without the Xtensa tools; docs/figures.md has the figure, under ESP32."""
+"""What an ESP32-S3 loses without the Xtensa tools; see docs/concepts/figures.md, under ESP32."""
 WITHOUT_MAC16_KERNELS = "It has no kernels for the ESP32's MAC16 unit, which speed up int8 layers"
 """What the first ESP32 loses without them."""
 REJECTED_BY_CLANG = (

@@ -281,7 +281,7 @@ class DetectorFacts:
         kind_lines = " or ".join(f'kind = "{kind}"' for kind in kinds)
         return (
             "If the outputs are a detector's raw heads, give --heads a TOML file with "
-            f"{kind_lines}. See docs/cameras.md#raw-heads"
+            f"{kind_lines}. See docs/models/cameras.md#raw-heads"
         )
 
     def _gather_clues(self) -> LayoutClues:

@@ -114,6 +114,6 @@ def _check_finite(rows: Array, spec: TensorSpec, file_indices: Array, name: str)
     if np.isnan(rows[index]).any():
         raise UsageError(
             f"{problem}: fill in its missing values. For the models that can take NaN, see "
-            "docs/classical-models.md#missing-values"
+            "docs/models/classical-models.md#missing-values"
         )
     raise UsageError(f"{problem}, or a number beyond {rows.dtype}")

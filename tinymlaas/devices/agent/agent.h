@@ -2,7 +2,7 @@
  *
  * It knows no operating system, no heap and no driver: what it needs are the functions of a port. One thread,
  * the agent's, hands it every datagram of the server (tinymlaas_agent_receive) and calls tinymlaas_agent_tick
- * a few times a second. Any other thread may infer; see agent_inference.h. docs/device-agent.md says how to begin.
+ * a few times a second. Any other thread may infer; see agent_inference.h. docs/devices/device-agent.md says how to begin.
  * Firmware with a transport of its own uses updater.h in the place of the tinymlaas_agent_* functions. */
 #ifndef TINYMLAAS_AGENT_H
 #define TINYMLAAS_AGENT_H

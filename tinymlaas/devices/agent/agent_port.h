@@ -71,7 +71,7 @@ struct tinymlaas_keys {
 #define TINYMLAAS_KEY_LIST_BYTES 512
 #define TINYMLAAS_KEY_REPORT_BYTES 76
 
-/* A key list (docs/device-image-format.md). The second member of each union replaces the first when the list is stored. */
+/* A key list (docs/reference/device-image-format.md). The second member of each union replaces the first when the list is stored. */
 struct tinymlaas_key_list {
     union {
         uint8_t signatures[2][64]; /* by the root in force, and by `root` */

@@ -1,4 +1,4 @@
-/* Runs a module from its image, in place. The image's format is in docs/device-image-format.md. */
+/* Runs a module from its image, in place. The image's format is in docs/reference/device-image-format.md. */
 #ifndef TINYMLAAS_MODULE_H
 #define TINYMLAAS_MODULE_H
 

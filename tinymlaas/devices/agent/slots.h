@@ -8,7 +8,7 @@
 #include "slots_access.h"
 #include "slots_types.h"
 
-/* All that changes while a firmware runs; sent as it lies in memory (docs/device-image-format.md). */
+/* All that changes while a firmware runs; sent as it lies in memory (docs/reference/device-image-format.md). */
 struct slots_report {
     uint8_t phase, has_former, fault, result;
     uint32_t floor, fault_version, scaled, keys_version;

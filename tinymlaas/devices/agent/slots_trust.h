@@ -1,5 +1,5 @@
 /* Decides which keys the device trusts: the firmware's own, until a key list replaces them.
- * docs/device-image-format.md has the format of a list. */
+ * docs/reference/device-image-format.md has the format of a list. */
 #ifndef TINYMLAAS_SLOTS_TRUST_H
 #define TINYMLAAS_SLOTS_TRUST_H
 

@@ -174,7 +174,7 @@ void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinyml
     status->fault = (enum tinymlaas_fault)slots_fault(agent, &status->fault_version);
 }
 
-/* What a report begins with; docs/device-image-format.md has the whole layout. */
+/* What a report begins with; docs/reference/device-image-format.md has the whole layout. */
 struct report_head {
     uint8_t magic[4];
     uint32_t sequence, count;

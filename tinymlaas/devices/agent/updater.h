@@ -60,7 +60,7 @@ enum tinymlaas_result tinymlaas_updater_return(struct tinymlaas_agent *agent);
  * none. Send the lists in the order of their versions. */
 enum tinymlaas_result tinymlaas_updater_trust(struct tinymlaas_agent *agent, const uint8_t *list, uint32_t bytes);
 
-/* Writes which keys are in force (docs/device-image-format.md); returns the length, 0 for a port without `verify_with`. */
+/* Writes which keys are in force (docs/reference/device-image-format.md); returns the length, 0 for a port without `verify_with`. */
 uint32_t tinymlaas_updater_keys(const struct tinymlaas_agent *agent, uint8_t report[TINYMLAAS_KEY_REPORT_BYTES]);
 
 void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinymlaas_status *status);
@@ -72,7 +72,7 @@ void tinymlaas_updater_status(const struct tinymlaas_agent *agent, struct tinyml
 #define TINYMLAAS_REPORT_BYTES 768
 #endif
 
-/* Writes the report that makes the device a member of a fleet (docs/own-transport.md). Returns its length, or 0 if
+/* Writes the report that makes the device a member of a fleet (docs/devices/own-transport.md). Returns its length, or 0 if
  * `size` is too small. `key` is the device's own, from `tinymlaas devices add`. The port needs its `endpoint`, and
  * as `lifetime` more seconds than lie between two reports. The first report after a start writes a journal record,
  * unless that was a wake (`woke`) or the port's `retained_reports` has survived. */

@@ -1,6 +1,7 @@
 """Writes and reads the signed list that replaces the keys which a device trusts.
 
-The format is in docs/device-image-format.md, and the device's side in agent/slots_trust.h.
+The format is in docs/reference/device-image-format.md, and the device's side in
+agent/slots_trust.h.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
 It is JSON in a DSSE envelope, signed by a root key that signs nothing else (as TUF's root role,
 with one key: docs/design/sandbox-and-signing.md#the-keyring). Every change is a new version.
 
-A statement has no time of its own (docs/security.md), so all times here are compared with the clock
-of the verifier at the moment it verifies.
+A statement has no time of its own (docs/concepts/security-model.md), so all times here are compared
+with the clock of the verifier at the moment it verifies.
 """
 
 from __future__ import annotations

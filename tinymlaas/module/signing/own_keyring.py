@@ -331,7 +331,8 @@ def _mark_retiring(entry: KeyEntry, end: datetime) -> KeyEntry:
 def _find_entry_by_prefix(keyring: Keyring, prefix: str) -> KeyEntry:
     if keyring.root_key.fingerprint.startswith(prefix) and len(prefix) >= _MIN_PREFIX_CHARS:
         raise UsageError(
-            "the root key cannot be revoked; docs/security.md#a-key-is-stolen says how to start "
+            "the root key cannot be revoked; docs/concepts/security-model.md#a-key-is-stolen says "
+            "how to start "
             "over"
         )
     matches = [entry for entry in keyring.keys if entry.fingerprint.startswith(prefix)]

@@ -1,7 +1,7 @@
 """Sets up the log of a farm process, for the loggers of all libraries.
 
 One event is one line: a constant phrase and then fields, among them the process (service, process,
-pool) and its purpose (job, task, trace). docs/observability.md lists them.
+pool) and its purpose (job, task, trace). docs/farm/observability.md lists them.
 """
 
 from __future__ import annotations

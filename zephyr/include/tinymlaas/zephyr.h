@@ -1,4 +1,4 @@
-/* Models that are updated over LwM2M or another transport. docs/zephyr.md is the guide, and agent.h has the functions
+/* Models that are updated over LwM2M or another transport. docs/devices/zephyr.md is the guide, and agent.h has the functions
  * that run a model: tinymlaas_begin, tinymlaas_run, tinymlaas_end and their neighbours. The module starts before main(). */
 #ifndef TINYMLAAS_ZEPHYR_H
 #define TINYMLAAS_ZEPHYR_H

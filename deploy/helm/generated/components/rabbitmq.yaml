@@ -211,7 +211,7 @@ objects:
       log.console = true
       log.console.level = info
       log.file = false
-      # A task, and a request that waits, stay unacknowledged for long: docs/farm.md.
+      # A task, and a request that waits, stay unacknowledged for long: docs/farm/run-a-farm.md.
       consumer_timeout = 14400000
       # More than a task's 24 MiB; what a tenant sends beyond it RabbitMQ refuses, not the scheduler's memory.
       max_message_size = 33554432

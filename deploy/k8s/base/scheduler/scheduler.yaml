@@ -4,7 +4,7 @@ metadata:
   name: scheduler
 automountServiceAccountToken: false
 ---
-# Two: one schedules, one stands by and takes over within seconds (docs/farm.md).
+# Two: one schedules, one stands by and takes over within seconds (docs/farm/run-a-farm.md).
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -94,7 +94,7 @@ spec:
           emptyDir: {sizeLimit: 384Mi}
         - name: policy
           configMap: {name: policy}
-        # Public, and made by hand as keys are: docs/kubernetes.md.
+        # Public, and made by hand as keys are: docs/farm/kubernetes-install.md.
         - name: keyring
           configMap: {name: keyring}
 ---

@@ -1,4 +1,4 @@
-# Spans to an OpenTelemetry collector in the namespace `observability` (docs/observability.md).
+# Spans to an OpenTelemetry collector in the namespace `observability` (docs/farm/observability.md).
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -1,4 +1,4 @@
-# HTTPS to S3, sign-in keys and traces goes through a company's proxy: docs/network.md. The overlay
+# HTTPS to S3, sign-in keys and traces goes through a company's proxy: docs/farm/network.md. The overlay
 # sets HTTPS_PROXY in the ConfigMap `farm`, as deploy/check/variants/company does. A URL with a
 # password goes into the Secret `outbound-proxy`, which takes precedence.
 apiVersion: kustomize.config.k8s.io/v1alpha1

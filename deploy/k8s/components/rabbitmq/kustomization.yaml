@@ -9,7 +9,7 @@ configMapGenerator:
   - name: rabbitmq
     files: [rabbitmq.conf, enabled_plugins]
 generatorOptions:
-  # Pods that still run need the ConfigMap of their own version: docs/gitops.md.
+  # Pods that still run need the ConfigMap of their own version: docs/farm/gitops.md.
   annotations:
     argocd.argoproj.io/sync-options: Prune=false
     argocd.argoproj.io/compare-options: IgnoreExtraneous

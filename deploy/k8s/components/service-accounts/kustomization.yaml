@@ -1,4 +1,4 @@
-# Lets the cluster's own ServiceAccounts sign in to the HTTP API: docs/sign-in.md. Schedulers get a
+# Lets the cluster's own ServiceAccounts sign in to the HTTP API: docs/farm/sign-in.md. Schedulers get a
 # token with which they fetch the API server's public keys. It gives them no other rights.
 # Narrow network.yaml to the addresses that `kubectl get endpointslice kubernetes -n default` shows.
 apiVersion: kustomize.config.k8s.io/v1alpha1

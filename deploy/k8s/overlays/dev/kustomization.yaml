@@ -1,5 +1,5 @@
 # A whole farm on one node, RabbitMQ and S3 inside. Images are taken by tag, as they are built on the
-# spot: docs/kubernetes.md.
+# spot: docs/farm/kubernetes-install.md.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: tinymlaas
@@ -52,6 +52,6 @@ images:
   - {name: tinymlaas/worker-emx, newTag: dev}
   - {name: tinymlaas/worker-fpga, newTag: dev}
   - {name: tinymlaas/devices, newTag: dev}
-  # Not 4.3, which cannot open the volume of an earlier release: docs/kubernetes.md.
+  # Not 4.3, which cannot open the volume of an earlier release: docs/farm/kubernetes-install.md.
   - {name: rabbitmq, newTag: 4.2-management}
   - {name: seaweedfs, newName: chrislusf/seaweedfs, newTag: "4.48"}

@@ -1,4 +1,4 @@
-"""The programs of docs/client.md, run as they are against a farm of real processes."""
+"""The programs of docs/service/client.md, run as they are against a farm of real processes."""
 
 from __future__ import annotations
 

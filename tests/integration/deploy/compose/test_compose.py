@@ -1,4 +1,4 @@
-"""A farm's life with real engines and our real images, by the commands of docs/compose.md.
+"""A farm's life with real engines and our real images, by the commands of docs/farm/compose.md.
 
 It needs root and `scripts/container-engines.sh`; `-s` shows the steps. RabbitMQ, SeaweedFS and
 Prometheus are the real servers, in the tests' own images. Grafana is in no package registry, so it

@@ -290,7 +290,9 @@ def test_the_charts_version_is_not_in_the_pods_of_rabbitmq_and_seaweedfs(chart):
 
 def test_an_upgrade_restarts_no_server_if_the_sidecars_image_is_pinned():
     pinning = (
-        (CHART.parents[1] / "docs" / "kubernetes.md").read_text().partition("\n### Upgrade\n")[2]
+        (CHART.parents[1] / "docs/farm/kubernetes-install.md")
+        .read_text()
+        .partition("\n### Upgrade\n")[2]
     )
     values = pinning.partition("```yaml\n")[2].partition("```")[0]
     old, new = ([*rendered(CHART, f"{values}tag: '{tag}'").of("StatefulSet")] for tag in (1, 2))

@@ -1,4 +1,4 @@
-"""A farm on the node, installed and operated by the commands of docs/kubernetes.md."""
+"""A farm on the node, installed and operated by the commands of docs/farm/kubernetes-install.md."""
 
 from __future__ import annotations
 
@@ -14,6 +14,8 @@ from pathlib import Path
 
 from tests.integration.deploy.node.node import Node, wait_for
 
+# Today's page, and that of the releases up to 0.8.0.
+_MANUAL_PAGES = ("docs/farm/kubernetes-install.md", Path("docs", "kubernetes.md"))
 _PUBLISHED_CHART = "oci://ghcr.io/OWNER/REPOSITORY/charts/tinymlaas"
 _VENDORS_POOLS = ("tflm", "cmsis-nn")  # they have images only if the user names source trees
 # All else that differs from the manual: the default requests add up to more processors than a small
@@ -52,7 +54,7 @@ class Farm:
         return self.node.shell(script, self.folder, PYTHONPATH=str(self.version.checkout))
 
     def use(self, version: Version) -> None:
-        """Change to another checkout, and make its chart as docs/container-images.md says."""
+        """Change to another checkout, and make its chart as docs/farm/container-images.md says."""
         self.version = version
         for name in ("deploy", "pyproject.toml"):
             (self.folder / name).unlink(missing_ok=True)
@@ -66,9 +68,10 @@ class Farm:
 
         `options` are appended to the last command.
         """
-        page = (self.version.checkout / "docs" / "kubernetes.md").read_text()
+        paths = (self.version.checkout / name for name in _MANUAL_PAGES)
+        page = next(path for path in paths if path.exists()).read_text()
         found = re.search(rf"^#+ {re.escape(heading)}\n.*?^```\n(.*?)\n```", page, re.M | re.S)
-        assert found, f"docs/kubernetes.md has no commands under {heading}"
+        assert found, f"docs/farm/kubernetes-install.md has no commands under {heading}"
         script = f"{found[1].replace(_PUBLISHED_CHART, 'out/chart')} {options}"
         for line in script.splitlines():
             self.say(f"$ {line}")

@@ -1,4 +1,4 @@
-"""The chart and the real images under a real kubelet, operated as docs/kubernetes.md says.
+"""The chart and the real images under a real kubelet, as docs/farm/kubernetes-install.md says.
 
 Run it with `-s` to see each step. The first run builds the images; later ones reuse their layers.
 

@@ -162,7 +162,7 @@ def _start(pods: Sequence[RunningPod]) -> None:
 def secrets(
     folder: Path, checkout: Path, added_pools: Sequence[str] = ()
 ) -> list[dict[str, object]]:
-    """Make what the farm keeps secret, as docs/kubernetes.md tells an operator to."""
+    """Make what the farm keeps secret, as docs/farm/kubernetes-install.md tells an operator to."""
     command = [sys.executable, "-m", "deploy.secrets", "--out", str(folder), "--tenant", TENANT]
     command += [f"--add-pool={name}" for name in added_pools]
     subprocess.run(command, cwd=checkout, check=True, capture_output=True)

@@ -241,7 +241,7 @@ def test_wrong_setup_is_explained_and_the_linked_weights_run(
 
 
 def test_the_guides_c_compiles(project: Path, firmware: Path) -> None:
-    page = (ROOT / "docs" / "updatable-weights.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/devices/updatable-weights.md").read_text(encoding="utf-8")
     source = page.partition("```c\n")[2].partition("```")[0]
     assert "tinymlaas_esp_start" in source
     folders = (f"-I{project / 'component' / 'src'}", f"-I{firmware.parent}")

@@ -1,4 +1,4 @@
-"""What an owner does with the keys, as docs/device-keys.md describes it, and what a thief does."""
+"""What an owner does with the keys (docs/devices/device-keys.md), and what a thief does."""
 
 from __future__ import annotations
 

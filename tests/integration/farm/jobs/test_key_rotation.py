@@ -42,7 +42,8 @@ def test_modules_from_before_and_during_a_rotation_can_be_fetched(cli: Cli, tmp_
         rotated = rotate(keys, pool_builder("quick"), timedelta(days=1), None, datetime.now(UTC))
         assert job not in desk.ends
         desk.cancel("a", busy)
-        # A module is signed when it has won, so the job waits for step 3 of docs/security.md.
+        # A module is signed when it has won, so the job waits for step 3 of
+        # docs/concepts/security-model.md.
         (worker,) = running.workers["quick"]
         worker.terminate()
         worker.await_end(60)

@@ -1,4 +1,4 @@
-/* The firmware for a Cortex-M4. With the agent, it first installs an image, as docs/own-transport.md says. */
+/* The firmware for a Cortex-M4. With the agent, it first installs an image, as docs/devices/own-transport.md says. */
 #include <stdio.h>
 
 #include "application.h"

@@ -1,4 +1,4 @@
-/* Runs whichever module the agent has, as docs/device-agent.md says. */
+/* Runs whichever module the agent has, as docs/devices/device-agent.md says. */
 #include "application.h"
 #include "updater.h"
 

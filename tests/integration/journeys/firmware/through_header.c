@@ -1,4 +1,4 @@
-/* Runs the model by the module's own header, as docs/firmware.md says. */
+/* Runs the model by the module's own header, as docs/firmware/use-a-module.md says. */
 #include "application.h"
 #include "net.h"
 

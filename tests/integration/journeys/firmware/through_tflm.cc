@@ -1,4 +1,4 @@
-// Runs the model as an application of TensorFlow Lite Micro does; see docs/migrate.md.
+// Runs the model as an application of TensorFlow Lite Micro does; see docs/firmware/migrate.md.
 #include <math.h>
 
 #include "application.h"

@@ -196,7 +196,7 @@ def test_documented_steps_leave_the_uno_sketch_unchanged(
     modules: Modules, user: Cli, tmp_path: Path
 ) -> None:
     """With the real avrdude and Optiboot. Opening the port starts Optiboot before the harness."""
-    guide = (ROOT / "docs/measure-on-a-board.md").read_text()
+    guide = (ROOT / "docs/firmware/measure-on-a-board.md").read_text()
     (steps,) = re.findall(r"```sh\n(avrdude .*?)```", guide, re.DOTALL)
     save, *restore = (line for line in steps.splitlines() if not line.startswith("#"))
     module, own = modules("digits", "arduino-uno"), tmp_path / "Own/Own.ino"

@@ -56,5 +56,5 @@ def test_modules_give_their_frameworks_answers(installed: Installed, name: str) 
 @pytest.mark.parametrize("resolution", ENDS)
 def test_farm_serves_its_clients(tmp_path: Path, resolution: str) -> None:
     farm = install_at_one_end(tmp_path, resolution, "devices", "models")
-    for name in ("http.md", "client.md"):
+    for name in ("service/http-api.md", "service/client.md"):
         assert follow_page((ROOT / "docs" / name).read_text(encoding="utf-8"), farm) == []

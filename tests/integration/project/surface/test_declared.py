@@ -5,7 +5,6 @@ import re
 import tinymlaas
 from tests.support.project.project import ROOT
 
-_FOR_CONTRIBUTORS = ("how-it-works.md",)
 _USED = re.compile(
     r"^\s*from tinymlaas(\S*) import (\([^)]*|.*)|^\s*import tinymlaas(\.\S+| as)"
     r"|(?<![\w\"'./}-])tinymlaas\.(\w+)",
@@ -30,8 +29,8 @@ def test_examples_and_manual_use_the_declared_names_only() -> None:
     wrong = "from tinymlaas.cli import Client\nimport tinymlaas.farm.web\ntinymlaas.client.Job"
     assert undeclared(wrong) == {".cli", ".farm.web", "client"}
     programs = {path: path.read_text() for path in ROOT.glob("examples/**/*.py")}
-    for page in (ROOT / "README.md", *ROOT.glob("docs/*.md"), *ROOT.glob("examples/*/*.md")):
-        if page.name not in _FOR_CONTRIBUTORS:
+    for page in (ROOT / "README.md", *ROOT.glob("docs/*/*.md"), *ROOT.glob("examples/*/*.md")):
+        if page.parent.name != "design":
             programs[page] = "".join(re.findall(r"```python\n(.*?)```", page.read_text(), re.S))
     assert sum("tinymlaas.compile(" in code for code in programs.values()) >= 2
     assert {path.name: found for path, c in programs.items() if (found := undeclared(c))} == {}

@@ -1,4 +1,4 @@
-"""The commands of docs/store.md, run as it shows them."""
+"""The commands of docs/farm/store.md, run as it shows them."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from tinymlaas.system import guardian
 SECONDS = 900.0
 PINNING, BACKUP, RESTORE, AFTER_RESTART = (
     f"```console\n{block}```\n"
-    for block in blocks((ROOT / "docs" / "store.md").read_text(encoding="utf-8"), "console")
+    for block in blocks((ROOT / "docs/farm/store.md").read_text(encoding="utf-8"), "console")
 )
 pytestmark = pytest.mark.slow
 

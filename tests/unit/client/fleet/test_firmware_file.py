@@ -131,7 +131,7 @@ def test_a_zip_file_with_an_impossible_offset_is_damaged() -> None:
 
 
 def test_an_image_that_cannot_be_reverted_is_remarked_on() -> None:
-    """The trailer is that of MCUboot's docs/design.md: image_ok in 8 bytes, then the magic."""
+    """The trailer is that of MCUboot's design.md: image_ok in 8 bytes, then the magic."""
     magic = struct.pack("<4I", 0xF395C277, 0x7FEFD260, 0x0F505235, 0x8079B62C)
     for image_ok, count in ((b"\xff", 0), (b"\1", 1)):
         padded, remarks = IMAGE + b"\xff" * 100 + image_ok + b"\xff" * 7 + magic, []

@@ -242,7 +242,7 @@ def test_farm_holds_no_signing_key_but_knows_revocations_over_http(owner: Owner)
 
 
 def test_a_new_keyring_does_not_bring_back_the_retired_keys(owner: Owner, tmp_path: Path) -> None:
-    """The steps are those of docs/device-keys.md, "Change the root"."""
+    """The steps are those of docs/devices/device-keys.md, "Change the root"."""
     fleet = fleet_of(trusting(owner.first, root=owner.root))
     stolen = owner.rotate(days=0)
     owner.revoke(stolen)

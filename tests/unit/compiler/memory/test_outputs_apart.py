@@ -1,4 +1,4 @@
-"""Writing an input never changes an output, as docs/firmware.md promises."""
+"""Writing an input never changes an output, as docs/firmware/use-a-module.md promises."""
 
 from __future__ import annotations
 

@@ -365,7 +365,7 @@ def test_fomo_and_raw_heads_get_a_note_on_their_next_step(random):
     for outputs in (grids, lists):
         note = DetectorOutputs(outputs, ("linear:2",) * len(outputs)).decide().note
         assert "give --heads" in note
-        assert note.endswith("docs/cameras.md#raw-heads")
+        assert note.endswith("docs/models/cameras.md#raw-heads")
         assert len(note.split()) < 45
     segmentation = DetectorOutputs(grids[:1], ("linear:6",))
     assert segmentation.decide().note is None

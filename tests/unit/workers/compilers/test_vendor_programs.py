@@ -37,7 +37,7 @@ def test_xmos_is_installed_without_replacing_numpy(monkeypatch: pytest.MonkeyPat
     monkeypatch.setitem(registry.FOR_ACCELERATORS, "xmos", absent)
     pin = extras.WITHOUT_DEPENDENCIES["xmos"]
     assert registry.discover_accelerators().unavailable["xmos"].endswith(f"--no-deps {pin}")
-    for file in ("pyproject.toml", "constraints.txt", "docs/accelerators.md"):
+    for file in ("pyproject.toml", "constraints.txt", "docs/models/accelerators.md"):
         assert pin in (ROOT / file).read_text()
 
 

@@ -38,7 +38,7 @@ _SPATIAL_TRUTH = (naming.BOXES, naming.MASK_PICTURES)
 _USUAL_RANGES = ((0, 1), (-1, 1), (0, 255))
 # An input's range matches a usual one if its ends are off by at most this share of that.
 _RANGE_TOLERANCE = 0.02
-_ADVICE = 'compile with --features FILE.toml, with kind = "image" (see docs/cameras.md)'
+_ADVICE = 'compile with --features FILE.toml, with kind = "image" (see docs/models/cameras.md)'
 
 
 class Pictures:

@@ -21,7 +21,7 @@ HEADER_VARIABLE = "TINYMLAAS_STATUS_PROXY_HEADER"
 FROM_VARIABLE = "TINYMLAAS_STATUS_PROXY_FROM"
 OFF = (
     f"the status page is off: set {TOKEN_VARIABLE}, or {HEADER_VARIABLE} and {FROM_VARIABLE} "
-    "(docs/farm.md#status-page); to compile or train a model, open /app/"
+    "(docs/farm/run-a-farm.md#status-page); to compile or train a model, open /app/"
 )
 COOKIE = "tinymlaas_status"
 SESSION_SECONDS = 12 * 3600

@@ -1,4 +1,4 @@
-# A pool of a compiler from outside, as docs/kubernetes.md tells: a worker and its signer like the others'.
+# A pool of a compiler from outside, as docs/farm/kubernetes-install.md tells: a worker and its signer like the others'.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 nameSuffix: -elementwise

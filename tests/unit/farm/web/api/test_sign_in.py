@@ -1,4 +1,4 @@
-"""The recipes and rules of docs/sign-in.md, and the renewal of tokens, with the real server."""
+"""The recipes and rules of docs/farm/sign-in.md, and renewal of tokens, with the real server."""
 
 from __future__ import annotations
 
