@@ -16,7 +16,7 @@ _CLOSE = 0.2
 HEAD = """\
 # Published times
 
-Each row has the cycles that others measured on a chip, and our modelled cycles for the same code; [Figures](../concepts/figures.md#the-timing-model) has the method.
+Each row has the cycles that others measured on a chip, and our modelled cycles for the same code; [Figures](../../benchmarks/figures/estimates.md#the-timing-model) has the method.
 A negative error means that the chip is slower than modelled.
 Rows that were *set aside* had no part in correcting the model.
 A result's `time error` is computed from these rows, which are in `tinymlaas/targets/published_times.csv`.

@@ -1,4 +1,4 @@
-"""Finds the models of MLPerf Tiny for benchmarks and tests; see docs/concepts/figures.md."""
+"""Finds the models of MLPerf Tiny for benchmarks and tests; see benchmarks/README.md."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import os
 from pathlib import Path
 
 FOLDER = Path(os.environ.get("MLPERF_TINY") or Path(__file__).parents[3] / "out" / "mlperf-tiny")
-MISSING = "MLPerf Tiny's models are not there: see docs/concepts/figures.md#get-the-models"
+MISSING = "MLPerf Tiny's models are not there: see benchmarks/README.md#get-the-models"
 
 
 def add_option(parser: argparse.ArgumentParser) -> None:

@@ -212,7 +212,7 @@ def test_module_at_its_limit_is_blamed_at_most_at_the_stated_rate(
     assert proven == [False, True]
 
 
-# About one worse model in fifteen stays (docs/concepts/figures.md#devices), and these two are among
+# About one worse model in fifteen stays (benchmarks/figures/devices.md), and these two are among
 # them.
 UNPROVEN = {
     31: "a deaf detector's day looks like a quiet one",

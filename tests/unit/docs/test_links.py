@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 
@@ -116,11 +117,12 @@ def test_links_and_anchors_of_all_markdown_files_lead_somewhere() -> None:
 
 def test_pages_referenced_by_code_and_manifests_exist() -> None:
     """Messages, help, comments and tests name pages by their path, with or without an anchor."""
-    pattern = r"(^|[^/a-z]|\./)docs/[a-z0-9/-]+\.md(#[a-z0-9_-]+)?"  # not within a URL
+    path = r"((docs|benchmarks)/[a-z0-9/-]+|benchmarks/README)\.md(#[a-z0-9_-]+)?"
+    pattern = rf"(^|[^/a-z]|\./){path}"  # not within a URL
     planted = (":!tests/unit/docs/test_links.py", ":!tests/unit/docs/test_hook.py")
     command = ["git", "grep", "-IohE", pattern, "--", *planted, ":!*/surface/test_surface.py"]
     listed = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
-    named = {match[match.index("docs/") :] for match in listed.stdout.splitlines()}
+    named = {match[0] for match in re.finditer(path, listed.stdout)}
     assert len(named) > 10
     faults = {name: docs_links._fault(ROOT, ROOT / "any.md", name) for name in named}
     assert {name: fault for name, fault in faults.items() if fault} == {}

@@ -66,8 +66,8 @@ def test_interval_holds_the_true_loss(world, count):
     held = np.mean([each.low <= RATE <= each.high for each in found])
     width = np.median([each.high - each.low for each in found])
     print(f"{world}: {held:.1%} held, {100 * width:.1f} points wide")
-    # A known shortfall, which docs/concepts/figures.md states: under slow drift a sixth of the
-    # files have no error, and such a file cannot be told from one of independent samples.
+    # A known shortfall, which benchmarks/figures/accuracy.md states: under slow drift a sixth of
+    # the files have no error, and such a file cannot be told from one of independent samples.
     least = 0.8 if world == "slow drift" else 0.9
     assert held >= (least if count > 100 else 0.7)
 

@@ -19,7 +19,7 @@ from tinymlaas.targets.xtensa_instructions import decode_xtensa
 
 ADVICE = (
     f"the timing model has changed: trace the affected rows of {TABLE.name} again "
-    "(docs/concepts/figures.md#the-timing-model), and only then update the cycles in this test"
+    "(benchmarks/figures/estimates.md), and only then update the cycles in this test"
 )
 CORE_CYCLES = {
     "cortex-m0plus": 26784,
