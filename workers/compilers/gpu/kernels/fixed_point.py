@@ -19,6 +19,7 @@ from tinymlaas.workers.compilers.gpu.language.kernel import GpuKernel
 # The first estimate of Newton's division is 48/17 - 32/17 × d. These are in Q2.29.
 _48_OVER_17 = 1515870810
 _MINUS_32_OVER_17 = -1010580540
+_HALF_ROOT_OF_TWO = 1518500250  # in Q0.31
 
 
 def multiply_high(k: GpuKernel, a: Expr, b: Index) -> Expr:
@@ -59,3 +60,30 @@ def invert(k: GpuKernel, half: Expr) -> Expr:
         estimate = k.let(estimate + multiply_high(k, estimate, error) * 4)
     # Halving, and converting Q2.29 to Q0.31, together are one left shift. 1.0 saturates.
     return k.let(select(estimate >= 1 << 30, MAX_INT32, estimate << 1))
+
+
+def invert_root(k: GpuKernel, number: Expr) -> tuple[Expr, Expr]:
+    """Return the multiplier and shift of 1 / sqrt(`number`), by the steps of `inverse_sqrt`."""
+    is_large = k.let(number >= 1 << 29)
+    reduced = k.let(select(is_large, number >> 2, call("max", number, 2)))
+    # Shifting by so many pairs of bits gives a number in [2^27, 2^29).
+    pairs = k.let(sum(to_int(reduced < 1 << bit) for bit in range(3, 29, 2)))
+    half = shift_rounding(k, reduced << pairs * 2 >> 1, 1)
+    # Newton's iteration on Q3.28: x becomes 3/2 × x - `half` × x³.
+    estimate = k.let(1 << 28)
+    for _ in range(5):
+        square = multiply_high(k, estimate, estimate)
+        cube = _shift_saturating(k, multiply_high(k, square, estimate), 6)
+        step = multiply_high(k, estimate, 3 << 27) - multiply_high(k, half, cube)
+        estimate = _shift_saturating(k, k.let(step), 3)
+    shift = k.let(pairs - to_int(is_large) - 11)
+    multiplier = multiply_high(k, estimate, _HALF_ROOT_OF_TWO) << call("max", shift, 0)
+    return (
+        k.let(select(number > 1, multiplier, MAX_INT32)),
+        k.let(select(number > 1, call("min", shift, 0), 0)),
+    )
+
+
+def _shift_saturating(k: GpuKernel, value: Expr, bits: int) -> Expr:
+    """Return the positive `value` × 2^`bits`, or the largest int32 if that is less."""
+    return k.let(select(value > MAX_INT32 >> bits, MAX_INT32, value << bits))

@@ -15,11 +15,13 @@ from tinymlaas.compiler.layers import SoftmaxLayer
 from tinymlaas.compiler.layers.arithmetic import doubling_high_mul
 from tinymlaas.compiler.layers.fixed_point import exp_negative
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer, SoftmaxF32Layer
-from tinymlaas.compiler.layers.normalisation import LayerNormF32Layer
+from tinymlaas.compiler.layers.normalisation import L2NormalisationLayer, LayerNormF32Layer
 from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.fixed_point import (
     invert,
+    invert_root,
     multiply_high,
+    rescale,
     shift_rounding,
 )
 from tinymlaas.workers.compilers.gpu.kernels.float_elements import (
@@ -147,6 +149,22 @@ def write_int8_softmax(k: GpuKernel, layer: SoftmaxLayer, epilogue: Epilogue, x:
         return clamp(select(exponent > 8, 0, probability) - 128, -128, 127)
 
     row.write(epilogue, find_probability)
+
+
+def write_int8_unit_length(
+    k: GpuKernel, layer: L2NormalisationLayer, epilogue: Epilogue, x: GpuTensor
+) -> None:
+    """Write an L2 normalisation of int8."""
+    row = _Row(k, x, layer.rows, layer.size)
+    zero_point = int(layer.zero_point)
+    squares = row.fold(0, add, lambda value: (value - zero_point) * (value - zero_point))
+    multiplier, shift = invert_root(k, squares)
+
+    def normalise(column: Expr) -> Expr:
+        # The output's scale is 2^-7.
+        return clamp(rescale(k, row.read(column) - zero_point, multiplier, shift + 7), -128, 127)
+
+    row.write(epilogue, normalise)
 
 
 def write_row_quantisation(

@@ -70,6 +70,9 @@ WRITERS: dict[type, Writer] = {
     ),
     matmul.MatMulF32Layer: _MATMUL,
     matmul.MatMulLayer: _MATMUL,
+    normalisation.L2NormalisationLayer: Writer(
+        "normalisation", rows.write_int8_unit_length, lambda layer: layer.size
+    ),
     normalisation.LayerNormF32Layer: Writer(
         "normalisation", rows.write_layer_norm, lambda layer: layer.size
     ),

@@ -54,9 +54,8 @@ def test_random_operators_equal_tflm(case: Case, tmp_path: Path) -> None:
 
 @pytest.mark.slow
 def test_unusual_graphs_on_the_gpu_match_tflm(tmp_path: Path) -> None:
-    # These have an int8 L2_NORMALIZATION, which has no GPU kernel, or sums too long for llvmpipe.
-    left_out = {"inner_output", "reshapes_around_the_core", "late_inputs", "hidden_tensor"}
-    left_out |= {"shared_concatenation", "core_reads_before_a_reshape", "long_rows"}
+    # These have an int8 LOG_SOFTMAX, which has no GPU kernel, and sums too long for llvmpipe.
+    left_out = {"hidden_tensor", "long_rows"}
     model = merged([graph for name, graph in GRAPHS.items() if name not in left_out])
     check_beside_tflm(model, np.random.default_rng(1), tmp_path)
 
@@ -73,6 +72,21 @@ def test_unusual_graphs_on_the_gpu_match_tflm(tmp_path: Path) -> None:
 )
 def test_int8_layers_of_detectors_and_sequences_equal_tflm(case: Case, tmp_path: Path) -> None:
     check_beside_tflm(draw_model(case, 3), np.random.default_rng(2), tmp_path)
+
+
+@pytest.mark.parametrize(("rows", "size"), [(900, 3), (40, 12_000)])
+def test_int8_l2_normalisation_equals_tflm(rows: int, size: int, tmp_path: Path) -> None:
+    """The rows' sums of squares range from 0 to over 2^29, where the inverse root scales them."""
+    model = Model()
+    x = model.input(T((rows, size), "int8", 0.1, -128))
+    model.outputs.append(model.op("L2_NORMALIZATION", [x], T((rows, size), "int8", 1 / 128, 0)))
+    peaks = np.geomspace(1, 2000, rows)[:, None]
+    steps = np.random.default_rng(3).uniform(0, peaks, (rows, size)).clip(0, 255).astype(int)
+    inputs = [(steps - 128).astype(np.int8)]
+    expected = Oracle(model.to_bytes()).run(inputs, 1)
+    module = GpuModule(model.to_bytes(), tmp_path)
+    for run in (module.run_as_c, module.run_by_webgpu):
+        assert_equal(run([inputs])[0], expected, run.__name__)
 
 
 def test_constants_must_fit_a_buffer(tmp_path: Path, monkeypatch) -> None:
