@@ -122,8 +122,8 @@ configMaps:
       #   is in no listing. Its path is taken from the log, and its folder is created after the restart.
       # - If a volume ends with an unfinished write, the server opens it read-only and cannot delete from
       #   it. Such a volume is also taken from the log, and is made writable.
-      # - The log quotes clients' text, line breaks included, so a line proves nothing. A restart also
-      #   needs a full disk or a failed write of our own, and a folder is created only if it has objects.
+      # - The log quotes clients' text, and is in JSON so that such text cannot pass for a whole message.
+      #   A restart also needs a full disk, or a failed write of our own.
 
       set -u
       export LC_ALL=C
@@ -133,15 +133,12 @@ configMaps:
       readonly START_SECONDS=3 # after which the server usually answers
       readonly POLL_SECONDS=5
       readonly BALLAST_FROM_MIB=8192 # with more free room, the server cannot fill it between two polls
-      readonly MAX_ROOT_MIB=2048
       readonly READ_ONLY_SECONDS=80 # for which volumes may stay read-only after room has been made
       readonly REPAIRS_BYTES=524288
       readonly PROBE_FOLDERS=32 # their hashes fall into all eight shards of the LevelDB
-      readonly LOG_PREFIX='[IWEF][0-9][0-9][0-9][0-9] ??:??:??.?????? ' # the source file follows
-      # Tenants choose the names of objects, so only plain ones may reach `weed shell`.
-      readonly PLAIN='[A-Za-z0-9._+=@:-]'
-      readonly PLAIN_PATH="^(/buckets(/$PLAIN+){2,})/($PLAIN*)[^/]*\$"
-      readonly DOTS='/[.][.]?(/|$)'
+      # Tenants choose the names of objects, so only plain ones may reach `weed shell`, and no `..`.
+      readonly PLAIN='[.]?[A-Za-z0-9_+=@:-][A-Za-z0-9._+=@:-]*'
+      readonly PLAIN_PATH="^(/buckets(/$PLAIN){2,})/($PLAIN)?[^/]*\$"
 
       weed=$1
       shift
@@ -163,12 +160,14 @@ configMaps:
       say() { printf 'keeper: %s\n' "$*" >&2; }
       min() { echo $(($1 < $2 ? $1 : $2)); }
       max() { echo $(($1 > $2 ? $1 : $2)); }
-      free_mib() { echo $(($(stat -f -c '%a * %S' "$folder") / 1048576)); }
+      disk_mib() { echo $(($(stat -f -c "($1) * %S" "$folder") / 1048576)); } # $1 counts blocks
+      free_mib() { disk_mib %a; }
+      can_start() { [ "$(free_mib)" -gt $((volume_mib / 2)) ]; }
       is_running() { kill -0 "$server" 2>/dev/null; }
-      # Without -debug, each call would leave a log file in /tmp.
+      # Without -debug, each call would leave a log file. Status 1 follows a command's own line of error.
       weed_shell() {
         "$weed" -logtostderr=true shell -debug "-master=127.0.0.1:$master_port" 2>&1 ||
-          printf '\nerror: weed shell has ended with status %s\n' $?
+          [ $? = 1 ] || printf '\nerror: weed shell has ended early\n'
       }
 
       # A signal ends `wait` at once, but is handled only after a plain `sleep`.
@@ -177,13 +176,12 @@ configMaps:
         wait $! || kill $! 2>/dev/null
       }
 
+      # Compacting a volume copies it, so it must fit into the reserve. Each one takes two descriptors.
       choose_sizes() {
-        disk_mib=$(($(stat -f -c '%b * %S' "$folder") / 1048576))
-        reserve_mib=$(max $((disk_mib / 100)) "$(min $((disk_mib / 10)) 1024)")
-        # Compacting a volume copies it, so it must fit into the reserve. Each one takes two descriptors.
-        volume_mib=$(min "$(max 64 $((disk_mib / 4096)))" 1024)
-        volume_mib=$(max 1 "$(min "$volume_mib" $((reserve_mib / 4)))")
-        ballast_mib=$((3 * volume_mib))
+        reserve_mib=$(min $(($(disk_mib %b) / 10)) 1024)
+        volume_mib=$(max 1 "$(min "$(max 64 $(($(disk_mib %b) / 4096)))" $((reserve_mib / 4)))")
+        work_mib=$((3 * volume_mib)) # enough to start and to compact
+        min_free_mib=$((reserve_mib - volume_mib)) # the rest is the smallest ballast
       }
 
       # In the build for large disks an entry has 17 bytes, so a full disk can cut the last one in two.
@@ -214,23 +212,22 @@ configMaps:
         exec 3<>"$repairs"
         printf '%s\n' "$(read_repairs)" >&3
         while IFS= read -r line; do
-          # shellcheck disable=SC2295 # the prefix is a pattern
-          message=${line#$LOG_PREFIX}
-          [ "$message" != "$line" ] || message=
-          case $message in
-            filer.go:*' create parent directories of /buckets/'*)
+          message=${line#*'"msg":"'}
+          case ${message#request_id:* } in
+            'create parent directories of /buckets/'*': no space left on device"}' | \
+              'create parent directories of /buckets/'*': disk quota exceeded"}')
               path=${message#*create parent directories of }
               printf '%s\n' "${path%%: *}" >&3
               ;;
-            volume_loading.go:*' volumeDataIntegrityChecking failed '*'.dat actual '*' bytes expected '*)
+            'volumeDataIntegrityChecking failed '*'.dat actual '*' bytes expected '*)
               path=${message%.dat actual *}
               printf '%s\n' "${path##*[_/]}" >&3
               ;;
           esac
-          case $message in
-            auth_*) ;; # these source files write nothing, and quote strangers
+          case $line in
+            *'"file":"auth_'*) ;; # these write nothing, and quote strangers
             *': no space left on device'* | *': disk quota exceeded'*)
-              if [ "$(free_mib)" -lt "$ballast_mib" ] || ! touch "$alarm" 2>/dev/null; then
+              if [ "$(free_mib)" -lt "$work_mib" ] || ! touch "$alarm" 2>/dev/null; then
                 kill -USR1 $$
               fi
               ;;
@@ -258,8 +255,7 @@ configMaps:
       repair() {
         entries=$(read_repairs)
         [ -n "$entries" ] || return 0
-        listing=$(printf '%s\n' "$entries" |
-          sed -n -E -e "\\#$DOTS#d" -e "s#$PLAIN_PATH#fs.ls -la \1/\3#p" | weed_shell)
+        listing=$(printf '%s\n' "$entries" | sed -n -E "s#$PLAIN_PATH#fs.ls -la \1/\3#p" | weed_shell)
         output=$({
           echo lock
           printf '%s\n' "$listing" | sed -n 's|^[-d][^/]* /|/|p' |
@@ -273,8 +269,8 @@ configMaps:
         if [ -n "$errors" ]; then
           say "cannot repair the store yet: $errors"
         elif clear_repairs "$entries"; then
-          printf '%s\n' "$entries" | sed -n -E -e "\\#$DOTS#!{" -e "\\#$PLAIN_PATH|^[0-9]*\$#d" -e '}' \
-            -e 's/^/keeper: has left out this path, which is not plain: /p' >&2
+          printf '%s\n' "$entries" | grep -v -E "$PLAIN_PATH|^[0-9]*\$" |
+            sed 's/^/keeper: has left out this path, which is not plain: /' >&2
           say "has repaired the objects and volumes in $repairs"
         fi
       }
@@ -290,7 +286,7 @@ configMaps:
         volumes=$(echo "$listing" | sed -n 's/^ *volume Id:\([0-9]*\).*DeletedByteCount:[1-9].*/\1/p')
         [ -n "$volumes" ] || return 0
         # A volume's copy may need the ballast's room, but new objects must not get it.
-        if [ "$(free_mib)" -lt "$ballast_mib" ] && ! echo "$listing" | grep -q ReadOnly:false; then
+        if [ "$(free_mib)" -lt "$work_mib" ] && ! echo "$listing" | grep -q ReadOnly:false; then
           rm -f "$ballast"
         fi
         volumes=$(echo "$volumes" | paste -sd, -)
@@ -313,27 +309,27 @@ configMaps:
             compact_until=$(($(date +%s) + READ_ONLY_SECONDS))
           fi
           [ "$(date +%s)" -ge "$compact_until" ] || compact_volumes
-          add_ballast
+          grow_ballast
           rest $POLL_SECONDS
         done
       }
 
-      # Whenever the server takes objects on a disk that it could soon fill, there must be a ballast.
-      add_ballast() {
-        spare_mib=$(($(free_mib) - reserve_mib))
-        if [ ! -e "$ballast" ] && [ $spare_mib -ge 0 ] && [ $spare_mib -lt $BALLAST_FROM_MIB ]; then
-          # Root also fills the blocks that ext4 keeps for it, but a compaction counts only the others.
-          root_mib=0
-          [ "$(id -u)" != 0 ] || root_mib=$(($(stat -f -c '(%f - %a) * %S' "$folder") / 1048576))
-          size_mib=$((ballast_mib + $(min $root_mib $MAX_ROOT_MIB)))
-          fallocate -l $((size_mib * 1048576)) "$ballast" 2>/dev/null || : >"$ballast"
-        fi
+      # The ballast leaves the server half of its room, and is never larger than the reserve.
+      # Root also fills the blocks that ext4 keeps for it, but a compaction counts only the others.
+      grow_ballast() {
+        held_mib=$(($(stat -c %s "$ballast" 2>/dev/null || echo 0) / 1048576))
+        room_mib=$(($(free_mib) + held_mib - min_free_mib))
+        [ $room_mib -gt 0 ] && [ $room_mib -lt $BALLAST_FROM_MIB ] || return 0
+        size_mib=$work_mib
+        [ "$(id -u)" != 0 ] || size_mib=$(min $((work_mib + $(disk_mib '%f - %a'))) "$reserve_mib")
+        size_mib=$(max "$volume_mib" "$(min "$size_mib" $((room_mib / 2)))")
+        [ "$size_mib" -le $held_mib ] || fallocate -l $((size_mib * 1048576)) "$ballast" 2>/dev/null
       }
 
       start_server() {
         choose_sizes
-        [ "$(free_mib)" -ge "$ballast_mib" ] || rm -f "$ballast"
-        add_ballast
+        rm -f "$ballast" # it may have been made for another disk, or for more room
+        grow_ballast
         trim_indexes
         touch "$repairs"
         [ "$(wc -c <"$repairs")" -ge $REPAIRS_BYTES ] || head -c $REPAIRS_BYTES /dev/zero >>"$repairs"
@@ -348,11 +344,11 @@ configMaps:
         # A single master learns all from its volumes. One that resumes keeps the election timer of 1 ms
         # that it starts with (seaweedfs pull request 8925): 4% of a processor, for ever.
         # Without the variable, seven volumes are made at the first write.
-        WEED_MASTER_VOLUME_GROWTH_COPY_1=1 "$weed" -logtostderr=true server \
+        WEED_MASTER_VOLUME_GROWTH_COPY_1=1 "$weed" -log_json -logtostderr=true server \
           -ip=127.0.0.1 -ip.bind=127.0.0.1 \
           -master.peers=none -master.resumeState=false -master.telemetry=false \
           "-master.volumeSizeLimitMB=$volume_mib" \
-          -volume.max=1000000 "-volume.minFreeSpace=${reserve_mib}MiB" -volume.preStopSeconds=0 \
+          -volume.max=1000000 "-volume.minFreeSpace=${min_free_mib}MiB" -volume.preStopSeconds=0 \
           -s3 -s3.port.iceberg=0 -s3.allowDeleteBucketNotEmpty=false \
           "$@" >&3 2>&3 3>&- &
         server=$!
@@ -363,13 +359,13 @@ configMaps:
 
       # Returns once the server can be started again. Until then it goes on serving what it has.
       await_room() {
-        while is_running && ! $is_stopping && [ "$(free_mib)" -lt "$volume_mib" ]; do
+        while is_running && ! $is_stopping && ! can_start; do
           if [ -s "$ballast" ]; then
             # The server must not fill this room itself. Another program may, and then we wait on.
             kill -STOP "$server"
             rm -f "$ballast"
             rest 1
-            [ "$(free_mib)" -lt "$volume_mib" ] || return 0
+            ! can_start || return 0
             kill -CONT "$server"
           fi
           rest 1

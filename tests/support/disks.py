@@ -39,7 +39,11 @@ class Disk:
 
 @contextlib.contextmanager
 def mount_new_disk(
-    folder: Path, file_system: str, options: str = "loop", size_bytes: int = 1 << 30
+    folder: Path,
+    file_system: str,
+    options: str = "loop",
+    size_bytes: int = 1 << 30,
+    mkfs_options: tuple[str, ...] = (),
 ) -> Iterator[Disk]:
     """Mount an empty `file_system` below `folder`, or skip the test if this machine cannot."""
     if os.geteuid() != 0 or not Path("/dev/loop-control").exists():
@@ -48,7 +52,7 @@ def mount_new_disk(
     disk.path.mkdir()
     with disk.image.open("wb") as file:
         file.truncate(size_bytes)
-    _run(f"mkfs.{file_system}", "-q", disk.image)
+    _run(f"mkfs.{file_system}", "-q", *mkfs_options, disk.image)
     try:
         disk.mount()
     except subprocess.CalledProcessError as error:

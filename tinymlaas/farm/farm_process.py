@@ -12,6 +12,7 @@ import urllib.request
 from collections.abc import Mapping, Sequence
 from http.client import HTTPException
 from pathlib import Path
+from typing import Any
 
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.environment import HTTP_HOST_VARIABLE
@@ -120,27 +121,37 @@ class FarmMember(ServerProcess):
 
     def last_log_line(self) -> str:
         """Return the errors that the process last logged since its start, or else its last line."""
+        lines = self._read_log_lines()
+        errors = [line.removeprefix("error: ") for line in lines if line.startswith("error: ")]
+        last = next((line for line in reversed(lines) if line), "")
+        event = _parse_log_line(last)
+        return "; ".join(errors or event.get("reasons") or [str(event.get("event", last))])
+
+    def last_logged_reason(self) -> str:
+        """Return the reasons of the latest failure in the log, such as a server that is away."""
+        events = map(_parse_log_line, reversed(self._read_log_lines()))
+        return "; ".join(next((event["reasons"] for event in events if "reasons" in event), ()))
+
+    def _read_log_lines(self) -> list[str]:
+        """Return the last lines that the process has logged since its start."""
         try:
             with self.log.open("rb") as log:
                 size = self.log.stat().st_size
                 # The log may have been shortened since the start.
                 start_offset = self._log_size_at_start if self._log_size_at_start <= size else 0
                 log.seek(max(start_offset, size - _TAIL_BYTES))
-                lines = [line.strip() for line in log.read().decode(errors="replace").splitlines()]
+                return [line.strip() for line in log.read().decode(errors="replace").splitlines()]
         except OSError:  # the log was removed; the process is restarted all the same
-            return ""
-        errors = [line.removeprefix("error: ") for line in lines if line.startswith("error: ")]
-        last = next((line for line in reversed(lines) if line), "")
-        return "; ".join(errors) or _json_log_message(last) or last
+            return []
 
 
-def _json_log_message(line: str) -> str:
-    """Return the message of a JSON log line; "" if it is none."""
+def _parse_log_line(line: str) -> dict[str, Any]:
+    """Return the fields of a JSON log line; any other line has none."""
     with contextlib.suppress(ValueError):
         event = json.loads(line)
         if isinstance(event, dict):
-            return "; ".join(event.get("reasons") or [str(event.get("event", ""))])
-    return ""
+            return event
+    return {}
 
 
 def _connectable_address(host: str) -> str:

@@ -13,10 +13,12 @@ from pathlib import Path
 
 from tinymlaas.farm.roles import Role
 from tinymlaas.farm.services.rabbitmq import AMQP_VARIABLE, RabbitMQ
-from tinymlaas.farm.services.seaweedfs import SeaweedFS
+from tinymlaas.farm.services.room import check_room
+from tinymlaas.farm.services.seaweedfs import SeaweedFS, has_objects, read_ballast_bytes
 from tinymlaas.storage.s3_options import REGION_VARIABLE
 from tinymlaas.system.secret_variables import FILE_SUFFIX, STORE_SECRETS
 
+_STORE_FOLDER = "s3"
 # Variables of the user that would point to other servers than the private ones.
 _OTHER_SERVER_VARIABLES = (
     "AWS_PROFILE",
@@ -75,6 +77,12 @@ class PrivateServers:
             server.inner.kill()
 
 
+def check_private_room(state: Path) -> None:
+    """Raise Failure unless the disk of `state` has room for the servers to start."""
+    store = state / _STORE_FOLDER
+    check_room(state, is_new=not has_objects(store), ballast_bytes=read_ballast_bytes(store))
+
+
 @contextlib.contextmanager
 def run_private_servers(
     state: Path,
@@ -91,13 +99,12 @@ def run_private_servers(
     """
     in_bucket = {name: role.bucket for name, role in roles.items()}
     on_broker = {name: role.broker for name, role in roles.items()}
-    with (
-        SeaweedFS(state / "s3", roles=in_bucket, salts=salts) as store,
-        RabbitMQ(state / "rabbitmq", on_broker, salts, former) as broker,
-    ):
-        servers = (SupervisedServer("S3", store), SupervisedServer("RabbitMQ", broker))
-        variables = {**broker.environment, **store.environment}
-        yield PrivateServers(servers, variables, store, broker)
+    with SeaweedFS(state / _STORE_FOLDER, roles=in_bucket, salts=salts) as store:
+        check_room(state, is_new=False)  # a ballast's room may have gone to root's own blocks
+        with RabbitMQ(state / "rabbitmq", on_broker, salts, former) as broker:
+            servers = (SupervisedServer("S3", store), SupervisedServer("RabbitMQ", broker))
+            variables = {**broker.environment, **store.environment}
+            yield PrivateServers(servers, variables, store, broker)
 
 
 def strip_aws(environment: MutableMapping[str, str] = os.environ) -> None:

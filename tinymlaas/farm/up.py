@@ -41,9 +41,15 @@ from tinymlaas.farm.environment import (
     with_built_in_pools,
 )
 from tinymlaas.farm.farm_process import FarmMember
+from tinymlaas.farm.http_server import open_listening_socket
 from tinymlaas.farm.old_broker import check_new_tenant
 from tinymlaas.farm.path_variables import with_absolute_paths
-from tinymlaas.farm.private_servers import PrivateServers, run_private_servers, strip_aws
+from tinymlaas.farm.private_servers import (
+    PrivateServers,
+    check_private_room,
+    run_private_servers,
+    strip_aws,
+)
 from tinymlaas.farm.private_tenants import (
     TenantRecord,
     check_no_former_token,
@@ -162,8 +168,12 @@ def run(spec: FarmSpec, say: Say) -> None:
     """
     _check_tenants(spec)
     state = spec.state.absolute()
+    if spec.private:
+        check_private_room(state)
     with contextlib.ExitStack() as stack:
         stack.enter_context(_lock_state_folder(state))
+        if spec.listen is not None:  # the scheduler would find out only after the servers' start
+            open_listening_socket(*spec.listen, "--listen").close()
         for line in unknown_tenant_warnings(spec.without, known_tenants(state)):
             say(line)
         token_owners = api.from_environment(with_secrets(os.environ)).tenants
@@ -501,7 +511,7 @@ class _Farm:
         return FarmMember(name, arguments, environment, self.wanted.state.absolute() / "log", port)
 
     def _await_ready(self) -> None:
-        """Wait until all members are ready. Raises Failure if a scheduler or worker ends."""
+        """Wait until all members are ready. Raises Failure if the farm cannot become ready."""
         waiting = list(self.members)
         reported_at = time.monotonic()
         while waiting:
@@ -512,15 +522,7 @@ class _Farm:
                 # Its name is "devices" and the tenant.
                 del self._device_ports[server.name.split()[-1]]
             waiting = [process for process in waiting if process in self.members]
-            needed = [process for process in waiting if process not in self.device_servers]
-            settings_error = next(
-                filter(None, (process.configuration_error() for process in needed)), None
-            )
-            ended_member = next((process for process in needed if not process.running), None)
-            if settings_error is not None:
-                raise settings_error
-            if ended_member is not None:
-                raise Failure(f"{ended_member.name} {ended_member.describe_exit()}")
+            self._check_can_start()
             is_report_due = time.monotonic() - reported_at > _PATIENCE_SECONDS
             for member in list(waiting):
                 try:
@@ -528,13 +530,29 @@ class _Farm:
                     waiting.remove(member)
                 except NotReady as error:
                     if is_report_due:
-                        self.say(f"{member.name}: {error}")
+                        reason = member.last_logged_reason()
+                        self.say(f"{member.name}: {error}" + (f" ({reason})" if reason else ""))
                         reported_at = time.monotonic()
                         # It may wait for room, which the operator makes with the env files.
                         needs_room = str(error).startswith(WAITING_FOR_ROOM)
                         if member in self.device_servers and needs_room:
                             waiting.remove(member)
             time.sleep(_POLL_SECONDS)
+
+    def _check_can_start(self) -> None:
+        """Raise Failure if a process that the others wait for has ended, or the disk has filled."""
+        if self.private is not None:
+            check_private_room(self.wanted.state.absolute())
+            for server in self.private.servers:
+                if not server.running:
+                    raise Failure(f"{server.name} has ended: {server.inner.log_tail()}")
+        needed = [self.scheduler, *self.workers]
+        for member in needed:
+            if settings_error := member.configuration_error():
+                raise settings_error
+        for member in needed:
+            if not member.running:
+                raise Failure(f"{member.name} {member.describe_exit()}; see {member.log}")
 
     def _drain(self, members: Sequence[FarmMember]) -> None:
         for member in members:

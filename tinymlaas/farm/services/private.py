@@ -65,6 +65,10 @@ class PrivateServer(ABC):
         """Process id of the server, or None if it does not run."""
         return self._server.pid if self._server is not None else None
 
+    def log_tail(self) -> str:
+        """Return words that quote the end of the server's log."""
+        return self._server.log_tail() if self._server is not None else "it was not started"
+
     def start(self) -> None:
         """Start the server and wait until it serves clients; once more if it ends or hangs.
 

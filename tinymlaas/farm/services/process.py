@@ -86,14 +86,14 @@ class ServerProcess:
         deadline = time.monotonic() + seconds
         while True:
             if not self.running:
-                raise NeverReady(f"{self._name} ended while starting: {self._log_tail()}")
+                raise NeverReady(f"{self._name} ended while starting: {self.log_tail()}")
             try:
                 return probe()
             except NotReady as error:
                 if time.monotonic() > deadline:
                     raise NeverReady(
                         f"{self._name} was not ready within {seconds:.0f} s ({error}): "
-                        f"{self._log_tail()}"
+                        f"{self.log_tail()}"
                     ) from error
             time.sleep(_POLL_SECONDS)
 
@@ -132,6 +132,7 @@ class ServerProcess:
     def _log_path(self) -> Path:
         return self._folder / f"{self._name}.log"
 
-    def _log_tail(self) -> str:
+    def log_tail(self) -> str:
+        """Return words that name the server's log, and quote its end."""
         text = self._log_path.read_bytes()[-_TAIL_BYTES:].decode(errors="replace")
         return f"the end of {self._log_path} is: {text.strip() or '(empty)'}"

@@ -16,6 +16,7 @@ from tinymlaas.broker.rights import BrokerRights, make_definitions, operator_rig
 from tinymlaas.contract.errors import Failure
 from tinymlaas.farm.services.private import PrivateServer
 from tinymlaas.farm.services.process import NotReady, ServerProcess
+from tinymlaas.farm.services.room import broker_bytes
 from tinymlaas.farm.services.state import State, write_if_changed
 from tinymlaas.system import files
 
@@ -25,10 +26,7 @@ PROGRAM_VARIABLE = "TINYMLAAS_RABBITMQ_SERVER"
 _DEBIAN_PROGRAM = "/usr/lib/rabbitmq/bin/rabbitmq-server"
 _READY_SECONDS = 300.0  # on a busy machine, its start takes minutes
 _DATA = "mnesia"
-# The size of its write-ahead log, and the free room below which it takes no messages. On a small
-# disk both must fit into the store's reserve, which is a tenth of that disk.
-_MAX_DISK_BYTES = 64 << 20
-_DISK_SHARE = 40
+_COOKIE = ".erlang.cookie"
 
 # Erlang's idle threads would spin before they sleep, which on a machine of few cores slows the
 # busy ones: a start under load took 12 s with it and 9 s without.
@@ -176,8 +174,9 @@ class RabbitMQ(PrivateServer):
         # The three ports are those of AMQP, of Erlang's distribution, and of its port mapper.
         program = _find_server_program()
         write_if_changed(self._folder / "enabled_plugins", "[].\n")
+        _create_cookie(self._folder / _COOKIE)
         _update_queue_paths(self._folder / _DATA)
-        disk_bytes = min(_MAX_DISK_BYTES, shutil.disk_usage(self._folder).total // _DISK_SHARE)
+        disk_bytes = broker_bytes(shutil.disk_usage(self._folder).total)
         users = self._write_users(state)
         configuration = _CONFIGURATION.format(port=amqp, users=users, disk_bytes=disk_bytes)
         write_if_changed(self._folder / "rabbitmq.conf", configuration)
@@ -194,6 +193,12 @@ class RabbitMQ(PrivateServer):
 
     def _clean_up_after_stop(self) -> None:
         """Do nothing, since RabbitMQ leaves no files outside its state folder."""
+
+
+def _create_cookie(path: Path) -> None:
+    """Write Erlang's secret unless it is there. Erlang's own can be blank after a power cut."""
+    if not path.exists() or not path.read_bytes().strip(b"\0 \n"):
+        files.replace(path, secrets.token_hex(20).encode(), path.parent)
 
 
 def _read_user_names(definitions_file: Path) -> list[str]:

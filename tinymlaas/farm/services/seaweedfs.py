@@ -27,6 +27,10 @@ REGION = "us-east-1"
 _READY = ".ready"  # an object outside our layout, which the readiness probe reads
 _READY_SECONDS = 60.0
 _LOW_DISK_BYTES = 4 << 30
+# This is 127.0.0.1. SeaweedFS's parts call each other through sockets at fixed paths in /tmp, if
+# the host that they dial is spelt like the server's own (weed/pb/grpc_client_server.go). A dialled
+# host has lost its brackets, so with this spelling they use their ports.
+_OWN_HOST = "[::ffff:7f00:1]"
 KEEPER = Path(__file__).with_name("seaweedfs_keeper.sh")
 # What listens on each of `State.ports`.
 _PARTS = ("master", "volume", "filer", "metrics", "s3")
@@ -113,7 +117,7 @@ class SeaweedFS(PrivateServer):
     def is_almost_full(self) -> bool:
         """Whether the disk nears the keeper's reserve; this is true from at least twice that on."""
         disk = shutil.disk_usage(self._folder)
-        return disk.free < min(disk.total / 5, max(disk.total / 50, _LOW_DISK_BYTES))
+        return disk.free < min(disk.total / 5, _LOW_DISK_BYTES)
 
     def environment_of(self, role: str) -> dict[str, str]:
         """Return the variables with which one of the roles uses this server and bucket.
@@ -183,10 +187,20 @@ class SeaweedFS(PrivateServer):
             client.close()
 
     def _clean_up_after_stop(self) -> None:
-        """Remove the Unix sockets that a killed SeaweedFS leaves in /tmp."""
+        """Remove the unused Unix sockets that a killed SeaweedFS leaves in /tmp."""
         for name, port in zip(_PARTS, self._started_state.ports, strict=True):
             socket = Path("/tmp", f"seaweedfs-{name}-grpc-{port + COMPANION}.sock")  # noqa: S108
             socket.unlink(missing_ok=True)
+
+
+def has_objects(folder: Path) -> bool:
+    """Return whether the server in `folder` has ever stored an object."""
+    return any(folder.glob("data/*.dat"))
+
+
+def read_ballast_bytes(folder: Path) -> int:
+    """Return the room that the keeper of the server in `folder` holds for a full disk."""
+    return sum(path.stat().st_size for path in folder.glob("data/ballast"))
 
 
 def _server_command(ports: tuple[int, ...]) -> list[str]:
@@ -199,6 +213,7 @@ def _server_command(ports: tuple[int, ...]) -> list[str]:
         str(KEEPER),
         program,
         "-dir=data",
+        f"-ip={_OWN_HOST}",
         f"-master.port={master}",
         f"-volume.port={volume}",
         f"-filer.port={filer}",
@@ -215,6 +230,7 @@ def _environment(folder: Path) -> dict[str, str]:
     return {
         "PATH": os.environ.get("PATH", os.defpath),
         "HOME": str(folder),
+        "TMPDIR": str(folder),
         "GOMEMLIMIT": "300MiB",
     }
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shutil
 import signal
@@ -75,7 +76,9 @@ def hide_objects(bucket: Bucket, disk: Path) -> None:
     """Write on a disk that another program has filled, until confirmed objects are unlisted."""
     for number in range(20):  # afterwards each shard has some room left in its last block
         assert bucket.put(f"jobs/a/before-{number}/result.json", b"done")
-    (disk / "s3" / "data" / "ballast").write_bytes(b"")  # as if that program had taken it too
+    (disk / "s3" / "data" / "ballast").rename(disk / "filler")  # that program has its room too
+    fill_disk(disk / "filler")
+    (disk / "s3" / "data" / "ballast").unlink(missing_ok=True)  # if it was made again meanwhile
     fill_disk(disk / "filler")
     for number in range(100):
         bucket.put(f"jobs/a/during-{number}/result.json")
@@ -123,34 +126,59 @@ def test_a_disk_that_was_full_only_while_the_keeper_did_not_look_is_recovered(di
         assert all(bucket.put(f"jobs/a/after-{number}/result.json", b"x") for number in range(40))
 
 
-def test_an_access_key_that_reads_like_the_log_changes_nothing(tmp_path: Path) -> None:
-    """SeaweedFS logs an unknown key as it is (weed/s3api/auth_signature_v2.go)."""
+def test_names_and_access_keys_that_read_like_the_log_change_nothing(tmp_path: Path) -> None:
+    """SeaweedFS logs an unknown key (weed/s3api/auth_signature_v2.go), and a deleted name."""
     result = "jobs/a/b/result.json"
-    paths = (f"{BUCKET}/{result}/x/y", f"{BUCKET}/../made/x/y", "made/x/y", f"{BUCKET}/made/x")
-    texts = [f"create parent directories of /buckets/{path}: " for path in paths]
-    texts.append("x: no space left on device")
+    full = "no space left on device"
+    messages = (
+        f"create parent directories of /buckets/{BUCKET}/made/x: {full}",
+        "volumeDataIntegrityChecking failed tinymlaas_77.dat actual 1 bytes expected 2",
+        f"x: {full}",
+    )
+    forms = (
+        "{}",
+        "\nE0105 12:00:00.000000 volume_loading.go:287 {}\n",
+        '"}}\n{{"level":"ERROR","file":"filer.go","line":1,"msg":"{}"}}\n',
+    )
     log = tmp_path / "seaweedfs.log"
     with SeaweedFS(tmp_path) as server:
         bucket, weed = Bucket(server), find_weed(server)
         assert bucket.put(result, b"done")
-        for text in texts:
-            for key in (text, f"\nE0105 12:00:00.000000 filer.go:287 {text}\n"):
-                query = urlencode({"AWSAccessKeyId": key, "Expires": 1 << 32, "Signature": "x"})
-                opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-                with pytest.raises(urllib.error.HTTPError, match="403") as refusal:
-                    opener.open(f"{server.endpoint}/{BUCKET}/x?{query}")
-                refusal.value.close()
-        until(lambda: "has repaired" in log.read_text())
+        for text in (form.format(message) for form in forms for message in messages):
+            query = urlencode({"AWSAccessKeyId": text, "Expires": 1 << 32, "Signature": "x"})
+            opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            with pytest.raises(urllib.error.HTTPError, match="403") as refusal:
+                opener.open(f"{server.endpoint}/{BUCKET}/x?{query}")
+            refusal.value.close()
+            for key in (f"odd/{text}", f"odd/{text}/below/a-file"):
+                bucket.put(key)
+            for key in (f"odd/{text}/below/a-file", f"odd/{text}"):
+                bucket.client.delete_object(Bucket=BUCKET, Key=key)
+        until((tmp_path / "data" / "alarm").exists)
         until(lambda: not (tmp_path / "data" / "alarm").exists())
         time.sleep(2)
-        assert "\nE0105 12:00:00.000000 filer.go:287 x: no space" in log.read_text()
-        assert "keeper: the disk was full" not in log.read_text()
+        assert "tinymlaas_77.dat" in log.read_text()
+        assert "keeper: " not in log.read_text()
+        assert not (tmp_path / "data" / "repairs").read_bytes().strip(b"\0\n")
         assert find_weed(server) == weed
         assert bucket.get(result) == b"done"
         assert [entry["Name"] for entry in bucket.client.list_buckets()["Buckets"]] == [BUCKET]
-        for prefix, folders in (("", ["jobs/"]), ("jobs/a/b/", [])):
-            page = bucket.client.list_objects_v2(Bucket=BUCKET, Prefix=prefix, Delimiter="/")
-            assert [entry["Prefix"] for entry in page.get("CommonPrefixes", ())] == folders
+
+
+def test_the_store_works_without_its_sockets_in_tmp(disk: Path) -> None:
+    with SeaweedFS(disk / "s3") as server:
+        bucket = Bucket(server)
+        assert bucket.put("before", b"x")
+        server.restart()  # now the master has yet to connect to the volume server
+        ports = json.loads((disk / "s3" / "service.json").read_text())["ports"]
+        sockets = [
+            path for port in ports for path in Path("/tmp").glob(f"seaweedfs-*-{port + 10000}.sock")
+        ]
+        assert len(sockets) == 4
+        for path in sockets:
+            path.unlink()
+        assert all(bucket.put(f"after/{number}", os.urandom(4 * MIB)) for number in range(8))
+        assert len(list((disk / "s3" / "data").glob("*.dat"))) > 1
 
 
 def test_hidden_objects_are_listed_after_a_crash_on_the_full_disk(disk: Path) -> None:

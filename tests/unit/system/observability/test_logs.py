@@ -9,6 +9,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,7 +17,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from tests.support.project.project import ROOT
-from tinymlaas.farm.farm_process import _json_log_message
+from tinymlaas.farm.farm_process import FarmMember
 from tinymlaas.system.observability import log_context, logs
 from tinymlaas.system.observability.log_lines import (
     HIDDEN,
@@ -317,12 +318,17 @@ def test_small_processes_do_not_import_the_logging_library(modules: str) -> None
     assert done.stdout.strip() == "[]"
 
 
-def test_exit_reasons_are_logged_and_parsed_back(capsys: pytest.CaptureFixture[str]) -> None:
+def test_exit_reasons_are_logged_and_parsed_back(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
     logs.print_exit_reasons(("no farm", "no bucket"), "console")
     assert capsys.readouterr().err == "error: no farm\nerror: no bucket\n"
     logs.print_exit_reasons(("no farm", "no bucket"), "json")
     line = capsys.readouterr().err
     assert json.loads(line)["reasons"] == ["no farm", "no bucket"]
-    assert _json_log_message(line) == "no farm; no bucket"
-    assert _json_log_message('{"event": "draining"}') == "draining"
-    assert _json_log_message("no JSON") == ""
+    member = FarmMember("scheduler", [], {}, tmp_path)
+    member.log.write_text(line)
+    assert member.last_log_line() == "no farm; no bucket"
+    member.log.write_text(line + '{"event": "draining"}')
+    assert member.last_log_line() == "draining"
+    assert member.last_logged_reason() == "no farm; no bucket"
