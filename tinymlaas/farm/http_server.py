@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import socket
 import sys
@@ -10,6 +11,7 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import Future
+from http import HTTPStatus
 from typing import ClassVar
 
 import h11
@@ -25,6 +27,7 @@ from tinymlaas.farm.web.status.http import STOPPING
 # gets 502. AWS's and nginx keep them for 60 s, Google Cloud's for 600 s.
 _IDLE_SECONDS = 620
 _REQUEST_SECONDS = 10.0  # for a request's headers, from their first byte
+_DISCARD_SECONDS = 900.0  # for the body of an upload that was refused for load
 _DRAIN_SECONDS = 20.0
 _DRAIN_POLL_SECONDS = 0.02
 _SEND_SECONDS = 20.0  # a client that reads nothing for so long is disconnected
@@ -50,10 +53,11 @@ class HttpServer:
         Raises:
             UsageError: the port cannot be used.
         """
-        self._listener = _open_listening_socket(host, port)
+        self._listener = open_listening_socket(host, port, "--http-port")
         url_host = f"[{host}]" if ":" in host else host
         self.url = f"http://{url_host}:{self._listener.getsockname()[1]}"
         self._stopping: Future[None] = Future()
+        self._discarded_bodies = 0  # that are being read now
         self._application = _ThreadSwitchMiddleware(Application(pages))
         config = uvicorn.Config(
             self._handle_asgi_request,
@@ -97,7 +101,56 @@ class HttpServer:
             _log.warning("stopping with unfinished requests", extra={"count": len(connections)})
 
     async def _handle_asgi_request(self, scope: Scope, receive: Receive, send: Send) -> None:
-        await self._application({**scope, STOPPING: self._stopping}, receive, _in_pieces(send))
+        request = _Request(scope, receive, _in_pieces(send))
+        await self._application({**scope, STOPPING: self._stopping}, request.receive, request.send)
+        if request.is_refused_unread and self._discarded_bodies < _CONNECTIONS:
+            self._discarded_bodies += 1
+            try:
+                await request.discard_body()
+            finally:
+                self._discarded_bodies -= 1
+        await request.finish()
+
+
+class _Request:
+    """Keeps a refused request open while its client still sends the body.
+
+    Many clients read the answer only once they have sent everything. If the connection is closed
+    before that, they see a reset and not the refusal (RFC 9112, 9.6).
+    """
+
+    def __init__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        self._receive = receive
+        self._send = send
+        headers = dict(scope["headers"])
+        has_length = headers.get(b"content-length", b"0") != b"0"
+        self._has_unread_body = has_length or b"transfer-encoding" in headers
+        self._status = 0
+        self.is_refused_unread = False
+
+    async def receive(self) -> Message:
+        message = await self._receive()
+        self._has_unread_body = message.get("more_body", False)
+        return message
+
+    async def send(self, message: Message) -> None:
+        self._status = message.get("status", self._status)
+        is_last = message["type"] == "http.response.body" and not message.get("more_body")
+        if is_last and self._has_unread_body and self._status >= HTTPStatus.BAD_REQUEST:
+            self.is_refused_unread = True
+            message = {**message, "more_body": True}
+        await self._send(message)
+
+    async def discard_body(self) -> None:
+        is_for_load = self._status in (HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE)
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(_DISCARD_SECONDS if is_for_load else _REQUEST_SECONDS):
+                while self._has_unread_body:
+                    await asyncio.wait_for(self.receive(), _REQUEST_SECONDS)
+
+    async def finish(self) -> None:
+        if self.is_refused_unread:
+            await self._send({"type": "http.response.body"})
 
 
 def _in_pieces(send: Send) -> Send:
@@ -117,7 +170,8 @@ def _in_pieces(send: Send) -> Send:
     return send_pieces
 
 
-def _open_listening_socket(host: str, port: int) -> socket.socket:
+def open_listening_socket(host: str, port: int, option: str) -> socket.socket:
+    """Listen on `host` and `port`, or raise a UsageError that names their `option`."""
     # Naming the protocol makes asyncio set TCP_NODELAY; without it a small answer waits 40 ms.
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
@@ -131,7 +185,7 @@ def _open_listening_socket(host: str, port: int) -> socket.socket:
         listener.close()
         reason = getattr(error, "strerror", None) or error
         raise UsageError(
-            f"cannot listen on {host}:{port}: {reason}; choose another --http-port"
+            f"cannot listen on {host}:{port}: {reason}; choose another {option}"
         ) from error
     return listener
 

@@ -19,7 +19,7 @@ from tests.support.waiting import until
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import HttpServer
-from tinymlaas.farm.web.api import tokens
+from tinymlaas.farm.web.api import application, tokens
 from tinymlaas.farm.web.api.application import Api
 from tinymlaas.farm.web.status.application import Health, Pages
 
@@ -79,6 +79,20 @@ def test_an_idle_connection_is_not_held_to_the_time_limit_of_a_request(
         assert connection.getresponse().read() == b"well\n"
     connection.sock.sendall(b"GET /hea")
     assert connection.sock.recv(100) == b""
+
+
+@pytest.mark.parametrize(("token", "status"), [(TOKEN, 429), ("unknown", 401)])
+def test_a_client_that_sends_its_whole_body_first_gets_the_refusal(
+    served: Served, monkeypatch: pytest.MonkeyPatch, token: str, status: int
+) -> None:
+    """So does Python's urllib, which also asks to close the connection afterwards."""
+    monkeypatch.setattr(application, "REQUESTS_OF_A_TENANT", 0)
+    connection = served.connect()
+    headers = HEADERS | {"Authorization": f"Bearer {token}", "Connection": "close"}
+    connection.request("POST", "/v1/jobs", bytes(20 << 20), headers)
+    answer = connection.getresponse()
+    assert answer.status == status
+    assert json.load(answer)["reasons"]
 
 
 def test_idle_connection_is_eventually_closed(monkeypatch: pytest.MonkeyPatch) -> None:
