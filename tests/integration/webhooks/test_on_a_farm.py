@@ -171,19 +171,19 @@ def test_webhook_answering_410_is_disabled(place: Place) -> None:
     assert len(place.server.at("/gone")) == 1
 
 
-def test_hanging_webhook_server_delays_no_other_tenant(place: Place) -> None:
+def test_hanging_webhook_server_delays_no_other_webhook(place: Place) -> None:
     released = threading.Event()
     place.server.answer = lambda call: (released.wait(120 * (call.path == "/hangs")), (204, {}))[1]
-    for _ in range(10):
+    for _ in range(9):
         place.add("/hangs")
+    place.add("/own")
     place.add("/quick", "lab")
     place.job("fifth")
-    until(lambda: len(place.server.at("/hangs")) >= 4)
+    until(lambda: len(place.server.at("/hangs")) == 9 and place.server.at("/own"))
     place.job("sixth", "lab")
     until(lambda: place.server.at("/quick"))
-    assert len(place.server.at("/hangs")) < 10
+    assert len(place.server.at("/hangs")) == 9, "none of them has timed out meanwhile"
     released.set()
-    until(lambda: len({each.headers["webhook-id"] for each in place.server.at("/hangs")}) == 10)
 
 
 def test_each_rollout_end_triggers_one_webhook(place: Place) -> None:

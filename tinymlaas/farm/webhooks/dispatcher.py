@@ -14,9 +14,7 @@ import json
 import queue
 import threading
 import time
-from collections import Counter
 from collections.abc import Callable, Collection
-from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from typing import Literal
@@ -36,16 +34,13 @@ from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.webhooks import WebhookDelivery
 from tinymlaas.farm.webhooks import queues
 from tinymlaas.farm.webhooks.events import to_webhook_event
+from tinymlaas.farm.webhooks.lanes import MAX_HELD, Lanes
 from tinymlaas.farm.webhooks.registry import RegisteredWebhook, WebhookRegistry
 from tinymlaas.farm.webhooks.sending import Answer, post, signed_headers
 from tinymlaas.system.observability.logs import get_logger
 
-# Each tenant has its own threads and a share of the prefetch, so a slow server delays nobody else.
-_THREADS_PER_TENANT = 4
-_MAX_HELD_PER_TENANT = 128
-_PREFETCH = 8192
 _EVENTS_PREFETCH = 64
-_CROWDED_SECONDS = 60  # an attempt is postponed so long if its tenant holds too many
+_CROWDED_SECONDS = 60  # an attempt is postponed so long if its webhook holds too many
 _FRESH_SECONDS = 1.0  # for so long after its deletion a webhook may still be called
 _CONFIRM_SECONDS = 30.0
 _OUTAGE_PAUSE_SECONDS = 5.0
@@ -81,15 +76,11 @@ class Dispatcher:
         self._removed = removed
         sources = (names.results, names.rollout_events)
         ends = Subscription(queues.events(names), _EVENTS_PREFETCH, sources=sources)
-        self.consumer = Consumer(
-            url, "webhooks", [ends, Subscription(queues.due(names), _PREFETCH)]
-        )
+        self.consumer = Consumer(url, "webhooks", [ends, Subscription(queues.due(names), MAX_HELD)])
         self._publisher = Publisher(url, "webhooks")
         self._inbox: queue.SimpleQueue[tuple[Delivery, float]] = queue.SimpleQueue()
         self._closed = threading.Event()
-        self._guard = threading.Lock()
-        self._senders: dict[str, ThreadPoolExecutor] = {}
-        self._held: Counter[str] = Counter()
+        self._lanes = Lanes()
         # Each tenant's enabled webhooks, with the time at which they were read.
         self._known: dict[str, tuple[float, list[RegisteredWebhook]]] = {}
 
@@ -101,11 +92,9 @@ class Dispatcher:
 
     def close(self) -> None:
         """Finish the webhook requests that are under way. All others stay queued in RabbitMQ."""
-        with self._guard:
-            self._closed.set()
+        self._closed.set()
         self.consumer.stop()
-        for sender in self._senders.values():
-            sender.shutdown(cancel_futures=True)
+        self._lanes.close()
         self.consumer.close()
         self._publisher.close()
 
@@ -155,25 +144,10 @@ class Dispatcher:
 
     def _submit_to_sender(self, delivery: Delivery, received: float) -> None:
         attempt = wire.parse_stored(delivery.body, _Attempt)
-        tenant = attempt.tenant
-
-        def send() -> None:
-            self._keep_retrying(delivery, partial(self._send, delivery, attempt, received))
-            with self._guard:
-                self._held[tenant] -= 1
-
-        with self._guard:
-            if self._closed.is_set():
-                return
-            if self._held[tenant] < _MAX_HELD_PER_TENANT:
-                self._held[tenant] += 1
-                if tenant not in self._senders:
-                    self._senders[tenant] = ThreadPoolExecutor(
-                        _THREADS_PER_TENANT, f"webhooks-{tenant}"
-                    )
-                self._senders[tenant].submit(send)
-                return
-        self._postpone(delivery, attempt, _CROWDED_SECONDS)
+        send = partial(self._send, delivery, attempt, received)
+        lane = attempt.tenant, attempt.webhook
+        if not self._lanes.offer(lane, partial(self._keep_retrying, delivery, send)):
+            self._postpone(delivery, attempt, _CROWDED_SECONDS)
 
     def _postpone(self, delivery: Delivery, attempt: _Attempt, seconds: float) -> None:
         self._publish(queues.delayed(self._names, seconds), attempt)
