@@ -9,7 +9,8 @@ from itertools import islice
 
 from pydantic import AwareDatetime, ValidationError
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.job.queue_messages import EndLine
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
@@ -22,8 +23,9 @@ _MAX_VERSIONS_READ = 8  # a busy tenant has thousands, and all may be unreadable
 class UsageLedger(Model):
     """One version of a tenant's monthly usage and limits.
 
-    All job records written before `whole_until` are in the history and counted. `batch` identifies
-    the jobs that were counted last, so that a repeated write counts them once.
+    All job records written before `whole_until` are counted. `batch` identifies the jobs that were
+    counted last, so that a repeated write counts them once. Their `lines` go into the history only
+    after this version is stored, so whoever stores the next version adds any that are missing.
     """
 
     number: int = 0
@@ -31,6 +33,7 @@ class UsageLedger(Model):
     limits: MonthlyLimits = MonthlyLimits()
     whole_until: AwareDatetime | None = None
     batch: str = ""
+    lines: tuple[EndLine, ...] = omittable(())
 
 
 def read_ledger(store: PagedStore, tenant: str) -> UsageLedger:

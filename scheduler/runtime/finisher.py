@@ -270,13 +270,11 @@ class StoreWriter:
         return [info.key for info in islice(envelope_infos, _MAX_ENVELOPES)]
 
     def _store_history(self, work: StoreHistory) -> Receipt:
-        ledger_key = keys.Key(work.ledger_path)
-        # Jobs that get into the history without their ledger are never counted.
-        if work.segments and self._store.head(ledger_key) is not None:
+        if not self._store.put_if_absent(keys.Key(work.new_ledger_path), work.ledger):
             return Receipt()
         for path, data in work.segments.items():
             self._store.put_if_absent(keys.Key(path), data)
-        return Receipt(written=self._store.put_if_absent(ledger_key, work.ledger))
+        return Receipt(written=True)
 
 
 def _is_one_request(work: Work) -> bool:

@@ -88,14 +88,15 @@ class StoreRace(_Message):
 
 
 class StoreHistory(_Message):
-    """Store `segments` of a tenant's history in order, then a new version of its usage.
+    """Store a new version of a tenant's usage, and then `segments` of its history in order.
 
-    The segments are given by their paths. `ledger` is not stored if `ledger_path` exists.
+    The segments are given by their paths. Nothing is stored if `new_ledger_path` exists.
     """
 
     kind: Literal["history"] = "history"
     segments: dict[str, bytes]
-    ledger_path: str
+    # A finisher of 0.8.0 would store the segments first. It refuses this field.
+    new_ledger_path: str
     ledger: bytes
 
 

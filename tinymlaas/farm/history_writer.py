@@ -13,6 +13,10 @@ Only one writer can store each version of a ledger. A scheduler *takes a ledger 
 version that adds nothing, after which no batch of another scheduler can be counted. A writer that
 finds its next version taken leaves its jobs to a new scan, since the other may have counted them.
 
+A batch counts from the moment at which its version is stored, and its segments follow. That version
+holds the batch's lines, so the history is completed from it before any scan. Thus a job is counted
+exactly if it is in the history.
+
 Each tenant has its own queue and its own retries, so a folder that fails delays no other tenant.
 
 A job's *record* is its stored result, and its *line* is the summary in the history. A *segment* is
@@ -432,14 +436,36 @@ class HistoryWriter:
         earliest = min((entry.line.time for entry in entries), default=None)
         if earliest is None or account.taken_over_at is None or earliest > account.taken_over_at:
             return entries
-        lines = job_history.summaries_since(self._store, account.tenant, earliest)
-        counted_jobs = {(line.job_id, line.time) for line in lines}
+        counted_jobs = self._list_ends_since(account.tenant, earliest)
         return [job for job in entries if (job.line.job_id, job.line.time) not in counted_jobs]
+
+    def _list_ends_since(self, tenant: str, since: datetime) -> set[tuple[str, datetime]]:
+        lines = job_history.summaries_since(self._store, tenant, since)
+        return {(line.job_id, line.time) for line in lines}
+
+    def _read_and_complete_ledger(self, tenant: str) -> UsageLedger:
+        """Return the latest version of a ledger, once the history has all jobs that it counts."""
+        ledger = read_ledger(self._store, tenant)
+        if ledger.lines:
+            listed_ends = self._list_ends_since(tenant, min(line.time for line in ledger.lines))
+            unlisted = (
+                line for line in ledger.lines if (line.job_id, line.time) not in listed_ends
+            )
+            # A job without a record has left the history by its age.
+            self._appender.write(
+                tenant,
+                (
+                    line
+                    for line in unlisted
+                    if self._store.head(keys.job_result(tenant, line.job_id))
+                ),
+            )
+        return ledger
 
     def _take_over_ledger(self, account: _Account, ledger: UsageLedger | None = None) -> bool:
         """Store a version that adds nothing; return whether it has followed `ledger` directly."""
         is_direct = ledger is not None
-        ledger = ledger or read_ledger(self._store, account.tenant)
+        ledger = ledger or self._read_and_complete_ledger(account.tenant)
         batch = _Batch([])
         while (ledger := self._store_version(account, ledger, batch)).batch != batch.name:
             is_direct = False
@@ -473,8 +499,8 @@ class HistoryWriter:
             month: ledger.months.get(month, Amounts()) + amounts
             for month, amounts in self._usage_by_month(batch.entries).items()
         }
+        lines = tuple(job.line for job in batch.entries)
         if batch.segments is None:
-            lines = (job.line for job in batch.entries)
             batch.segments = self._appender.make_segments(tenant, lines)
         next_ledger = UsageLedger(
             number=ledger.number + 1,
@@ -482,14 +508,15 @@ class HistoryWriter:
             limits=self.limits(tenant),
             whole_until=batch.whole_until or ledger.whole_until,
             batch=batch.name,
+            lines=lines,
         )
         work = StoreHistory(
             segments={key.path: data for key, data in batch.segments.items()},
-            ledger_path=keys.usage_ledger_key(tenant, next_ledger.number).path,
+            new_ledger_path=keys.usage_ledger_key(tenant, next_ledger.number).path,
             ledger=next_ledger.model_dump_json().encode(),
         )
         self._check_not_dropped(account)
-        return next_ledger if self._finish(work).written else read_ledger(self._store, tenant)
+        return next_ledger if self._finish(work).written else self._read_and_complete_ledger(tenant)
 
     def _usage_by_month(self, entries: Iterable[_Entry]) -> dict[str, Amounts]:
         monthly_usage: dict[str, Amounts] = defaultdict(Amounts)
@@ -553,7 +580,7 @@ class HistoryWriter:
             for queued_job in account.added:  # those from before claims were needed
                 account.claim(queued_job.line)
         try:
-            ledger = account.ledger or read_ledger(self._store, account.tenant)
+            ledger = account.ledger or self._read_and_complete_ledger(account.tenant)
             self._ledgers[account.tenant] = ledger
             since = ledger.whole_until and ledger.whole_until - _MAX_CLOCK_SKEW
             listed_jobs = self._read_listed_jobs(account.tenant, since)

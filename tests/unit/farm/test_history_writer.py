@@ -36,6 +36,7 @@ class Flaky(MemoryStore):
         super().__init__()
         self.put(keys.tenant_blob("acme", MODEL.digest), b"model")
         self.moments, self.fails = itertools.count(), fails
+        self.on_failure = lambda: None
 
     def put_if_absent(self, key: keys.Key, data: bytes) -> bool:
         self.moment()
@@ -45,6 +46,7 @@ class Flaky(MemoryStore):
 
     def moment(self) -> None:
         if next(self.moments) == self.fails:
+            self.on_failure()
             raise StoreUnavailable("away")
 
 
@@ -87,6 +89,23 @@ def test_job_is_recorded_once_whichever_store_request_fails(fails: int) -> None:
     settled(HistoryWriter(store))
     assert listed(store) == ["b done", "a done", "earlier done"]
     assert counted(store) == Amounts(jobs=3, build_seconds=4.5, bytes=15)
+
+
+@pytest.mark.parametrize("first_end", range(0, 14, 2))
+def test_job_is_counted_once_wherever_two_schedulers_are_killed(first_end: int) -> None:
+    for second_end in range(0, 16, 2):
+        store = Flaky()
+        for job_id, end in (("a", first_end), ("b", second_end)):
+            store.fails = -1
+            FarmStore(store).save_final(record(job_id))
+            store.moments, store.fails = itertools.count(), end
+            writer = HistoryWriter(store, active=lambda store=store: store.fails >= 0)
+            store.on_failure = lambda store=store: setattr(store, "fails", -1)
+            settled(writer)
+        store.fails = -1
+        settled(HistoryWriter(store))
+        assert listed(store) == ["b done", "a done"]
+        assert counted(store) == Amounts(jobs=2, build_seconds=3, bytes=10)
 
 
 def test_damaged_ledger_is_reported_and_keeps_earlier_usage(

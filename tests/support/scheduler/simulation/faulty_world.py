@@ -98,7 +98,7 @@ class FaultyWorld(Agenda):
             self.s3.policies[role] = aws_policy(find_rights(role).bucket, BUCKET)
         self.broker = Broker(self)
         keeps_nothing = {"x-overflow": "drop-head", "x-max-length": 0}
-        self.broker.host.queues[REPLY_QUEUE] = BrokerQueue(REPLY_QUEUE, keeps_nothing)
+        self.broker.host.queues[REPLY_QUEUE] = BrokerQueue(REPLY_QUEUE, keeps_nothing, owner=self)
 
     def play(self) -> None:
         """Run until the farm is at rest. An exception gets the seed and a trace as a note."""
@@ -217,9 +217,7 @@ class FaultyWorld(Agenda):
         """Observe a write or a deletion."""
         key = request["Key"]
         body = request.get("Body")
-        if key.startswith("tenants/") and body:
-            self.properties.on_tenant_object_stored(key, body)
-        elif key.startswith("jobs/") and key.endswith("/result.json"):
+        if key.startswith("jobs/") and key.endswith("/result.json"):
             _, tenant, job_id, _ = key.split("/")
             self.clients[tenant, job_id].on_record_stored(body and json.loads(body))
             is_conditional = request.get("IfMatch") or request.get("IfNoneMatch")

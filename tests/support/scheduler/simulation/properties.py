@@ -72,9 +72,6 @@ class Properties:
         self._lasting: dict[str, int] = {}
         self._finished_actions: set[str] = set()
         self._reported_tasks: set[tuple[str, str]] = set()  # each with its worker
-        # By tenant: the jobs that were added to its history since its usage was last written.
-        self._only_in_history: Counter[str] = Counter()
-        self._lost_usage: Counter[str] = Counter()  # those whose scheduler has died in between
         self._paused: set[str] = set()
         self._pauses: Counter[str] = Counter()
         self._admitted_before: list[set[Client]] = []  # for each second
@@ -147,18 +144,9 @@ class Properties:
         is_given_up = any(c.may_fail or c.job.cancel_at or c.job.request_delay for c in sharing)
         assert is_given_up or world.silenced, f"{job.model} is built twice"
 
-    def on_tenant_object_stored(self, key: str, body: bytes) -> None:
-        _, tenant, path = key.split("/", 2)
-        if path.startswith("history/all/"):
-            self._only_in_history[tenant] = len(body.splitlines())
-        elif path.startswith("usage/"):
-            del self._only_in_history[tenant]
-
     def on_takeover(self, session: Session) -> None:
         """The tasks that the former leader has queued are gone, or they would be done twice."""
         world = self._world
-        if any(not leader.is_alive for _, leader in world.lock_holders[-2:]):
-            self._lost_usage += self._only_in_history  # a kill may lose a second of usage
         if not self._has_excuse(session.process):
             for pool in POOLS:
                 for queued in world.find_queue(NAMES.pool_queue(pool)).ready:
@@ -455,7 +443,7 @@ class Properties:
             is_over_quota = results > (world.policy.monthly.jobs or math.inf)
             if is_served and is_over_quota and not world.schedule.faults:
                 yield f"tenant {tenant} exceeds its monthly limit"
-            if not least - self._lost_usage[tenant] <= counted <= results:
+            if not least <= counted <= results:
                 yield f"tenant {tenant} has {results} results, but its usage counts {counted}"
 
     def check_at_rest(self) -> None:

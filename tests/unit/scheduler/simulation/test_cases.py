@@ -227,11 +227,6 @@ def test_a_tenant_of_the_backlog_catches_up() -> None:
     FaultyWorld(make_scenario(640182)).play()
 
 
-@pytest.mark.slow
-def test_usage_misses_only_the_batch_during_which_its_scheduler_ends() -> None:
-    FaultyWorld(make_scenario(650740)).play()
-
-
 def test_a_job_counts_once_against_the_quota_while_its_end_is_published() -> None:
     next_job = replace(SHORT_JOB, at=13, job_id="next", model="m1")
     slow = Fault(6, 20, Kind.SLOW, "scheduler-0", "publisher", delay=3)
@@ -302,6 +297,9 @@ def test_a_sleeping_pool_is_woken_for_a_task_that_its_queue_has_lost(deleted_at:
         pytest.param(7301211, id="the same with three workers"),
         pytest.param(8801272, id="the only worker of the planned version has no signer"),
         pytest.param(8802058, id="a query reaches a new leader before its job"),
+        pytest.param(650740, id="a scheduler ends between the usage and the history"),
+        pytest.param(9900864, id="a scheduler loses the lock between them"),
+        pytest.param(9900144, id="a former leader ends a job that its successor has cancelled"),
     ],
 )
 def test_a_seed_that_once_failed_passes(seed: int) -> None:
