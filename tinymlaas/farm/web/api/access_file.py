@@ -18,11 +18,11 @@ scopes = ["jobs:write"]
 
 from __future__ import annotations
 
-import contextlib
 import json
 import re
 import secrets
 from collections.abc import Sequence
+from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time
 from pathlib import Path
 from typing import Annotated, Self
@@ -50,6 +50,8 @@ from tinymlaas.system.host import is_loopback
 
 _TOKEN_NAME = "[A-Za-z0-9][A-Za-z0-9_.@-]{0,63}"  # noqa: S105 - a pattern
 _ENTRY_START = re.compile(rb"^(?=[ \t]*\[\[)", re.MULTILINE)
+_ISSUER_LINE = re.compile(rb"""["']?issuer["']?\s*=""")
+_RULE_LINE = re.compile(rb"\[+(?!\[|\s*token)|oidc|issuer|audience|claims")  # no token has these
 AREAS = ("jobs", "devices", "rollouts", "webhooks")
 SCOPES = tuple(f"{area}:{verb}" for area in AREAS for verb in ("read", "write"))
 OWN_CLUSTER = "kubernetes"
@@ -221,23 +223,51 @@ def read_access(path: Path) -> AccessFile:
     return _parse(_read(path), path)
 
 
-def read_valid_entries(path: Path) -> tuple[set[TokenEntry], list[OidcRule]]:
-    """Return the entries of an invalid access file that are valid by themselves.
+@dataclass
+class InvalidAccessFile:
+    """What can still be read of an access file with mistakes.
 
-    A mistake may have cut one short, so they only show which known entries still stand there.
+    A mistake may have cut a valid entry short, so those only show which known ones still stand.
+
+    Attributes:
+        tokens: The tokens that are valid by themselves.
+        rules: Likewise the OIDC rules, in their order.
+        faulty_issuers: The issuer of each faulty rule; None where that cannot be read.
     """
-    tokens = set[TokenEntry]()
-    rules = list[OidcRule]()
+
+    tokens: set[TokenEntry] = field(default_factory=set)
+    rules: list[OidcRule] = field(default_factory=list)
+    faulty_issuers: set[str | None] = field(default_factory=set)
+
+
+def read_invalid_access(path: Path) -> InvalidAccessFile:
+    """Read each entry of an invalid access file by itself."""
+    entries = InvalidAccessFile()
     try:
         content = _read(path)
     except UsageError:
-        return tokens, rules
+        return entries
     for entry_text in _ENTRY_START.split(content):
-        with contextlib.suppress(UsageError):
+        try:
             access = _parse(entry_text, path)
-            tokens.update(access.tokens)
-            rules += access.oidc
-    return tokens, rules
+        except UsageError:
+            entries.faulty_issuers |= _read_issuers(entry_text)
+        else:
+            entries.tokens.update(access.tokens)
+            entries.rules += access.oidc
+    return entries
+
+
+def _read_issuers(entry_text: bytes) -> set[str | None]:
+    """Return the issuers of the rules in a faulty entry. It holds several if a header is broken."""
+    lines = [line.strip() for line in entry_text.splitlines()]
+    issuers = set[str | None]()
+    for line in filter(_ISSUER_LINE.match, lines):
+        try:
+            issuers.add(_validate_issuer(str(load_toml(line)["issuer"])))
+        except (NotToml, ValueError):
+            issuers.add(None)
+    return issuers or ({None} if any(map(_RULE_LINE.match, lines)) else set())
 
 
 def _read(path: Path) -> bytes:

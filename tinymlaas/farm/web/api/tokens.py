@@ -24,7 +24,7 @@ from tinymlaas.farm.web.api.access_file import (
     OidcRule,
     predates_tenant,
     read_access,
-    read_valid_entries,
+    read_invalid_access,
 )
 from tinymlaas.farm.web.api.grant import BadToken, Grant
 from tinymlaas.farm.web.api.own_cluster import resolve_kubernetes_rule
@@ -160,17 +160,19 @@ class Tokens:
     def _withdraw_changed_entries(self, file: Path) -> None:
         """Stop admitting by the entries that the invalid `file` no longer has as they were.
 
-        One slip must neither lock every tenant out, nor keep a revoked token alive.
+        One slip must neither lock every tenant out, nor keep a revoked token alive. A faulty rule
+        may be meant to narrow others, so it suspends its issuer's, or all if that cannot be read.
         """
-        tokens, rules = read_valid_entries(file)
-        digests = {entry.sha256 for entry in self._access.tokens if entry not in tokens}
+        entries = read_invalid_access(file)
+        digests = {entry.sha256 for entry in self._access.tokens if entry not in entries.tokens}
         self._grants = {
             digest: grant for digest, grant in self._grants.items() if digest not in digests
         }
         issuers = {
             resolved_rule.issuer
             for rule, resolved_rule in zip(self._access.oidc, self._resolved_rules, strict=True)
-            if not _begins_with_same_rules(rules, self._access.oidc, rule.issuer)
+            if entries.faulty_issuers & {None, rule.issuer, resolved_rule.issuer}
+            or not _begins_with_same_rules(entries.rules, self._access.oidc, rule.issuer)
         }
         self.oidc = tuple(rule for rule in self.oidc if rule.issuer not in issuers)
 

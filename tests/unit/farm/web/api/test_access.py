@@ -347,6 +347,40 @@ def test_a_rule_that_is_put_before_a_wider_one_suspends_that_in_an_invalid_file(
     assert len(known_tokens.oidc) == holds
 
 
+@pytest.mark.parametrize(
+    ("old", "new", "issuers"),
+    [
+        ("jobs:read", "job:read", ["https://other.example"]),
+        ("claims", "claim", ["https://other.example"]),
+        ('"guest"', '"guest', ["https://other.example"]),
+        ("[[oidc]]", "[[odic]]", ["https://other.example"]),
+        ("[[oidc]]", "[oidc]]", ["https://other.example"]),
+        ("[[oidc]]\n", "", ["https://other.example"]),
+        ("issuer", "isuer", []),
+        ("https:", "htps:", []),
+        ('example"', "example", []),
+    ],
+)
+def test_a_misspelt_rule_leaves_no_wider_one_in_force(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str, issuers: list[str]
+) -> None:
+    monkeypatch.setattr(tokens, "LOOK_SECONDS", 0)
+    file = tmp_path / "access.toml"
+    start = '[[oidc]]\nissuer = "https://id.example"\naudience = "farm"\ntenant = "acme"\n'
+    narrow_rule = f'{start}scopes = ["jobs:read"]\nclaims = {{ sub = "guest" }}\n'
+    wide_rule = f'{start}scopes = ["jobs:write"]\nclaims = {{ sub = "*" }}\n'
+    entries = wide_rule + wide_rule.replace("id.", "other.") + write_token_entry("kept")
+    file.write_text(entries)
+    known_tokens = tokens.Tokens(file=file)
+    known_tokens.load()
+    file.write_text(narrow_rule.replace(old, new) + entries)
+    assert known_tokens.find_grant("kept")
+    assert [rule.issuer for rule in known_tokens.oidc] == issuers
+    file.write_text(narrow_rule + entries)
+    assert known_tokens.find_grant("kept")
+    assert len(known_tokens.oidc) == 3
+
+
 def test_keys_are_rotated_and_outlast_an_outage(provider: Provider) -> None:
     clock = Mock(return_value=0.0)
     anybody = {"tenant_claim": "org", "claims": {"sub": "*"}}
