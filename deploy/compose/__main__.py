@@ -17,7 +17,7 @@ from http.client import HTTPException
 from pathlib import Path
 
 from deploy.build_images import FARM_IMAGES, build_images
-from deploy.compose import backup, logins, ownership, switches
+from deploy.compose import backup, logins, ownership, state_link, switches
 from deploy.compose.project import Compose, Service, display_path, find_compose
 from deploy.compose.replacement import remove_outdated
 from deploy.compose.state import (
@@ -106,7 +106,10 @@ def start_farm(
     restore_folder: Path | None,
 ) -> None:
     """Start or update the farm, wait until each pool has a worker, and print how to use it."""
-    with provisional_state(_STATE, backup.SETTINGS_FILES if restore_folder else ()):
+    with (
+        state_link.own_state(_STATE),
+        provisional_state(_STATE, backup.SETTINGS_FILES if restore_folder else ()),
+    ):
         if restore_folder:
             backup.restore_files(restore_folder, _STATE)
         write_programs(_STATE)
@@ -123,7 +126,10 @@ def start_farm(
         backup.restore_store(compose, _STATE, restore_folder)
     services = compose.read_services()
     # The scheduler reads the tenants' usage and history from the store only when it starts.
-    remove_outdated(compose, services, state, forced=["scheduler"] if restore_folder else [])
+    forced = ["scheduler"] if restore_folder else []
+    remove_outdated(compose, services, state, forced if _STATE.is_symlink() else services)
+    if not _STATE.is_symlink():
+        _move_state(compose)
     logins.reload_logins(compose, withdrawals.changes.renewed)
     compose.up()
     url = f"http://127.0.0.1:{compose.published_port('scheduler', 9100)}"
@@ -135,9 +141,22 @@ def start_farm(
         print(warning, file=sys.stderr)
 
 
+def _move_state(compose: Compose) -> None:
+    """Move a state out of the clone, where 0.8.0 has kept it, unless a container still runs."""
+    if running := sorted({item.service for item in compose.containers() if item.is_running}):
+        print(
+            f"warning: git clean -x would delete the farm's keys; to move them out of the clone, "
+            f"stop {', '.join(running)} and run this command again",
+            file=sys.stderr,
+        )
+    else:
+        state_link.move_out_of_clone(_STATE)
+
+
 def back_up_farm(compose: Compose, folder: Path) -> None:
     """Copy the farm into the new `folder`. None of its containers is started or replaced."""
     check_new_folder(folder)
+    state_link.restore_link(_STATE)
     if not read_own_keys(_STATE):
         raise UsageError(f"{display_path(_STATE)} has no keys: back up from the farm's own clone")
     write_programs(_STATE)

@@ -64,8 +64,8 @@ def restore_files(folder: Path, state_folder: Path) -> None:
     present_keys = {key.fingerprint for key in read_own_keys(state_folder)}
     if present_keys and not present_keys & backup_keys:
         raise UsageError(
-            f"{display_path(state_folder)} has the keys of another farm than this backup: restore "
-            "in a new clone, or first move that folder away"
+            f"{display_path(state_folder.resolve())} has the keys of another farm than this "
+            "backup: restore in a new clone, or first move that folder away"
         )
     if not present_keys:
         _restore_originals(folder / _STATE, state_folder)

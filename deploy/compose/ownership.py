@@ -25,6 +25,7 @@ from deploy.compose.state import (
     read_own_keys,
     write_state,
 )
+from deploy.compose.state_link import find_state, states_folder
 from deploy.compose.store_access import LoginRefused, open_store
 from deploy.compose.withdrawn_trust import list_mark_words
 from tinymlaas.contract.errors import UsageError, VerificationError
@@ -99,7 +100,7 @@ def check_containers(compose: Compose) -> None:
         UsageError: the containers are those of another clone that still has its keys.
     """
     for other_folder in _list_other_folders(compose):
-        if may_have_keys(other_folder / "state"):
+        if may_have_keys(find_state(other_folder / "state")):
             raise UsageError(
                 f"this farm runs from another clone, {other_folder}, and was left as it is",
                 _SECOND_FARM_ADVICE.format(display_path(FOLDER / ".env")),
@@ -164,7 +165,7 @@ def _describe_refusal(compose: Compose, folder: Path, *, has_keys: bool) -> Iter
         yield f"that farm was started from {other_folder}: to change it, use that clone"
     yield _SECOND_FARM_ADVICE.format(display_path(FOLDER / ".env"))
     yield (
-        f"if that farm's state was lost, put it back as {state}, or take it from a backup: "
-        "make compose RESTORE=FOLDER"
+        f"if that farm's state was lost, link {state} to its folder in "
+        f"{display_path(states_folder())}, or take it from a backup: make compose RESTORE=FOLDER"
     )
     yield f"to delete that farm with all its jobs and modules: {compose.hint('down --volumes')}"

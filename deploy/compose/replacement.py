@@ -19,7 +19,7 @@ from deploy.engines import ContainerEngine
 from tinymlaas.system import files
 
 # The file in `state/` that has, for each service, the checksum with which it was last started.
-_STARTED_FILE = "started"
+STARTED_FILE = "started"
 _DEFAULT_STOP_SECONDS = 10
 _UNIT_SECONDS = {"h": 3600, "m": 60, "s": 1}
 
@@ -38,7 +38,7 @@ def remove_outdated(
     Raises:
         Failure: the engine has failed.
     """
-    path = state.folder / _STARTED_FILE
+    path = state.folder / STARTED_FILE
     checksums = {name: _checksum(services[name], state.checksums.get(name)) for name in services}
     former_checksums = _read_checksums(path)
     containers = [item for item in compose.containers() if item.service in services]

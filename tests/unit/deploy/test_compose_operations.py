@@ -13,7 +13,16 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import yaml
 
-from deploy.compose import backup, nightly, ownership, replacement, state, switches, withdrawn_trust
+from deploy.compose import (
+    backup,
+    nightly,
+    ownership,
+    replacement,
+    state,
+    state_link,
+    switches,
+    withdrawn_trust,
+)
 from deploy.compose.__main__ import main
 from deploy.compose.state import TenantChanges, read_own_keys, write_state
 from tinymlaas.contract.errors import UsageError
@@ -128,6 +137,56 @@ def test_a_refused_start_leaves_no_state_behind(tmp_path):
         state.write_programs(tmp_path / "state")
         raise UsageError("refused")
     assert list(tmp_path.iterdir()) == []
+
+
+@pytest.fixture
+def link(first_state, tmp_path, monkeypatch):
+    """The state of a clone, after it was moved out of that clone."""
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
+    path = shutil.copytree(first_state.folder, tmp_path / "clone" / "state")
+    state_link.move_out_of_clone(path)
+    return path
+
+
+def read_root_key(folder):
+    return read_own_keys(folder)[0].fingerprint
+
+
+@pytest.mark.parametrize("has_rebooted", [False, True])
+def test_the_link_to_the_keys_is_restored(first_state, link, has_rebooted):
+    assert list(link.parent.iterdir()) == [link]
+    assert link.stat().st_mode & 0o777 == 0o700
+    (link / replacement.STARTED_FILE).touch()
+    link.unlink()
+    if has_rebooted:  # Docker creates what its containers mount
+        (link / "mounts" / "keyring").mkdir(parents=True)
+    assert state.may_have_keys(state_link.find_state(link))
+    with state_link.own_state(link):
+        assert write_state(link).api_tokens == first_state.api_tokens
+    assert link.is_symlink()
+    assert (link / replacement.STARTED_FILE).exists() is not has_rebooted
+
+
+def test_a_moved_clone_keeps_its_state_and_a_new_one_gets_none(first_state, link, tmp_path):
+    moved_link = link.parent.rename(tmp_path / "moved") / "state"
+    state_link.restore_link(moved_link)
+    moved_link.unlink()
+    state_link.restore_link(moved_link)
+    assert read_root_key(moved_link) == read_root_key(first_state.folder)
+    link.parent.mkdir()
+    with pytest.raises(UsageError), state_link.own_state(link):  # noqa: PT012
+        assert read_own_keys(link) == []
+        raise UsageError("refused")
+    assert list(link.parent.iterdir()) == []
+    assert list(state_link.states_folder().iterdir()) == [moved_link.resolve()]
+
+
+def test_a_copy_of_a_clone_does_not_write_into_the_originals_state(first_state, link, tmp_path):
+    copy = shutil.copytree(link.parent, tmp_path / "copy", symlinks=True) / "state"
+    with state_link.own_state(copy):
+        write_state(copy, TenantChanges(added=("new",)))
+    assert read_root_key(copy) == read_root_key(link)
+    assert state.read_api_tokens(link) == first_state.api_tokens
 
 
 def test_a_store_is_adopted_only_for_a_valid_signature_by_an_own_key(folder, tmp_path):

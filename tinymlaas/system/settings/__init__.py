@@ -90,7 +90,12 @@ def store_folder(environment: Mapping[str, str]) -> Path:
     """Return the folder of the user's store. It holds devices' keys, so it is not in a cache."""
     if named_folder := environment.get(STORE_VARIABLE):
         return Path(named_folder)
-    return _xdg_folder(environment, "XDG_DATA_HOME", ".local/share") / "store"
+    return data_folder(environment) / "store"
+
+
+def data_folder(environment: Mapping[str, str]) -> Path:
+    """Return tinymlaas's folder for what the user cannot make again."""
+    return _xdg_folder(environment, "XDG_DATA_HOME", ".local/share")
 
 
 def cache_folder(environment: Mapping[str, str]) -> Path | None:

@@ -105,6 +105,7 @@ def test_a_farm_lives_through_an_upgrade_a_reboot_and_a_restore(farm):
         install_a_release,
         refuse_a_second_clone,
         upgrade,
+        clean_the_clone,
         run_each_kind_of_job,
         check_prometheus,
         check_isolation,
@@ -180,6 +181,16 @@ def upgrade(farm: Clone) -> None:
     farm.follow_manual("make compose")
     assert (farm.summary, farm.services_started_since(start_times)) == (summary, set())
     assert "has other keys" in expect_refusal(Clone(farm.host, farm.host.folder / "second clone"))
+
+
+def clean_the_clone(farm: Clone) -> None:
+    folder, start_times = farm.state.resolve(), farm.start_times()
+    assert not folder.is_relative_to(farm.folder)
+    farm.shell("git init --quiet && git clean --force -d -X deploy/compose/state && rm -r .git")
+    assert not farm.state.is_symlink()
+    assert str(farm.home) in expect_refusal(Clone(farm.host, farm.host.folder / "second clone"))
+    farm.follow_manual("make compose")
+    assert (farm.state.resolve(), farm.services_started_since(start_times)) == (folder, set())
 
 
 def run_each_kind_of_job(farm: Clone) -> None:
@@ -420,7 +431,7 @@ def restore_a_lost_state(farm: Clone) -> None:
     logins = farm.read_variables("acme")
     farm.client().submit(MODEL, BOARD, job_id="newer", name="newer", compiler="native")
     assert farm.verify("newer", "native") == "verified"
-    shutil.rmtree(farm.state)
+    shutil.rmtree(farm.state.resolve())
     farm.follow_manual("make compose RESTORE=../farm-backup")
     assert farm.read_variables("acme") == logins
     assert farm.verify("newer", "native") == "verified"
@@ -430,6 +441,7 @@ def restore_on_an_empty_machine(farm: Clone) -> None:
     logins = farm.read_variables("acme")
     farm.follow_manual("(cd deploy/compose && docker compose down --timeout 20 --volumes)")
     assert farm.shell(f"{farm.host.name} ps --all --quiet; {farm.host.name} volume ls -q") == ""
+    shutil.rmtree(farm.state.resolve())
     shutil.rmtree(farm.folder)
     restored = Clone(farm.host, farm.host.folder / "new clone")
     restored.check_out_this_version()
