@@ -65,8 +65,11 @@ def back_up(
             "load its operator.env. If this is the right store, add --allow-empty"
         )
     backup = _Backup(store, DirectoryStore(folder), work)
+    documents = (info for info in listing if not _is_content(info.key))
     backup.copy_listed(
-        info for info in listing if not (_is_content(info.key) or keys.is_step_result(info.key))
+        info
+        for info in documents
+        if not (keys.is_step_result(info.key) or info.key == keys.deletion_note())
     )
     for tenant in fleet_store.list_tenants(store):
         for document in fleet_store.FleetStore(store, tenant).paged_documents():

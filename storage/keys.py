@@ -12,6 +12,7 @@
     modules/<archive sha256>/provenance/<key fingerprint>.intoto.jsonl
     modules/<archive sha256>/images/<sha256>.tmi    its image for devices, without a signature
     pools/<pool>/description.json                   what a worker pool can do
+    gc/deleting.txt                                 the tenants' modules that `store gc` is deleting
     tenants/<tenant>/blobs/<sha256>                 what a tenant has uploaded
     tenants/<tenant>/modules/<archive sha256>/…     its jobs' modules: archive, provenance as above
     tenants/<tenant>/logs/<sha256>                  the logs that records of its jobs name
@@ -98,6 +99,7 @@ _LAYOUT = (
     rf"pools/{POOL}/description\.json",
     _SEGMENT,
     _LEDGER,
+    r"gc/deleting\.txt",
     _PIN.pattern,
     rf"(tenants/{TENANT}/)?modules/{_DIGEST}/images/(?P<sha256>{_DIGEST})\.tmi",
     rf"{FLEETS}{TENANT}/(inbox/enrolment|identities|devices|deleted)/{_NUMBER}\.json",
@@ -359,6 +361,11 @@ def tenant_prefixes(tenant: str) -> tuple[str, ...]:
 def tenant_of(key: Key) -> str | None:
     """Return the tenant whose name a key has; None for an object that is shared."""
     return re.split("[/.]", key.path)[1] if key.path.startswith(_TENANT_FOLDERS) else None
+
+
+def deletion_note() -> Key:
+    """Key of the list of tenants' module files that a garbage collection is deleting."""
+    return Key("gc/deleting.txt")
 
 
 def job_result(tenant: str, job_id: str) -> Key:

@@ -18,12 +18,12 @@ a module, and an *envelope* is a module's signed provenance.
 A job may end at any moment, with a module that is about to be deleted. So both sides look again:
 a sweep lists the records after it has deleted, and a finisher looks for the module after it has
 written the record. At least one of them sees the other's change, and puts the module back.
+`storage.deletion_note` covers a sweep that is killed before it has looked.
 """
 
 from __future__ import annotations
 
 import base64
-import contextlib
 import json
 import re
 from collections import defaultdict
@@ -39,6 +39,7 @@ from tinymlaas.contract.patterns import LOCAL_TENANT
 from tinymlaas.contract.progress import Progress
 from tinymlaas.storage import keys as layout
 from tinymlaas.storage.bulk import BulkWork, is_large_size
+from tinymlaas.storage.deletion_note import DeletionNote, read_noted_files, restore_copies
 from tinymlaas.storage.finished_work import read_input_digests
 from tinymlaas.storage.keys import (
     DELIVERIES,
@@ -52,7 +53,7 @@ from tinymlaas.storage.keys import (
     parse_segment_key,
 )
 from tinymlaas.storage.pins import ImageModels, find_pinned, find_pinned_now
-from tinymlaas.storage.port import AgedStore, BatchStore, ObjectNotFound, ObjectUnusable
+from tinymlaas.storage.port import AgedStore, BatchStore, ObjectNotFound
 
 MIN_RETENTION = timedelta(hours=1)  # longer than any job uses an object that it has found
 _DIGEST = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
@@ -103,6 +104,8 @@ def sweep(
     needed = _keys_to_keep(inventory, limit, now) | _latest_ledgers(first_listing)
     removed = _sort_referrers_first(first_listing.keys() - needed)
     if not dry_run:
+        if inventory.has_note:
+            _undo_killed_sweep(inventory, needed)
         removed = _remove_all(inventory, removed, limit, now)
     removed_bytes = sum(first_listing[key].size for key in removed)
     kept_bytes = sum(version.size for version in first_listing.values()) - removed_bytes
@@ -124,6 +127,7 @@ class _Inventory:
         self.work = work
         self.objects: dict[Key, _Version] = {}
         self.images = ImageModels()
+        self.has_note = False
         self._digests: dict[Key, tuple[bytes, ...]] = {}
         # Most digests are in many documents, so each is held once.
         self._known_digests: dict[bytes, bytes] = {}
@@ -131,6 +135,7 @@ class _Inventory:
     def list_all(self) -> None:
         """Replace `objects` by a new listing."""
         self.objects = dict(self._list(""))
+        self.has_note = self.objects.pop(layout.deletion_note(), None) is not None
 
     def list_new_records(self) -> set[Key]:
         """Add the job records that were written since the last listing, and return their keys."""
@@ -381,6 +386,19 @@ def _deletion_order(key: Key) -> int:
     return 1 if module_of(key) else 2 if key.sha256 else 0
 
 
+def _undo_killed_sweep(inventory: _Inventory, needed: set[Key]) -> None:
+    """Put back the modules that an earlier sweep has deleted although a record names them."""
+    records = [key for key in needed if key.path.startswith(layout.JOBS)]
+    named_modules = {
+        (layout.tenant_of(record), digest.decode())
+        for record, digests in inventory.read_digests(records).items()
+        for digest in digests
+    }
+    lost_files = set(read_noted_files(inventory.store) or ()) - inventory.objects.keys()
+    restore_copies(inventory.store, (key for key in lost_files if module_of(key) in named_modules))
+    inventory.store.delete(layout.deletion_note())
+
+
 def _remove_all(
     inventory: _Inventory, keys: list[Key], limit: datetime, now: datetime
 ) -> list[Key]:
@@ -401,7 +419,12 @@ def _remove_all(
         copies = {key for key in content if module_of(key) and layout.tenant_of(key)}
         shared_modules = set(filter(module_of, content)) - copies
         # Tenants' copies go first: only they can be pinned, and a shared module can restore them.
-        for part in (copies, shared_modules, content - copies - shared_modules):
+        note = DeletionNote(store)
+        if copies:
+            note.add([])  # from now on, the scheduler watches the modules of jobs that end
+        remover.remove(_still_old(store, copies, limit), before_deleting=note.add)
+        note.remove()
+        for part in (shared_modules, content - copies - shared_modules):
             remover.remove(_still_old(store, part, limit))
     return [key for key in keys if key in gone]
 
@@ -420,7 +443,11 @@ class _ContentRemover:
         self._has_listed_records = False
         self._unfollowed_records: set[Key] = set()  # a look that fails leaves them to the next
 
-    def remove(self, batches: Iterable[list[Key]]) -> None:
+    def remove(
+        self,
+        batches: Iterable[list[Key]],
+        before_deleting: Callable[[list[Key]], None] = lambda _: None,
+    ) -> None:
         """Delete the `batches`; look for new records in between and afterwards, also on errors."""
         unchecked_count = 0  # of the objects that were deleted since the last look
         try:
@@ -433,6 +460,7 @@ class _ContentRemover:
                 pinned = find_pinned_now(self._store, module_files, self._inventory.images)
                 self._late_references.follow_pinned(pinned)
                 unneeded = [key for key in batch if key not in self._late_references.needed]
+                before_deleting(unneeded)
                 # A deletion that fails may have removed any of them.
                 self._gone.update(unneeded)
                 unchecked_count += len(unneeded)
@@ -456,18 +484,10 @@ class _ContentRemover:
             )
             tenant = layout.tenant_of(record)
             lost_files = {key for key in named_keys if key in self._gone and module_of(key)}
-            # The archive comes last, since a copy counts as complete once it has that.
-            for key in sorted(lost_files, key=lambda key: key.path.endswith(".zip")):
-                if layout.tenant_of(key) == tenant:
-                    self._restore_copy(key)
+            own_files = (key for key in lost_files if layout.tenant_of(key) == tenant)
+            self._gone -= restore_copies(self._store, own_files)
         self._late_references.follow(records)
         self._unfollowed_records = set()
-
-    def _restore_copy(self, key: Key) -> None:
-        shared_key = Key(key.path.removeprefix(f"{TENANTS}{layout.tenant_of(key)}/"))
-        with contextlib.suppress(ObjectUnusable):
-            self._store.overwrite(key, self._store.get(shared_key))
-            self._gone.remove(key)
 
 
 def _still_old(store: AgedStore, keys: Iterable[Key], limit: datetime) -> Iterator[list[Key]]:

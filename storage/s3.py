@@ -37,6 +37,7 @@ from tinymlaas.storage.s3_client import (
     S3ClientFactory,
     http_status_of,
     is_missing,
+    is_transient_code,
     may_be_missing,
     s3_error_code,
     translate_errors,
@@ -67,6 +68,7 @@ _DIALECT_RECHECK_SECONDS = 600.0
 _READ_TRIES = 3
 _FIRST_PAGE_KEYS = 16  # in the first answer of `list_after`
 _MAX_PAGE_KEYS = 1000  # S3's limit for one listing, and for one batch of deletions
+_DELETE_PAUSES = (0.1, 0.5, 1.0, 2.0, 4.0)  # seconds, before each repetition for single keys
 _PLAIN_PATH = re.compile("[!-~]+")  # the XML of a batch cannot hold every name
 _WRITER = "writer"  # the metadata field that holds the id of a conditional write
 _FORBIDDEN_AS_MISSING = (
@@ -425,18 +427,32 @@ class S3Store:
 
     def _delete_paths(self, paths: Sequence[str]) -> None:
         for start in range(0, len(paths), _MAX_PAGE_KEYS):
-            batch = [{"Key": self.prefix + path} for path in paths[start : start + _MAX_PAGE_KEYS]]
-            with translate_errors("delete", paths[start]):
+            batch = paths[start : start + _MAX_PAGE_KEYS]
+            self._delete_batch([self.prefix + path for path in batch])
+
+    def _delete_batch(self, paths: Sequence[str]) -> None:
+        """Delete objects with one request, and repeat it for those that meet a passing error.
+
+        The request succeeds even if each of its objects is refused, so boto3 repeats nothing.
+        """
+        for attempt in itertools.count():
+            with translate_errors("delete", paths[0].removeprefix(self.prefix)):
                 answer = self.client.delete_objects(
-                    Bucket=self.bucket, Delete={"Objects": batch, "Quiet": True}
+                    Bucket=self.bucket,
+                    Delete={"Objects": [{"Key": path} for path in paths], "Quiet": True},
                 )
-            # The request succeeds even if each of its objects is refused.
-            if refused := [e for e in answer.get("Errors", ()) if e.get("Code") != "NoSuchKey"]:
-                first = refused[0]
-                raise StoreError(
-                    f"cannot delete {len(refused):,} objects in the S3 store, such as "
+            errors = [e for e in answer.get("Errors", ()) if e.get("Code") != "NoSuchKey"]
+            if not errors:
+                return
+            refusals = [error for error in errors if not is_transient_code(error.get("Code"))]
+            if refusals or attempt == len(_DELETE_PAUSES):
+                first = (refusals or errors)[0]
+                raise (StoreError if refusals else StoreUnavailable)(
+                    f"cannot delete {len(errors):,} objects in the S3 store, such as "
                     f"{first.get('Key')}: {first.get('Message')} ({first.get('Code')})"
                 )
+            paths = [error["Key"] for error in errors]
+            time.sleep(_DELETE_PAUSES[attempt])
 
     def _is_valid_key_path(self, path: str) -> bool:
         return path.startswith(self.prefix) and bool(_key_or_none(path.removeprefix(self.prefix)))

@@ -401,6 +401,11 @@ def may_be_missing(error: ClientError) -> bool:
     return action is None or action[1] == "s3:ListBucket"
 
 
+def is_transient_code(code: str) -> bool:
+    """Return whether an error that has no HTTP status, as of one key in a batch, may pass."""
+    return code in _TRANSIENT_CODES or code in ("InternalError", "ServiceUnavailable")
+
+
 def _is_transient(error: ClientError) -> bool:
     status = http_status_of(error)
     return status >= 500 or status in _TRANSIENT_STATUS or s3_error_code(error) in _TRANSIENT_CODES

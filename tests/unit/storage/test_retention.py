@@ -18,6 +18,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import StoreResult
 from tinymlaas.storage import keys
+from tinymlaas.storage.deletion_note import DeliveredModules
 from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
@@ -322,6 +323,42 @@ def test_a_sweep_that_fails_puts_back_the_module_of_a_job_that_has_just_ended(
         store.moment = -1
         assert copy <= keys_in(store), f"request {delay} failed"
     assert delay > len(copy)
+
+
+@pytest.mark.parametrize("helper", ["scheduler", "next sweep"])
+def test_the_module_that_a_killed_sweep_has_deleted_comes_back(helper: str) -> None:
+    class Killed(MemoryStore):
+        """A job ends just before its copy is deleted. Each deletion leaves a snapshot."""
+
+        def delete(self, key: Key) -> bool:
+            if key in copy:
+                self.put_if_absent(job, b'{"module": "%s"}' % module.digest.encode())
+            was_there = super().delete(key)
+            if key in copy:
+                snapshot = MemoryStore()
+                snapshot._objects, snapshot._written = self._objects.copy(), self._written.copy()
+                snapshots.append(snapshot)
+            return was_there
+
+    snapshots: list[MemoryStore] = []
+    store, job = Killed(), keys.job_result("a", "new")
+    module = store_module(store, "net", "a")
+    store_module(store, "net", "b")
+    copy = {key for key in module.evidence if keys.tenant_of(key) == "a" and keys.module_of(key)}
+    store._written = dict.fromkeys(store._objects, datetime.now(UTC) - timedelta(days=40))
+    sweep(store, timedelta(days=30), datetime.now(UTC))
+    assert keys.deletion_note() not in keys_in(store)
+    assert len(snapshots) == len(copy)
+    for snapshot in snapshots:
+        assert not copy <= keys_in(snapshot)
+        if helper == "scheduler":
+            modules = DeliveredModules(snapshot)
+            modules.add(keys.tenant_copy("a", keys.module_archive(module.digest)), job)
+            modules.restore_deleted()
+        else:
+            sweep(snapshot, timedelta(days=30), datetime.now(UTC))
+            assert keys.deletion_note() not in keys_in(snapshot)
+        assert copy <= keys_in(snapshot)
 
 
 def test_sweep_reads_documents_at_once_and_each_only_once() -> None:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from botocore.awsrequest import AWSPreparedRequest, AWSResponse
@@ -12,6 +14,7 @@ from botocore.loaders import JSONFileLoader
 from urllib3 import HTTPResponse
 
 from tinymlaas.contract.errors import StoreError
+from tinymlaas.storage import keys, s3
 from tinymlaas.storage.s3_client import S3ClientFactory, preload_service_model, translate_errors
 
 
@@ -122,3 +125,22 @@ def test_a_wrong_clock_is_named() -> None:
         translate_errors("a", "b"),
     ):
         raise ClientError(answer, "GetObject")
+
+
+@pytest.mark.parametrize(
+    ("code", "failures", "requests", "is_deleted"),
+    [("InternalError", 2, 3, True), ("SlowDown", 9, 6, False), ("AccessDenied", 1, 1, False)],
+)
+def test_a_key_of_a_batch_is_tried_again_after_a_passing_error(
+    monkeypatch: pytest.MonkeyPatch, code: str, failures: int, requests: int, is_deleted: bool
+) -> None:
+    monkeypatch.setattr(s3, "_DELETE_PAUSES", (0,) * len(s3._DELETE_PAUSES))
+    first, second = keys.blob_of(b"1"), keys.blob_of(b"2")
+    client = Mock()
+    failure = {"Errors": [{"Key": f"farm/{second.path}", "Code": code}]}
+    client.delete_objects.side_effect = [*[failure] * failures, {}]
+    store = s3.S3Store(client, "bucket/farm")
+    with contextlib.nullcontext() if is_deleted else pytest.raises(StoreError, match=code):
+        store.delete_all([first, second])
+    _, *retries = (call.kwargs["Delete"]["Objects"] for call in client.delete_objects.mock_calls)
+    assert retries == [[{"Key": f"farm/{second.path}"}]] * (requests - 1)
