@@ -9,6 +9,7 @@ from tinymlaas.contract.errors import Failure
 
 ACCESS_REFUSED = 403
 NOT_FOUND = 404
+RESOURCE_LOCKED = 405
 _PRECONDITION_FAILED = 406
 
 

@@ -106,6 +106,12 @@ class ConnectionHealth:
         self._is_probing = False
         self._quiet_seconds = 0.0
 
+    def begin_probe(self) -> bool:
+        """Note that a probe is sent, unless one is under way; return whether to send it."""
+        was_probing = self._is_probing
+        self._is_probing = True
+        return not was_probing
+
     def tick(self, traffic: Traffic) -> TickAction:
         """Count one more tick of waiting, and return what to do."""
         limits = self.limits

@@ -20,6 +20,7 @@ from tinymlaas.contract.errors import TinymlaasError
 _CLOSE_SECONDS = 10.0
 _POLL_SECONDS = 0.1
 _LOG_AGAIN_SECONDS = 30.0
+_RECENT_SECONDS = 1.0  # a cluster takes longer to give up a node that is cut off
 _log = logging.getLogger(__name__)
 
 # One request in the setup of a channel. It takes the channel and a callback, `go_on`, which it
@@ -71,6 +72,9 @@ class Reconnector(ABC):
         self._times_open = 0
         self._is_suspended = False
         self._has_done_work = False  # on the current connection
+        # When something last got through that needs the cluster's majority.
+        self._majority_at = -_RECENT_SECONDS
+        self._probe_passed = threading.Condition()
         self.is_closing = False  # this side has given the current connection up
 
     @property
@@ -98,6 +102,27 @@ class Reconnector(ABC):
         it is.
         """
         return self._ready.wait(seconds)
+
+    def await_majority(self) -> bool:
+        """Wait until this connection's node has just been seen to belong to its cluster.
+
+        Return False if the connection is lost first. On a busy connection this takes no time.
+        """
+        with self._probe_passed:
+            while self.is_ready and not self.is_closing:
+                if time.monotonic() - self._majority_at < _RECENT_SECONDS:
+                    return True
+                self.call_on_io_thread(self._probe_now)
+                self._probe_passed.wait(_RECENT_SECONDS / 2)
+        return False
+
+    def _probe_now(self) -> None:
+        self._connection.watchdog.probe_now()
+
+    def _on_probe_passed(self) -> None:
+        with self._probe_passed:
+            self._majority_at = time.monotonic()
+            self._probe_passed.notify_all()
 
     def open(self) -> None:
         """Connect in the background, and reconnect whenever that is needed."""
@@ -149,6 +174,7 @@ class Reconnector(ABC):
         """Record that a quorum queue has delivered or confirmed a message, which saves a probe."""
         if self._connection is not None:
             self._has_done_work = True
+            self._majority_at = time.monotonic()
             self._connection.watchdog.health.on_work_done()
 
     def _on_ready(self) -> None:  # noqa: B027 - not all subclasses need it
@@ -184,6 +210,7 @@ class Reconnector(ABC):
         # After an alarm's time limit a new connection would be blocked too, and not know it.
         connection = self.nodes.open(self._ending.is_set, outlast_alarms=True)
         connection.watchdog.awaits_confirm = self._awaits_confirm
+        connection.watchdog.on_probe_passed = self._on_probe_passed
         connection.add_on_close_callback(self._on_connection_closed)
         with self._guard:
             self._connection = connection

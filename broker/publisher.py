@@ -14,6 +14,7 @@ from typing import Any
 from tinymlaas.broker.errors import (
     ACCESS_REFUSED,
     NOT_FOUND,
+    RESOURCE_LOCKED,
     BrokerBlocked,
     BrokerError,
     BrokerUnavailable,
@@ -181,6 +182,45 @@ class Publisher(Reconnector):
                 action()
 
         self.call_on_io_thread(open_channel)
+
+    def is_queue_shared(self, queue: str, seconds: float) -> bool | None:
+        """Return True if any connection may use `queue`, and False if it is exclusive to another.
+
+        The result is None if the queue is missing, or this user may not ask. RabbitMQ is asked on a
+        channel of its own, which it closes unless the answer is True.
+
+        Raises:
+            BrokerUnavailable: there is no answer within `seconds`.
+        """
+        answers: list[bool | None] = []
+        is_answered = threading.Event()
+
+        def answer(is_shared: bool | None) -> None:
+            answers.append(is_shared)
+            is_answered.set()
+
+        def open_channel() -> None:
+            if self.is_ready and self.alarm is None and self._connection.is_open:
+                self._connection.channel(on_open_callback=declare)
+
+        def declare(channel: Any) -> None:
+            channel.add_on_close_callback(on_closed)
+            channel.queue_declare(queue, passive=True, callback=partial(on_declared, channel))
+
+        def on_declared(channel: Any, _: Any) -> None:
+            answer(True)
+            if channel.is_open:
+                channel.close()
+
+        def on_closed(_: Any, reason: Exception) -> None:
+            code = getattr(reason, "reply_code", None)
+            if code in (RESOURCE_LOCKED, NOT_FOUND, ACCESS_REFUSED):
+                answer(False if code == RESOURCE_LOCKED else None)
+
+        self.call_on_io_thread(open_channel)
+        if not is_answered.wait(seconds):
+            raise BrokerUnavailable(f"RabbitMQ has not answered within {seconds:g} s")
+        return answers[0]
 
     def check_alarm(self, seconds: float) -> None:
         """Raise `BrokerBlocked` if an alarm has blocked this publisher for `seconds`."""

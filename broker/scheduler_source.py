@@ -102,6 +102,13 @@ class SchedulerSource:
         """Whether this scheduler is the active one, though it may not receive requests yet."""
         return self._control.is_ready
 
+    def confirm_lock(self) -> bool:
+        """Return whether this scheduler still has the lock, and ask RabbitMQ if in doubt.
+
+        On a node that is cut off, `has_lock` stays true for seconds after a successor has begun.
+        """
+        return self._control.await_majority()
+
     @property
     def lock_seconds(self) -> float:
         """For how long this scheduler has been the active one; 0 on a standby."""

@@ -29,6 +29,7 @@ class Watchdog:
         has_answered: Whether the first probe has passed.
         awaits_confirm: Tells `Traffic.awaits_confirm`; a publisher sets it.
         is_holding_task: Tells `Traffic.is_holding_task`; a worker's consumer sets it.
+        on_probe_passed: Is called after each probe that passes.
     """
 
     def __init__(
@@ -39,6 +40,7 @@ class Watchdog:
         self.has_answered = False
         self.awaits_confirm: Callable[[], bool] = lambda: False
         self.is_holding_task: Callable[[], bool] = lambda: False
+        self.on_probe_passed: Callable[[], None] = lambda: None
         self._connection = connection
         self._is_blocked = False
         self._may_unbind = True
@@ -58,6 +60,11 @@ class Watchdog:
         connection.add_on_connection_unblocked_callback(self._on_unblocked)
         self._channel = self._open_channel()
         connection.ioloop.call_later(limits.tick, self._tick)
+
+    def probe_now(self) -> None:
+        """Send a probe before it is due, unless one is under way."""
+        if self._connection.is_open and self.health.begin_probe():
+            self._send_probe()
 
     def _on_blocked(self, *_: object) -> None:
         self._is_blocked = True
@@ -107,6 +114,7 @@ class Watchdog:
         self._awaits_queue_probe = False
         self.has_answered = True
         self.health.on_probe_answered()
+        self.on_probe_passed()
 
     def _tick(self) -> None:
         """Measure the traffic, do what `health` decides, and schedule the next tick."""

@@ -295,6 +295,10 @@ class Core:
         """Process a compile request. A repeated delivery changes nothing."""
         self._term.intake.on_compile_request(delivery)
 
+    def refuse_shared_reply(self, delivery: Delivery) -> None:
+        """Refuse a query whose reply queue other tenants could read."""
+        self._term.intake.refuse_shared_reply(delivery)
+
     def reconsider_request(self, token: AckToken, record: JobEnded | None) -> None:
         """Decide on a request that was put aside until its job's stored `record` was read."""
         self._term.intake.reconsider_request(token, record)

@@ -34,6 +34,7 @@ from tinymlaas.scheduler.jobs.deadlines import Deadlines
 from tinymlaas.scheduler.jobs.dropped_files import DroppedFiles
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.jobs.requests import (
+    describe_shared_reply,
     has_same_order,
     make_refusal,
     read_request,
@@ -108,6 +109,10 @@ class RequestIntake:
         job.request.is_backlog = self._backlog.includes(job)
         with self._shared.current.mark_in_progress(job.key):
             self._add_or_merge_job(delivery, job, files)
+
+    def refuse_shared_reply(self, delivery: Delivery) -> None:
+        """Tell the sender of a query that other tenants could read its reply queue."""
+        self._refuse_request(delivery, (describe_shared_reply(delivery),))
 
     def reconsider_request(self, token: AckToken, record: JobEnded | None) -> None:
         """Decide on a request that was put aside, given its job's stored `record`.

@@ -38,6 +38,7 @@ _EXPIRED_RETRY_SECONDS = 1  # after which the sender of an expired request may t
 _REPLY: TypeAdapter[str] = TypeAdapter(ReplyQueue)
 # A process id and a key, both in base64 (`rabbit_direct_reply_to:compute_key_and_suffix_v2/1`).
 _DIRECT_REPLY = re.compile(re.escape(DIRECT_REPLY_TO) + r"[A-Za-z0-9+/=]{16,}\.[A-Za-z0-9+/=]{16,}")
+_NAMES_REPLY = re.compile(rb'"reply"\s*:\s*"')
 _TENANT: TypeAdapter[str] = TypeAdapter(TenantName)
 _JOB: TypeAdapter[str] = TypeAdapter(JobId)
 
@@ -53,6 +54,31 @@ def check_sender(delivery: Delivery, tenant: str, verb: str) -> None:
         raise MalformedMessage(
             f"a message about tenant {tenant} needs the routing key {verb}.{tenant}"
         )
+
+
+def describe_shared_reply(delivery: Delivery) -> str:
+    """Return why a message with a `Delivery.shared_reply` is refused."""
+    prefix = tenant_queue_prefix(delivery.sender or "")
+    return Code.SHARED_REPLY_QUEUE(queue=delivery.shared_reply or "", prefix=prefix)
+
+
+def read_reply_queue(delivery: Delivery) -> str | None:
+    """Return where the answer to a message would go, before the message is validated."""
+    # Most bodies name no queue, and some are large.
+    fields = _read_loosely(delivery.body)[1] if _NAMES_REPLY.search(delivery.body) else {}
+    reply = _allowed_reply_queue(delivery, fields.get("reply") or delivery.reply_to)
+    return reply.queue if reply else None
+
+
+def _read_loosely(body: bytes) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Return the fields of an event and of its data, as far as they can be read."""
+    try:
+        event = loads(body)
+    except MalformedMessage:
+        event = None
+    envelope = event if isinstance(event, dict) else {}
+    inner = envelope.get("data")
+    return envelope, inner if isinstance(inner, dict) else {}
 
 
 def has_same_order(job: FarmJob, record: JobEnded) -> bool:
@@ -83,10 +109,12 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
 
     Raises:
         MalformedMessage: the message is not a valid request, names another tenant than its
-            sender, or has expired.
+            sender, has expired, or names a reply queue that other tenants can read.
     """
     if delivery.expired:
         raise MalformedMessage(Code.REQUEST_EXPIRED())
+    if delivery.shared_reply is not None:
+        raise MalformedMessage(describe_shared_reply(delivery))
     message = parse(delivery.body, CompileRequested)
     check_sender(delivery, message.data.tenant, "compile")
     order = _with_resolved_board(message.data.by_reference())
@@ -151,16 +179,10 @@ def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, J
     Fields that can still be read are used if they are valid. `subject` repeats the id exactly as it
     was sent. A message that has expired is answered as by a busy farm: it may be sent again.
     """
-    try:
-        body = loads(delivery.body)
-    except MalformedMessage:
-        body = None
-    envelope: dict[str, Any] = body if isinstance(body, dict) else {}
-    inner = envelope.get("data")
-    order_fields: dict[str, Any] = inner if isinstance(inner, dict) else {}
-    reply = _allowed_reply_queue(delivery, delivery.reply_to) or _allowed_reply_queue(
-        delivery, order_fields.get("reply")
-    )
+    envelope, order_fields = _read_loosely(delivery.body)
+    reply = _allowed_reply_queue(
+        delivery, delivery.shared_reply or delivery.reply_to
+    ) or _allowed_reply_queue(delivery, order_fields.get("reply"))
     if reply is None:
         return None
     end = JobEnd(

@@ -113,6 +113,9 @@ class MessageDispatcher:
                 check_sender(delivery, cancel.data.tenant, "cancel")
                 self._core.cancel(cancel.data, delivery.token, cancel.time)
                 return
+            if delivery.shared_reply is not None:
+                self._core.refuse_shared_reply(delivery)
+                return
             if kind == QueueAsked.TYPE:
                 query = parse(delivery.body, QueueAsked)
                 check_sender(delivery, delivery.sender or "", "status")

@@ -654,6 +654,10 @@ class Code(Enum):
         "resampled to that. Give the module readings at the rate of the recordings"
     )
     # Reasons
+    SHARED_REPLY_QUEUE = _Stops(
+        "every tenant can read the reply queue {queue}: declare it as exclusive, or use a queue "
+        "whose name begins with {prefix}"
+    )
     REQUEST_EXPIRED = _Stops(
         "the request's AMQP expiration passed before a scheduler accepted it: send it again, with "
         "a longer expiration or none"

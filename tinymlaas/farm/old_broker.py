@@ -60,6 +60,11 @@ class OldBrokerWatch:
             if len(self._tenants) > 1:
                 threading.Thread(target=self._watch, name="broker-version", daemon=True).start()
 
+    def has_other_tenant(self, tenant: str) -> bool:
+        """Return whether the farm is known to serve somebody besides `tenant`."""
+        with self._lock:
+            return bool(self._tenants - {tenant})
+
     def _watch(self) -> None:
         while not self._check_version():
             time.sleep(_CHECK_SECONDS)

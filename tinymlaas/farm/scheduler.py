@@ -44,6 +44,7 @@ from tinymlaas.farm.job_logging import JobLoggerAndTracer
 from tinymlaas.farm.old_broker import OldBrokerWatch
 from tinymlaas.farm.policy import TenantClasses, read_policy
 from tinymlaas.farm.self_checks import SelfChecks
+from tinymlaas.farm.shared_replies import SharedReplies
 from tinymlaas.farm.signals import Stop, run_for_exit_status
 from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.suspect_reads import KEYRING, SuspectReads
@@ -71,15 +72,16 @@ from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy, Quota
 from tinymlaas.scheduler.ports import ALL_REACHABLE, Unreachable
 from tinymlaas.scheduler.runtime.finisher import StoreWriter
-from tinymlaas.scheduler.runtime.finisher_work import Receipt, Work
+from tinymlaas.scheduler.runtime.finisher_work import Receipt, StoreResult, Work
 from tinymlaas.scheduler.runtime.in_memory import SystemClock
 from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import rights
 from tinymlaas.storage.damage import count_unusable
+from tinymlaas.storage.deletion_note import DeliveredModules
 from tinymlaas.storage.health import PEER_SECONDS
-from tinymlaas.storage.keys import Key, signer_of
-from tinymlaas.storage.port import ObjectStore
+from tinymlaas.storage.keys import Key, is_key, job_result, signer_of
+from tinymlaas.storage.port import ObjectStore, StoreUnavailable
 from tinymlaas.system.observability.logs import SCHEDULER_SERVICE, configure, get_logger
 from tinymlaas.system.observability.metrics import SchedulerMetrics
 from tinymlaas.system.secret_variables import with_secrets
@@ -107,6 +109,7 @@ _NO_KEYRING_SECONDS = 120.0  # a farm that is coming up writes it once all pools
 # The number of new objects after which the garbage collector runs.
 _YOUNG_OBJECTS = 20_000
 _PATIENCE_SECONDS = 10.0  # for which the HTTP API waits for RabbitMQ
+_RESTORE_SECONDS = 2.0  # between two looks for modules that `store gc` has deleted
 _DOWNLOADS = 64  # that the HTTP API serves at a time
 _log = get_logger(__name__)
 
@@ -320,6 +323,7 @@ class _Scheduler:
         if pools:
             environment = replace(environment, farm=with_queue_probes(environment.farm, pools[0]))
         amqp = environment.farm.amqp_url
+        old_broker = _watch_broker(environment, policy)
         self._connect_to_broker(amqp, services, (*pools, *policy.boards))
         # Build the core, which makes all decisions, with its tracing, history, quota and keyring.
         clock = self._clock = SystemClock()
@@ -329,6 +333,7 @@ class _Scheduler:
         self._history = HistoryWriter(
             services.store, policy.limits, lambda: self._source.is_ready, self._finish
         )
+        self._delivered = DeliveredModules(services.store)
         quota = Quota(policy.limits, self._history.cached_usage, clock.utc, self._history.has_usage)
         keyring = FarmKeyring(environment.own.keyring)
         self._keyring_check = _KeyringCheck(keyring)
@@ -336,7 +341,7 @@ class _Scheduler:
             metrics=self._metrics,
             history=self._history,
             checks=_start_self_checks(services, self._keyring_check),
-            old_broker=_watch_broker(environment, policy),
+            old_broker=old_broker,
             request_queue=names.compile_queue,
             policy=policy,
             clock=clock,
@@ -362,6 +367,9 @@ class _Scheduler:
             read_usage=self._read_usage,
             purge_pool=self._sender.purge,
             wake_pool=self._sender.wake,
+            find_shared_reply=SharedReplies(
+                self._publisher, old_broker.has_other_tenant, names.compile_queue
+            ).find_queue,
         )
         self._service = Service(core, ports, name=own_name)
         # Connect the status page and the HTTP API, which uses the farm as any client does.
@@ -536,6 +544,7 @@ class _Scheduler:
         loop = threading.Thread(target=self._service.run, name="scheduler", daemon=True)
         loop.start()
         threading.Thread(target=self._history.run, name="history", daemon=True).start()
+        threading.Thread(target=self._restore_modules, name="modules", daemon=True).start()
         # Until the stop, this thread watches the scheduler's health and reports it.
         self._is_running = True
         state = ""
@@ -598,10 +607,23 @@ class _Scheduler:
 
     def _on_recorded(self, record: JobEnded, is_new: bool) -> None:
         self._history.add(record, is_new)
-        self._core.old_broker.add_tenants([record.data.tenant])
+        end = record.data
+        self._core.old_broker.add_tenants([end.tenant])
+        if end.result is not None and is_key(archive := end.result.module or ""):
+            self._delivered.add(Key(archive), job_result(end.tenant, end.job_id))
+
+    def _restore_modules(self) -> None:
+        """Keep putting back what `store gc` deletes of the jobs that have just ended."""
+        while not self._stop.stop_requested:
+            time.sleep(_RESTORE_SECONDS)
+            with contextlib.suppress(StoreError):  # `_health` reports a store that is away
+                self._delivered.restore_deleted()
 
     def _finish(self, work: Work) -> Receipt:
         """Have a standby scheduler do `work` on the store, or do it here if none does."""
+        # A successor may have accepted this job's cancellation.
+        if isinstance(work, StoreResult) and not self._source.confirm_lock():
+            raise StoreUnavailable("a job's result is left to the next active scheduler")
         receipt = self._finisher.delegate_or_perform(self._finishers.delegate, work)
         self._history.remember_sizes(receipt.sizes)
         return receipt

@@ -68,6 +68,8 @@ class Delivery:
     expires: bool = False
     # Whether it is a dead letter, because that time has passed.
     expired: bool = False
+    # Its reply queue, if other tenants could read that.
+    shared_reply: str | None = None
 
     @property
     def sender(self) -> str | None:

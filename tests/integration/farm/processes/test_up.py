@@ -14,12 +14,15 @@ import urllib.request
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from typing import Any
 
+import pika
 import pytest
 from botocore.exceptions import ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.farm.processes.running_up import (
+    SECONDS,
     Client,
     Up,
     alive,
@@ -35,6 +38,7 @@ from tests.support.ports import reserve_port
 from tests.support.project.project import ROOT
 from tests.support.stub_compiler import Stub
 from tinymlaas.broker.server_version import is_safe_for_tenants, read_version
+from tinymlaas.contract.job.client_messages import CompileRequested, JobName, StatusAsked
 from tinymlaas.module.signing.own_keyring import rotate
 from tinymlaas.module.signing.provenance import pool_builder
 from tinymlaas.system import guardian
@@ -125,6 +129,39 @@ def test_each_tenant_has_a_file_and_a_user_of_its_own(up: Up) -> None:
     for name in ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY"):
         assert beside_aws[f"TINYMLAAS_S3_{name}"] == rival[f"AWS_{name}"]
         assert rival[f"TINYMLAAS_S3_{name}"] == "", "the file that is loaded last counts"
+
+
+@pytest.mark.parametrize("is_in_body", [False, True])
+def test_a_reply_queue_that_other_tenants_can_read_gets_only_a_refusal(
+    up: Up, stub: Stub, is_in_body: bool
+) -> None:
+    def ask(verb: str, queue: str, *, is_exclusive: bool = False) -> dict[str, Any]:
+        client.channel.queue_declare(queue, durable=not is_exclusive, exclusive=is_exclusive)
+        reply = queue if is_in_body else None
+        event: CompileRequested | StatusAsked = StatusAsked(
+            id="q", source="test", data=JobName(tenant="acme", job_id=job, reply=reply)
+        )
+        if verb == "compile":
+            order = stub.order("acme", job).model_copy(update={"reply": reply})
+            event = CompileRequested(id=job, source="test", data=order)
+        properties = pika.BasicProperties(reply_to=None if is_in_body else queue)
+        exchange = f"{up.env['TINYMLAAS_QUEUE_PREFIX']}tinymlaas.requests"
+        client.channel.basic_publish(exchange, f"{verb}.acme", event.to_json(), properties)
+        _, _, body = next(client.channel.consume(queue, auto_ack=True, inactivity_timeout=SECONDS))
+        client.channel.cancel()
+        client.channel.queue_delete(queue)
+        return dict(json.loads(body)["data"])
+
+    job = f"replies_{is_in_body:d}"
+    with Client(up.env) as client:
+        assert ask("compile", "tenant.acme.results")["state"] == "done"
+        for verb in ("compile", "status"):
+            refusal = ask(verb, f"reply.{job}")
+            assert refusal["state"] == "rejected"
+            assert "begins with tenant.acme." in refusal["reasons"][0]
+            assert not refusal.get("result")
+            assert not refusal.get("order")
+        assert ask("compile", f"reply.{job}", is_exclusive=True)["state"] == "done"
 
 
 def test_status_page_has_its_own_token(up: Up) -> None:
