@@ -655,7 +655,7 @@ class Code(Enum):
     )
     # Reasons
     SHARED_REPLY_QUEUE = _Stops(
-        "every tenant can read the reply queue {queue}: declare it as exclusive, or use a queue "
+        "every tenant can read the reply queue {queue}. Declare it as exclusive, or use a queue "
         "whose name begins with {prefix}"
     )
     REQUEST_EXPIRED = _Stops(
