@@ -44,6 +44,10 @@ TESTED_ELSEWHERE = {
         "integration/client/amqp/test_properties.py",
         "test_each_request_that_expires_without_a_scheduler_is_answered",
     ),
+    Code.SHARED_REPLY_QUEUE: (
+        "integration/farm/processes/test_up.py",
+        "test_a_reply_queue_that_other_tenants_can_read_gets_only_a_refusal",
+    ),
     Code.UNUSABLE_OBJECT: (
         "unit/scheduler/test_lost_modules.py",
         "test_a_lost_module_is_built_again_a_few_times",

@@ -87,6 +87,7 @@ def one_of_each(tenant: str, pool: str) -> dict[str, keys.Key]:
         "history": keys.history_segment(tenant, "all", keys.HistorySegment(1, 0, 1), DIGEST),
         "usage": keys.usage_ledger_key(tenant, 1),
         "pool": keys.pool_description(pool),
+        "deletion note": keys.deletion_note(),
         "image": keys.module_image(DIGEST, DIGEST),
         "devices": keys.Key(f"fleets/{tenant}/devices/0000000001.json"),
         "rollout": keys.Key(f"fleets/{tenant}/inbox/rollouts/0000000001.0000000000.json"),
