@@ -157,7 +157,9 @@ def _draw_any_case(rng: np.random.Generator, seed: int, name: str) -> Case:
         integer_form = "static_wi8_ai8" if seed >= cases.FIRST_BY_RECIPE else "int8"
         form = integer_form if adapter.integers else cases.choose_converted_form(seed)
         graph = cases.converted.draw_graph(rng, form)
-    elif pick(*adapter.formats) == "onnx":
+    elif (file_format := pick(*adapter.formats)) == "onnx" and quantised and seed % 4 == 3:
+        graph = cases.float_gaps.draw_graph(rng)
+    elif file_format == "onnx":
         graph = cases.onnx_moves.grown(rng, quantised=quantised, mixed=rng.random() < 0.3)
     elif quantised and rng.random() < 0.4:
         graph = grown_with_branches(rng)

@@ -18,6 +18,7 @@ import numpy as np
 from tests.fuzz.graphs import (
     converted,
     extreme_sums,
+    float_gaps,
     onnx_moves,
     tflite_moves,
     trained_weights,
@@ -96,9 +97,11 @@ _BANDED = (11,)
 _UNGUARDED = (1, 5, 7, 13, 17)
 _FOR_VECTORS = (2, 6, 14, 18)
 _TRAINED = (4, 10, 16)
+_FLOAT_GAPS = (8,)
 _NEGATED = (
     *_EXTREME_SUMS,
     *_TRAINED,
+    *_FLOAT_GAPS,
     *_UNLIKE_UNITS,
     *_BROADCASTS,
     *_BANDED,
@@ -170,6 +173,7 @@ def drawn(seed: int) -> Case:
     broadcasts = seed < 0 and -seed % _CYCLE in _BROADCASTS
     for_vectors = seed < 0 and -seed % _CYCLE in _FOR_VECTORS
     trained = seed < 0 and -seed % _CYCLE in _TRAINED
+    has_float_gaps = seed < 0 and -seed % _CYCLE in _FLOAT_GAPS
     if seed >= FIRST_CONVERTED:
         graph = converted.draw_graph(rng, choose_converted_form(seed))
     elif int8_weights:
@@ -179,6 +183,8 @@ def drawn(seed: int) -> Case:
         graph = moves.grown(rng, quantised=pick(False, False, True), mixed=mixed, unguarded=True)
     elif trained:
         graph = trained_weights.draw_graph(rng)
+    elif has_float_gaps:
+        graph = float_gaps.draw_graph(rng)
     elif for_vectors:
         graph = tflite_moves.grown_for_vectors(rng)
     elif broadcasts:
@@ -193,7 +199,7 @@ def drawn(seed: int) -> Case:
     options |= pick(*[{}] * 6, {"convolution": "winograd"}, {"specialise": "off"}, {"fma": "off"})
     if broadcasts or for_vectors:  # only this objective has their kernels
         options = {"objective": "latency"}
-    verified = unguarded or seed >= FIRST_CONVERTED
+    verified = unguarded or has_float_gaps or seed >= FIRST_CONVERTED
     case = Case(graph, options=options, verified=verified, int8_weights=int8_weights)
     if for_vectors or trained or rng.random() < _SIMULATED:
         target = pick("m55", "m55", "m55", "s3", "p4", "m4") if for_vectors else pick(*REAL_CORES)

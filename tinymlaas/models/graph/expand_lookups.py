@@ -28,7 +28,8 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
 
     A LOOKUP has three options: ``table`` holds its int8 outputs for the inputs −128 to 127,
     ``results`` the same before rounding, and ``function`` the float graph that computes them, or
-    None. `expanded` rewrites that graph in TFLite's operators.
+    None. `expanded` rewrites that graph in TFLite's operators. With a fourth option, ``exact``, no
+    int8 kernel may approximate the function.
     """
     (x,) = operator.inputs
     target = operator.outputs[0].affine
@@ -43,7 +44,8 @@ def expand(graph: Graph, operator: Operator, expanded: Callable[[Graph], Graph])
     # scale, a QUANTIZE converts its result to `target`. One that cannot rescale must not need to.
     operators = [op for op in function.operators if op.name != "RESHAPE"]
     if (
-        len(operators) == 1 == len(operators[0].inputs)
+        not operator.option("exact")
+        and len(operators) == 1 == len(operators[0].inputs)
         and DType.INT8 in traits(operators[0].name).types
         and (target.equals(x.affine) or not traits(operators[0].name).shares_scale)
     ):

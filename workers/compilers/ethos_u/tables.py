@@ -58,7 +58,7 @@ class TabulatedModel:
 
 def tabulate_functions(graph: Graph, program: Program, accelerator: str) -> TabulatedModel:
     """Replace the functions of one int8 value in `graph`, which was lowered to `program`."""
-    functions = _find_functions(graph, tabulate_floats(program))
+    functions = _find_functions(graph, tabulate_floats(program, unary_only=False))
     placeholders = _Placeholders()
     needed_tensors = set(graph.outputs)
     operators = list[Operator]()

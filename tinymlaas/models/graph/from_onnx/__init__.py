@@ -6,7 +6,8 @@ also tracks which tensor holds each ONNX value.
 
 An operator between DequantizeLinear and QuantizeLinear becomes an int8 operator. ONNX defines its
 result through float arithmetic. Here the result is that of TensorFlow Lite Micro for the same
-scales, which is within one quantisation step of ONNX's.
+scales, which is within one quantisation step of ONNX's. `early_rounding` does the same for
+several operators between the two, where it can.
 
 The graph may contain operators that TFLite lacks and our compiler has kernels for. A caller that
 needs only TFLite operators uses `reading.translate`, in which `graph.expansion` replaces our own

@@ -6,7 +6,7 @@ names it. On int8, any function of one tensor and of scalar constants becomes a 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial, reduce
 from math import inf, prod
 from typing import Any
@@ -25,6 +25,8 @@ from tinymlaas.models.graph.from_onnx.quantisation import (
 from tinymlaas.models.graph.from_onnx.values import (
     INT8,
     UINT8,
+    ElementwiseNode,
+    Formula,
     Reader,
     Refusal,
     StoredValue,
@@ -34,12 +36,6 @@ from tinymlaas.models.graph.operators import traits
 from tinymlaas.models.graph.substitutes import clip, multiply, plus
 from tinymlaas.models.onnx.node_evaluation import evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
-
-Formula = Callable[..., Tensor]
-"""Builds a node from graph operators, and returns the result.
-
-It is called with the graph, the operands, and the node's attributes as keyword arguments.
-"""
 
 # The operators with an int8 kernel for two tensors. The first kind converts between the operands'
 # scales itself. The second kind picks one operand, so all must have the result's scale.
@@ -98,7 +94,10 @@ def _apply_as_declared(values: Values, node: Node, names: Sequence[str], formula
     """Apply `formula` to the operands `names`, in the element types that the model declares."""
     order = values.common_order(names, node.output[0])
     operands = [values.raw(name, order) for name in names]
-    values.put(node.output[0], formula(values.graph, *operands), order)
+    result = formula(values.graph, *operands)
+    if result not in operands:
+        values.elementwise_nodes[result] = ElementwiseNode(node, names, operands, formula)
+    values.put(node.output[0], result, order)
 
 
 def _try_add_lookup(values: Values, node: Node, names: Sequence[str], formula: Formula) -> bool:
@@ -262,6 +261,5 @@ def cast(values: Values, node: Node) -> None:
     if values.rewriter.dtype(name) == values.rewriter.dtype(result):
         values.held[result] = values.stored(name)
         return
-    order = values.axis_order(name)
-    converted = values.graph.add("CAST", values.raw(name, order), dtype=values.dtype(result))
-    values.put(result, converted, order)
+    dtype = values.dtype(result)
+    _apply_as_declared(values, node, [name], lambda graph, x: graph.add("CAST", x, dtype=dtype))

@@ -24,6 +24,7 @@ from tinymlaas.models.graph.from_onnx.decompositions.table import (
     TFLITE_DECOMPOSITIONS,
     for_missing_kernels,
 )
+from tinymlaas.models.graph.from_onnx.early_rounding import round_early
 from tinymlaas.models.graph.from_onnx.table import FUNCTIONS_MISSING_IN_TFLITE, READERS, ReaderRow
 from tinymlaas.models.graph.from_onnx.values import Refusal, StoredValue, Values, identity_order
 from tinymlaas.models.graph.loops import LOOP, make_loop
@@ -245,7 +246,8 @@ def _build_graph(values: Values, foreign: Mapping[int, str], *, stepwise: bool =
             _name_tensors(graph, first, name)
     except (Refusal, *_MALFORMED_MODEL_ERRORS) as error:
         raise UnsupportedModel(f"tensor {name!a}: {error}") from None
-    return graph
+    # What can be rounded early depends on the scales, which retraining changes.
+    return round_early(values) if values.integers and not values.updatable else graph
 
 
 def _translate_node(values: Values, node: Node, reason: str | None) -> None:

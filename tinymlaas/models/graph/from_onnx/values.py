@@ -38,6 +38,22 @@ class StoredValue(NamedTuple):
     order: Shape
 
 
+Formula = Callable[..., Tensor]
+"""Builds a node from graph operators, and returns the result.
+
+It is called with the graph, the operands, and the node's attributes as keyword arguments.
+"""
+
+
+class ElementwiseNode(NamedTuple):
+    """An element-wise `node` that was read as `formula` of `operands`, which hold the `names`."""
+
+    node: Node
+    names: Sequence[str]
+    operands: Sequence[Tensor]
+    formula: Formula
+
+
 Reader = Callable[["Values", Node], None]
 """Translates one node: adds its operators to the graph, and records where its outputs are held."""
 
@@ -83,6 +99,7 @@ class Values:
         weights: The dequantised constants, each as (integers, scales) whose product is the value.
         filters: Weight tensors that were already built, so that convolutions can share them.
         readers: The nodes that read each value.
+        elementwise_nodes: The element-wise nodes that are not computed on int8, by their results.
         has_spectrum: Whether a Fourier transform has been read.
     """
 
@@ -109,6 +126,7 @@ class Values:
         self.weights: dict[str, tuple[Array, Array]] = {}
         self.filters: dict[tuple[str, int], Tensor] = {}
         self.readers: dict[str, list[Node]] = defaultdict(list)
+        self.elementwise_nodes: dict[Tensor, ElementwiseNode] = {}
         self.has_spectrum = False
         self._constants: dict[str, StoredValue] = {}
         self._transposed: dict[tuple[Tensor, Shape], Tensor] = {}

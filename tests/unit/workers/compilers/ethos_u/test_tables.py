@@ -13,10 +13,13 @@ from tests.support.compiler.operators import options
 from tests.support.compiler.operators.networks import KIND, conv, int32, weights_of
 from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.operators.schema import Model, T
+from tests.support.graph.from_onnx import float_gaps
 from tests.support.optional import needs
 from tests.support.workers.compilers.ethos_u.graphs import SHAPE, reshape
 from tests.support.workers.compilers.ethos_u.running import Module, equals_tflm, origins
 from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.models.graph.convert import convert_unchecked
 from tinymlaas.module.verify.ethos_u.commands import decode
 from tinymlaas.workers.compilers.ethos_u import tables
 
@@ -120,6 +123,20 @@ def test_float_function_between_int8_tensors_is_a_table(tmp_path: Path) -> None:
     x = model.op("DEQUANTIZE", [model.input(T(ROW, *KIND))], real)
     model.outputs.append(model.op("QUANTIZE", [model.op("NEG", [x], real)], T(ROW, *KIND)))
     run_every_value(model, NPUS[0], tmp_path)
+
+
+@pytest.mark.wide(every=4)
+@pytest.mark.parametrize("case", float_gaps.CASES)
+def test_float_nodes_of_a_quantised_onnx_model_run_on_the_npu(case: str, tmp_path: Path) -> None:
+    data = convert_unchecked(float_gaps.build_case(case), ModelFormat.ONNX)
+    module = Module(data, "ethos-u55-128", tmp_path)
+    inputs = [np.random.default_rng(0).normal(0, 1, float_gaps.SHAPE).astype(np.float32)]
+    assert_equal(module.run(inputs), Oracle(data).run(inputs, 1))
+    assert [name for name in origins(module) if name != "RESHAPE"] == [
+        "QUANTIZE",
+        "DRIVER",
+        "DEQUANTIZE",
+    ]
 
 
 def test_relus_are_exact_where_velas_own_are_not(tmp_path: Path) -> None:
