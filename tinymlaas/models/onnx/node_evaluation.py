@@ -43,6 +43,9 @@ def evaluate(
     if node.op_type == "Constant" and node.attribute[0].name == "value":
         value = onnx.numpy_helper.to_array(node.attribute[0].t)  # spares the import below
         return [value] if value.size <= max_elements else None
+    if node.op_type == "Softplus" and (x := inputs[0]) is not None:
+        # The reference's log(1 + eˣ) overflows from x = 89 on.
+        return [np.asarray(np.logaddexp(0, x), x.dtype)] if x.size <= max_elements else None
     from onnx.reference import ReferenceEvaluator
 
     feeds = {name: array for name, array in zip(node.input, inputs, strict=True) if name}

@@ -16,6 +16,7 @@ from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.workers.compilers.ethos_u.vela import VelaOutput
 
 _MASK = "tinymlaas:"  # a placeholder's name is this prefix and the operator's index
+_TRANSPOSED_TWICE = "/Transpose/Transpose"  # what Vela adds to the name of a product's operand
 _SETUP = "CALL_ONCE"  # gives variables their first values; Vela sees neither it nor its subgraph
 
 
@@ -101,18 +102,21 @@ def unmask_operators(optimised: VelaOutput, original: Graph) -> VelaOutput:
             operators.append(replace(source, inputs=inputs, outputs=operator.outputs))
             continue
         # Any other operator of the CPU is one that Vela has declined.
-        writer = writers_by_name.get(operator.outputs[0].name) if operator.outputs else None
+        names = [x.name.removesuffix(_TRANSPOSED_TWICE) for x in operator.outputs]
+        writer = writers_by_name.get(names[0]) if names else None
         if writer and (writer.name, len(writer.inputs)) == (operator.name, len(inputs)):
             inputs = list(map(restore_shape, inputs, writer.inputs))
+            original_tensors[operator.outputs[0]] = writer.outputs[0]
         operators.append(replace(operator, inputs=inputs))
     renumbered_operators = [
         replace(operator, origin=replace(operator.origin, index=index))
         for index, operator in enumerate(operators)
     ]
-    booleans = {
-        x: replace(x, dtype=original_tensor.dtype)
+    # Booleans were disguised, and Vela drops the scale of a product's operand that it transposes.
+    retyped_tensors = {
+        x: replace(x, dtype=original_tensor.dtype, affine=original_tensor.affine)
         for x, original_tensor in original_tensors.items()
-        if original_tensor.element_type is DType.BOOL
+        if original_tensor.element_type is DType.BOOL or (original_tensor.affine and not x.affine)
     }
     constant_outputs = {  # Vela drops the content of a constant output
         x: replace(original_output, number=x.number)
@@ -120,7 +124,7 @@ def unmask_operators(optimised: VelaOutput, original: Graph) -> VelaOutput:
         if original_output.data is not None
     }
     graph = Graph.of(graph.inputs, renumbered_operators, graph.outputs)
-    graph = graph.with_tensors(booleans | constant_outputs)
+    graph = graph.with_tensors(retyped_tensors | constant_outputs)
     return replace(optimised, graph=graph, offsets=offsets)
 
 

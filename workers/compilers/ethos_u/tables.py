@@ -72,8 +72,10 @@ def tabulate_functions(graph: Graph, program: Program, accelerator: str) -> Tabu
             moves = _moves_before(graph, source)
             # An operation has one activation, but after a transposition Vela gives a U85 two.
             is_second = "u85" in accelerator and _transposes_activation(graph, moves, functions)
+            # Vela's commands give wrong results for a table directly after such a slice.
+            is_strided = any(move.name == "STRIDED_SLICE" for move in moves)
             if is_second or not (is_alone and operator.name in _FREE_ALONE):
-                copies = is_second or (bool(moves) and accelerator in _SMALL_NPUS)
+                copies = is_second or is_strided or (bool(moves) and accelerator in _SMALL_NPUS)
                 parts = placeholders.build(source, operator.outputs[0], table, copies) or parts
         needed_tensors.update(x for part in parts for x in part.inputs)
         operators += reversed(parts)

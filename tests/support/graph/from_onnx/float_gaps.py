@@ -61,6 +61,7 @@ BLOCKS = {
     "enlarged": lambda net, x: net("Resize", silu(net, x), "", [1.0, 1.0, 2.0, 2.0]),
     "padded": lambda net, x: net("Pad", silu(net, x), [0, 0, 1, 0, 0, 0, 0, 1]),
     "function of a slice": lambda net, x: net("Tanh", net("Slice", silu(net, x), [1], [5], [1])),
+    "every second column": lambda net, x: net("Slice", silu(net, x), [0], [6], [3], [2]),
     "joined twice": lambda net, x: net("Concat", net("Concat", x, silu(net, x), axis=1), x, axis=1),
     "clamped difference": lambda net, x: net("Relu", net("Sub", silu(net, convolve(net, x)), x)),
     "sum of two functions": lambda net, x: net("Add", net("Tanh", convolve(net, x)), silu(net, x)),

@@ -56,6 +56,14 @@ def test_table_equals_onnxruntime(name, tmp_path):
         np.testing.assert_array_equal(module.run([x])[0], reference.run([x])[0])
 
 
+def test_table_of_softplus_does_not_overflow(tmp_path):
+    net = Net(1, 4)
+    half = net("Mul", net("Softplus", stepped(net, "x", 1.0, 0)), 0.5)
+    model = net.model(stepped(net, half, 1.0, 0))
+    module = Module(build(model, "m_run", HOST, parse({}), fmt=ONNX), tmp_path)
+    assert module.run([np.float32([[-100, 20, 90, 126]])])[0].tolist() == [[0, 10, 45, 63]]
+
+
 @pytest.mark.parametrize(("scale", "is_float"), [(0.0100, False), (0.0085, True)])
 def test_sum_stays_float_if_its_operand_is_too_coarse(scale, is_float, tmp_path):
     """The SiLU spans 4.2, so its steps are 0.0165."""

@@ -10,12 +10,12 @@ import pytest
 from tests.support.compiler.loop_models import looping
 from tests.support.compiler.operators import options
 from tests.support.compiler.operators.litert_cases import DILATED, dilated, litert, unsigned_network
-from tests.support.compiler.operators.networks import int32
+from tests.support.compiler.operators.networks import KIND, int32
 from tests.support.compiler.operators.running import assert_equal, compiled
 from tests.support.compiler.operators.schema import Model, Op, T
 from tests.support.optional import needs
 from tests.support.workers.compilers.ethos_u.graphs import SHAPE, layer
-from tests.support.workers.compilers.ethos_u.running import Module
+from tests.support.workers.compilers.ethos_u.running import Module, equals_tflm
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.sample_inputs import golden_inputs
@@ -128,3 +128,18 @@ def test_batch_matmul_is_right_in_every_batch(batches: tuple[int, ...], tmp_path
     for inputs in golden_inputs(found.summary, 4):
         # LiteRT rounds a product once, and TFLM twice.
         np.testing.assert_allclose(module.run(inputs)[0], litert(data, inputs)[0], atol=1)
+
+
+@pytest.mark.parametrize("accelerator", NPUS)
+def test_product_transposes_an_operand_that_the_cpu_quantises(
+    accelerator: str, tmp_path: Path
+) -> None:
+    """As in YOLO11's attention. Vela renames that operand, and drops its scale."""
+    model = Model()
+    values = model.input(T((1, 1, 4, 16), *KIND))
+    real = model.input(T((1, 1, 4, 4), "float32"))
+    weights = model.op("QUANTIZE", [real], T((1, 1, 4, 4), "int8", 0.02, -3))
+    result = T((1, 1, 16, 4), "int8", 0.1, 5)
+    transposes = options.BatchMatMulOptions(True, True)
+    model.outputs.append(model.op("BATCH_MATMUL", [values, weights], result, transposes))
+    equals_tflm(model, accelerator, tmp_path)

@@ -9,11 +9,13 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators import options
 from tests.support.compiler.operators.networks import KIND, conv, int32, weights_of
 from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.graph.from_onnx import float_gaps
+from tests.support.graph.from_onnx.qdq_operators import stepped
 from tests.support.optional import needs
 from tests.support.workers.compilers.ethos_u.graphs import SHAPE, reshape
 from tests.support.workers.compilers.ethos_u.running import Module, equals_tflm, origins
@@ -137,6 +139,16 @@ def test_float_nodes_of_a_quantised_onnx_model_run_on_the_npu(case: str, tmp_pat
         "DRIVER",
         "DEQUANTIZE",
     ]
+
+
+@pytest.mark.parametrize("accelerator", NPUS)
+def test_table_after_a_strided_slice_equals_tflm(accelerator: str, tmp_path: Path) -> None:
+    net = Net(*float_gaps.SHAPE)
+    columns = net("Slice", float_gaps.convolve(net, stepped(net, "x")), [0], [6], [3], [2])
+    result = float_gaps.convolve(net, stepped(net, net("Tanh", columns), 0.02, -60))
+    data = convert_unchecked(net.model(result), ModelFormat.ONNX)
+    inputs = [np.random.default_rng(0).normal(0, 1, float_gaps.SHAPE).astype(np.float32)]
+    assert_equal(Module(data, accelerator, tmp_path).run(inputs), Oracle(data).run(inputs, 1))
 
 
 def test_relus_are_exact_where_velas_own_are_not(tmp_path: Path) -> None:
