@@ -26,7 +26,7 @@ from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.box_self_test import read_box_test
 from tinymlaas.module.bridge import add_bridge_if_missing
-from tinymlaas.module.exports import esp32_memory, teensy
+from tinymlaas.module.exports import esp32_memory, npu_memory, teensy
 from tinymlaas.module.exports.budget import describe_budget
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.exports.external_memory import describe_external_memory
@@ -149,6 +149,8 @@ def make_files(
         "idf_target": esp32.idf_target if esp32 else core.idf_target,
         "app_partition": esp32_memory.plan_app_partition(esp32, manifest, system),
         "ethos_u": manifest.target.accelerator in ETHOS_U,
+        "npu_boards": npu_memory.list_boards(manifest.target),
+        "npu_snippet": npu_memory.SNIPPET.format(**names),
         "esp_nn": ESP_NN_MACRO if calls_esp_nn else None,
         "vector_unit": has_vector_kernels(archive),
         "vector_chip": "ESP32-P4" if manifest.target.cpu == ESP32_P4 else "ESP32-S3",
@@ -168,6 +170,7 @@ def make_files(
     render_with_facts = functools.partial(render, facts=facts)
     # Render the build system's files, and then add the module's own headers, libraries and sources.
     templates = {"README.md": "README.md", **system.files, **list_sensor_files(archive, system)}
+    templates |= npu_memory.list_snippet_files(manifest.target, system)
     if esp32 is not None and system in (*SYSTEMS, TFLM):  # the agent's component counts for itself
         copies_inputs = bool(facts.get("keeps_arena"))  # otherwise TFLM's interface can do without
         esp32_memory.require_room(esp32, archive, system, copies_inputs=copies_inputs)

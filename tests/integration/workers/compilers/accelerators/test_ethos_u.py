@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import yaml
 
 from tests.support.cli.runner import Cli
 from tests.support.compiler.operators.mlperf_files import content
@@ -104,6 +105,20 @@ def test_a_slow_flash_is_timed_and_weights_in_ram_are_offered(tmp_path: Path, ca
     assert "weights=ram has no effect" in str(limited)
 
 
+def read_snippet_overlay(module: Path, board: str) -> str:
+    """Return the overlay that the sample of a Zephyr `module` gets for `board` from its snippet."""
+    settings = yaml.safe_load((module / "zephyr" / "module.yml").read_text())["build"]["settings"]
+    (path,) = (module / settings["snippet_root"] / "snippets").rglob("snippet.yml")
+    snippet = yaml.safe_load(path.read_text())
+    sample = (module / "samples" / "golden" / "CMakeLists.txt").read_text()
+    assert f"SNIPPET {snippet['name']})" in sample
+    return "".join(
+        (path.parent / row["append"]["EXTRA_DTC_OVERLAY_FILE"]).read_text()
+        for pattern, row in snippet["boards"].items()
+        if re.fullmatch(pattern.strip("/"), board)
+    )
+
+
 def test_exports_for_a_cortex_m85_with_an_npu(tmp_path: Path, caches: Path) -> None:
     """Zephyr's options are in its modules/hal_ethos_u/Kconfig and drivers/misc/ethos_u/Kconfig."""
     kconfiglib = pytest.importorskip("kconfiglib")
@@ -120,6 +135,16 @@ def test_exports_for_a_cortex_m85_with_an_npu(tmp_path: Path, caches: Path) -> N
     for name in ("ETHOS_U", "ETHOS_U_DCACHE", "ETHOS_U55_256"):
         assert options.syms[name].str_value == "y"
     assert int(options.syms["HEAP_MEM_POOL_ADD_SIZE_TINYMLAAS_NET"].str_value) > 0
+    assert "| `ek-ra8p1-u55` | RAM at 0x22000000 (1,664 KiB) | MRAM at 0x02000000" in (
+        (zephyr / "README.md").read_text()
+    )
+    corstone = catalog.get("corstone-300-u55-128").memory[0]
+    for board in ("mps3/corstone300/fvp", "mps3/corstone300/an547", "mps4/corstone320/fvp"):
+        overlay = read_snippet_overlay(zephyr, board)
+        assert "zephyr,sram = &isram" in overlay
+        assert f"reg = <{corstone.origin:#x} DT_SIZE_M({corstone.length >> 20})>" in overlay
+    assert 'status = "okay"' in read_snippet_overlay(zephyr, "ek_ra8p1/r7ka8p1kflcac/cm85")
+    assert not read_snippet_overlay(zephyr, "mps3/corstone300/fvp/ns")  # TF-M divides its memory
     with zipfile.ZipFile(next((tmp_path / "out").glob("*.pack"))) as pack:
         description = pack.read("tinymlaas.net.pdsc").decode()
     assert re.findall(r'<(\w+) Dcore="(.*?)"', description) == [
