@@ -171,8 +171,10 @@ class _EarlyRounding:
         self, x: Tensor, results: Array, target: Affine, function: Graph | None = None
     ) -> Tensor:
         """Add a LOOKUP; see `expand_lookups.expand` for its options."""
-        options = {"table": int8_codes(results, target), "results": results, "function": function}
-        result = self._graph.add("LOOKUP", x, exact=True, **options)
+        table = int8_codes(results, target)
+        result = self._graph.add(
+            "LOOKUP", x, table=table, results=results, function=function, exact=True
+        )
         result.affine = target
         return result
 
