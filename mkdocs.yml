@@ -121,7 +121,6 @@ nav:
       - devices/own-transport.md
       - devices/zephyr.md
       - devices/device-keys.md
-      - devices/lwm2m-clients.md
   - Use a farm:
       - service/browser.md
       - service/http-api.md
@@ -180,6 +179,8 @@ nav:
           - Published times: reference/published-times.md
           - Plugin interface: reference/plugin-interface.md
           - Modules: reference/modules.md
+          - Rules of exports: reference/export-rules.md
+          - The interface of TFLM: reference/tflm-interface.md
           - Formats: reference/formats.md
       - Accuracy and checks:
           - Evaluation: reference/evaluation.md
@@ -195,6 +196,7 @@ nav:
           - Kubernetes: reference/kubernetes.md
       - Devices:
           - Rules of rollouts: reference/rollouts.md
+          - The device server and LwM2M clients: reference/lwm2m.md
           - The agent's port: reference/agent-port.md
           - The ESP32 component: reference/esp32.md
           - Device image format: reference/device-image-format.md
