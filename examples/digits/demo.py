@@ -29,7 +29,8 @@ import tinymlaas
 HERE = Path(__file__).parent
 MODEL, DIGITS = HERE / "digits.onnx", HERE / "test_digits.npz"
 INT8 = HERE / "digits_int8.tflite"  # what `tinymlaas quantize` makes of it
-HAS_TFLM = find_spec("tflite_micro") is not None  # else LiteRT stands in, which rounds differently
+# Without a TFLM that rounds twice, as those before 16 December 2026 do, LiteRT stands in for it.
+HAS_TFLM = find_spec("tflite_micro") is not None and version("tflite-micro") < "0.dev20261216"
 # The compilers that could not win, and what `make demo` has already said.
 HIDDEN_NOTE_CODES = ("did-not-race", "no-sandbox")
 

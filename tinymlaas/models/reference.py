@@ -86,12 +86,12 @@ def open_reference(
 
 
 def open_exact_reference(data: bytes, keep: Sequence[TensorId] = ()) -> Reference:
-    """Load an integer TFLite model into TFLM or, where that is not installed, into our interpreter.
+    """Load an integer TFLite model into TFLM or, without our build of that, into our interpreter.
 
     Raises:
         UnsupportedModel: it lacks an operator, or refuses the model.
     """
-    return TflmReference(data, keep) if tflm_host.available() else IntegerReference(data, keep)
+    return TflmReference(data, keep) if tflm_host.is_exact() else IntegerReference(data, keep)
 
 
 def count_computed_tensors(data: bytes, format: ModelFormat) -> int:

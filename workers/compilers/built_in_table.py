@@ -59,8 +59,7 @@ BUILT_IN = {
         "tinymlaas.workers.compilers.tflm.plugin",
         "tflite_micro",
         "tflm",
-        without="integer TFLite models are compared with LiteRT, within a tolerance and not bit "
-        "for bit",
+        without="integer TFLite models are compared with our own interpreter",
     ),
     "tvm": BuiltInEntry("tinymlaas.workers.compilers.tvm.plugin", "tvm", "tvm", _TVM_MODULES),
 }

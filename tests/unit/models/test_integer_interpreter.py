@@ -177,8 +177,13 @@ def _write_one_operator(name: str) -> bytes:
     return model.to_bytes()
 
 
-def test_without_tflm_it_is_the_reference(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(tflm_host, "available", lambda: False)
+@pytest.mark.parametrize(
+    ("function", "answer"), [("available", False), ("_installed_version", "0.dev20270105130000")]
+)
+def test_without_our_build_of_tflm_it_is_the_reference(
+    function: str, answer: object, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tflm_host, function, lambda: answer)
     data = _write_one_operator("RELU")
     assert open_reference(data, ModelFormat.TFLITE, DType.INT8).name == interpreter.NAME
     found = generate_vectors(ModelFiles(summarise(data, ModelFormat.TFLITE), data), Effort.BOTH)

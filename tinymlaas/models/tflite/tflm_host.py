@@ -14,7 +14,8 @@ import os
 import signal
 import tempfile
 from collections.abc import Sequence
-from importlib.metadata import version
+from functools import cache
+from importlib.metadata import PackageNotFoundError, version
 from typing import Any, NoReturn
 
 import numpy as np
@@ -25,6 +26,11 @@ from tinymlaas.system import extras
 
 LIBRARY = "tflite_micro"
 DISTRIBUTION = "tflite-micro"
+EXACT_VERSION = "0.dev20261023182759"
+"""The daily build whose bits our integer modules have, and which ``pyproject.toml`` asks for.
+
+Others may compute otherwise: those since 16 December 2026 round once, and not twice.
+"""
 _ALIGNMENT = 16
 _MIN_ARENA_BYTES = 1 << 10
 _MAX_ARENA_BYTES = 256 << 20
@@ -38,6 +44,19 @@ def available() -> bool:
     return importlib.util.find_spec(LIBRARY) is not None
 
 
+def is_exact() -> bool:
+    """Return whether the installed TFLM is the build whose bits our integer modules have."""
+    return available() and _installed_version() == EXACT_VERSION
+
+
+@cache  # each look-up searches the environment
+def _installed_version() -> str:
+    try:
+        return version(DISTRIBUTION)
+    except PackageNotFoundError:  # a build of the user's own, on the path
+        return "unknown"
+
+
 def name() -> str:
     """Return ``tflite-micro`` and its version.
 
@@ -46,7 +65,7 @@ def name() -> str:
     """
     if not available():
         raise UsageError(extras.missing_library_message(DISTRIBUTION, "tflm"))
-    return f"{DISTRIBUTION} {version(DISTRIBUTION)}"
+    return f"{DISTRIBUTION} {_installed_version()}"
 
 
 def _open_interpreter(data: bytes, arena: int, *, preserve: bool = False) -> Any:

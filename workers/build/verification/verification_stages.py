@@ -26,6 +26,7 @@ from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.module.stand_in import ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.contract.module.timing import InputCosts, ModuleWork, SampleWork
 from tinymlaas.contract.module.variants import is_slow_to_simulate
+from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive_layout import header_path, simulator_library
@@ -40,6 +41,7 @@ from tinymlaas.module.verify.cycles.sample_work import measure_sample_work, summ
 from tinymlaas.module.verify.harness_streams import Sample
 from tinymlaas.module.verify.machines import CannotSimulate
 from tinymlaas.module.verify.reference import budget
+from tinymlaas.module.verify.reference.mixed_models import choose_reference_type
 from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.module.verify.run import RunResult, run_module
 from tinymlaas.module.verify.simulators import mspdebug
@@ -73,6 +75,10 @@ from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
 
 _NO_GPU = "not executed on a GPU: 'tinymlaas verify MODULE --gpu cuda' (or webgpu) does that"
 _ONLY_ITSELF = "its outputs are not verified: only its own interpreter runs this model"
+_OTHER_TFLM = (
+    "its outputs are not compared, since the installed tflite-micro may round otherwise than "
+    f"{tflm_host.EXACT_VERSION}"
+)
 # A lock for each pool and model digest. It exists only while a build of that model holds on to it.
 _REFERENCE_LOCKS: WeakValueDictionary[tuple[str, str], threading.Lock] = WeakValueDictionary()
 
@@ -290,6 +296,9 @@ class VerificationStages:
         )
         footprint = object_footprint(library, output.compiled, self._task.target)
         evidence = LinkAndRunOutcome(footprint, golden=reference.golden, remark=unlinked.reason)
+        has_integers = choose_reference_type(files.summary) in (DType.INT8, DType.INT16)
+        if has_integers and not unlinked.stand_ins and not tflm_host.is_exact():
+            return replace(evidence, remark=f"{unlinked.reason}; {_OTHER_TFLM}")
         return self._compare_with_reference(evidence, files, output.compiled, reference, host_run)
 
     def _run_with_stand_ins(

@@ -115,7 +115,7 @@ class RuntimeFactory:
     def open_second(self, *, keep: Sequence[TensorId] = ()) -> Reference:
         """Open the model in the second reference: ONNX's own evaluator, or TFLM.
 
-        For an integer model, our interpreter stands in for TFLM where that is not installed.
+        For an integer model, our interpreter stands in for TFLM unless our build of it is here.
 
         Raises:
             UnsupportedModel: it is not installed, or lacks an operator.
@@ -138,10 +138,11 @@ class RuntimeFactory:
             if is_mixed_tflite(self._summary):
                 if not keep:
                     return MixedReference(self._static)
-            elif not tflm_host.available():
+            elif not tflm_host.is_exact():
                 self.remark = (
                     f"{error}, so modules are compared with LiteRT, within a tolerance; "
-                    "on Linux for x86-64, tflite-micro has more operators"
+                    f"on Linux for x86-64, tflite-micro=={tflm_host.EXACT_VERSION} has "
+                    "more operators"
                 )
             raise
 
