@@ -26,15 +26,22 @@ _REVISION = re.compile(r"\$Revision:\s*V\.?\s*(\d+)\.(\d+)\.(\d+)")
 ROOT_VARIABLE = "TINYMLAAS_CMSIS_NN_ROOT"
 # The folder of a module into which Arm's sources are copied.
 FOLDER = "cmsis_nn"
-# arm_softmax_s16 rounds its normalised sum in 32 bits. That overflows for a sum just below a power
-# of two from 2¹⁸ on, and doubles the row's results. Eight terms below 2¹⁵ never get there.
+# Before 8.1, arm_softmax_s16 rounds its normalised sum in 31 bits. That overflows for a sum just
+# below a power of two from 2¹⁸ on, and doubles the row's results. Eight terms never get there.
 MAX_SOFTMAX_S16_SIZE = 8
+# Faults that Arm has fixed, as arguments of `source_contains`: a function, and a piece of its fix.
+# An SDK may have any commit, so its release does not tell.
+FIXED_SOFTMAX_S16 = ("arm_softmax_s16", "(uint32_t)sum")  # 346be27
+FIXED_LSTM_CELL = ("arm_elementwise_mul_acc_s16", "CLAMP(mul_res")  # 6d530a9
+FIXED_CROPPED_ROWS = ("arm_transpose_conv_s8", "MIN(output_y")  # 752dd5e
 # The advice for a user who has no tree.
 HOW = (
     f"set {ROOT_VARIABLE} to a checkout of github.com/ARM-software/CMSIS-NN, or to a Zephyr "
     "workspace or a CMSIS pack folder that has it"
 )
 _MAIN_HEADER = "Include/arm_nnfunctions.h"
+# The files of release 8's float kernels. TFLM names some, but only within an #if that is off.
+_FLOAT_ENDINGS = ("_f16", "_f32", "_flt")
 # Glob patterns of the folders in which CMSIS-NN may lie: in a TFLM tree, in SDKs, and elsewhere.
 PATTERNS_IN_TFLM = ("tensorflow/lite/micro/tools/make/downloads/cmsis_nn", "third_party/cmsis_nn")
 PATTERNS_IN_SDKS = (
@@ -51,6 +58,8 @@ _RELEASES = {
     "5.0.0": ((12, 4, 0), (17, 6, 0)),
     "6.0.0": ((16, 0, 0), (22, 0, 0)),
     "7.0.0": ((18, 0, 0), (22, 7, 0)),
+    "8.0.0": ((19, 1, 0), (22, 11, 0)),
+    "8.1.0": ((19, 2, 1), (22, 14, 3)),
 }
 _OLDEST = "4.1.0"  # the first that tells a host how much scratch each kind of core needs
 
@@ -133,6 +142,7 @@ class CmsisNnTree:
                 " ", path.read_text(errors="replace")
             )
             for path in paths
+            if not path.stem.endswith(_FLOAT_ENDINGS)
         }
 
     @cached_property

@@ -72,7 +72,7 @@ def _release_sort_key(release: str) -> tuple[list[int], bool, bool]:
 def read_pack_version(root: Path, description: str) -> str | None:
     """Return the version in a CMSIS pack's `description`, which lists the newest release first.
 
-    In a git checkout it is 0.0.0, which means nothing: it is filled in when a pack is made.
+    In a git checkout of CMSIS-NN before 8.1 it is 0.0.0, which means nothing.
     """
     if not (root / description).is_file():
         return None

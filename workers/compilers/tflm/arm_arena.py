@@ -1,7 +1,7 @@
 """Computes an upper bound on the extra arena that TFLM needs with CMSIS-NN's kernels.
 
-The requests are those of the ``Prepare`` functions in TFLM's ``kernels/cmsis_nn/`` (90b983c). An
-arena that is too small after all does not go unseen: the module then fails to start when it is run.
+The requests are those of the ``Prepare`` functions in TFLM's ``kernels/cmsis_nn/`` (90b983c to
+0afb624). If the arena is too small after all, the module fails to start when it is verified.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Declines the layers that TFLM is known to compute wrongly with CMSIS-NN's kernels.
 
-The faults are those of TFLM's ``kernels/cmsis_nn/`` (90b983c) and of CMSIS-NN (99f736a). They show
-only for some inputs, so verification alone might let them pass.
+The faults are those of TFLM's ``kernels/cmsis_nn/`` (90b983c to 0afb624) and of CMSIS-NN before
+8.1. They show only for some inputs, so verification alone might let them pass.
 """
 
 from __future__ import annotations
@@ -11,7 +11,12 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.graph import Operator, from_tflite
-from tinymlaas.workers.compilers.source_trees.arm_tree import MAX_SOFTMAX_S16_SIZE
+from tinymlaas.workers.compilers.source_trees.arm_tree import (
+    FIXED_LSTM_CELL,
+    FIXED_SOFTMAX_S16,
+    MAX_SOFTMAX_S16_SIZE,
+    CmsisNnTree,
+)
 
 _INSTEAD = "use --compiler native or tflm/reference"
 _LSTM = "UNIDIRECTIONAL_SEQUENCE_LSTM"
@@ -21,23 +26,23 @@ _MIN_CELL_SCALE = 2.0**-15
 _INTEGERS = (DType.INT8, DType.INT16)
 
 
-def decline_wrong_layers(model: bytes) -> None:
-    """Check that TFLM with Arm's kernels can compute a model's recurrent layers and softmaxes.
+def decline_wrong_layers(model: bytes, tree: CmsisNnTree) -> None:
+    """Check that TFLM with the kernels of `tree` computes a model's recurrent layers and softmaxes.
 
     Raises:
-        UnsupportedModel: it cannot; there is a reason for each layer.
+        UnsupportedModel: it does not; there is a reason for each layer.
     """
     reasons = [
         f"{operator.origin}: with Arm's kernels, TFLM {fault}; {_INSTEAD}"
         for graph in from_tflite.read(model).iter_with_subgraphs()
         for operator in graph.operators
-        if (fault := _find_fault(operator))
+        if (fault := _find_fault(operator, tree))
     ]
     if reasons:
         raise UnsupportedModel(*reasons)
 
 
-def _find_fault(operator: Operator) -> str | None:
+def _find_fault(operator: Operator, tree: CmsisNnTree) -> str | None:
     """Return what TFLM would get wrong in `operator`, as part of a sentence; None if nothing.
     A tensor's `affine` holds its scale and zero point.
     """
@@ -49,10 +54,10 @@ def _find_fault(operator: Operator) -> str | None:
         is_scale_too_small = cell is not None and cell.scale < _MIN_CELL_SCALE
         return (
             "does not saturate what it adds to a cell with so small a scale"
-            if is_scale_too_small
+            if is_scale_too_small and not tree.source_contains(*FIXED_LSTM_CELL)
             else None
         )
-    if operator.name == "SOFTMAX":
+    if operator.name == "SOFTMAX" and not tree.source_contains(*FIXED_SOFTMAX_S16):
         scores = operator.inputs[0]
         if scores.element_type is DType.INT16 and scores.shape[-1] > MAX_SOFTMAX_S16_SIZE:
             return f"can double an int16 row of over {MAX_SOFTMAX_S16_SIZE} elements"

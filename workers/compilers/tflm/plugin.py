@@ -53,12 +53,18 @@ _INTERPRETER_BYTES = 640
 _OPERATOR_BYTES = 96
 # All cores that TFLM has a port to.
 _CORES = (*cores_in_families(CoreFamily.CORTEX_M, CoreFamily.RV32), Core.HOST)
-CFLAGS = (
+# For the model's own source, with any build of TFLM.
+_MODEL_CFLAGS = (
+    # Before and since October 2026: without these, TFLM needs `operator delete` and so a heap.
     "-DTF_LITE_STATIC_MEMORY",
+    "-DTFLM_REMOVE_VIRTUAL_DELETE",
+    "-DFLATBUFFERS_LOCALE_INDEPENDENT=0",  # older trees patch this into flatbuffers
     "-DTF_LITE_STRIP_ERROR_STRINGS",
     "-DTF_LITE_MCU_DEBUG_LOG",  # a failed check halts the core: abort() would need system calls
     "-DNDEBUG",
 )
+# For TFLM's sources. Since December 2026 they would round once, where our modules round twice.
+CFLAGS = (*_MODEL_CFLAGS, "-DFLATBUFFERS_PREFER_PRINTF=1", "-DTFLITE_SINGLE_ROUNDING=0")
 # What TFLM's Makefile adds for OPTIMIZED_KERNEL_DIR=cmsis_nn.
 ARM_CFLAGS = (*CFLAGS, "-DCMSIS_NN", "-DKERNELS_OPTIMIZED_FOR_SPEED")
 # Why this compiler is left out when compilers are compared automatically.
@@ -163,7 +169,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         from tinymlaas.workers.compilers.tflm.arm_arena import extra_arena_bytes
         from tinymlaas.workers.compilers.tflm.arm_faults import decline_wrong_layers
 
-        decline_wrong_layers(model)
+        decline_wrong_layers(model, arm)
         extra_bytes = extra_arena_bytes(model, task.target, arm)
         module = replace(module, tensor_arena=module.tensor_arena + extra_bytes)
     (out / "model.cc").write_text(generate_source(module))
@@ -239,7 +245,7 @@ def _copy_sources_and_describe(
         sources=("model.cc", *sources),
         extras=("CMakeLists.txt",),
         include_dirs=includes,
-        cflags=ARM_CFLAGS if arm else CFLAGS,
+        cflags=ARM_CFLAGS if arm else CFLAGS if tree else _MODEL_CFLAGS,
         kernels_version=arm.version if arm else "",
         static_data=True,  # some versions keep their error reporter there
         weight_bytes=len(module.model),

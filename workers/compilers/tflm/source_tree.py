@@ -69,13 +69,13 @@ _HEADERS = (".h", ".hpp", ".inc", ".c")  # some of the signal library's files in
 _RESOLVER = "tensorflow/lite/micro/micro_mutable_op_resolver.h"
 # These declare the registration of every operator, so their includes do not show what is needed.
 _OPERATOR_LIST_HEADERS = (_RESOLVER, "tensorflow/lite/micro/kernels/micro_ops.h")
-# The headers that the module's own source includes; see `cpp_source`.
+# The headers that the module's own source includes; see `cpp_source`. The schema's header has moved
+# in October 2026, and the interpreter's includes it in every version.
 _MODULE_HEADERS = (
     "tensorflow/lite/micro/micro_allocator.h",
     "tensorflow/lite/micro/micro_interpreter.h",
     _RESOLVER,
     "tensorflow/lite/micro/micro_resource_variable.h",
-    "tensorflow/lite/schema/schema_generated.h",
 )
 _INCLUDED = re.compile(r'^\s*#\s*include\s+["<]([^">]+)[">]', re.MULTILINE)
 _REGISTER = re.compile(r"\bRegister_\w+")
@@ -264,7 +264,7 @@ def configured_tflm_tree(environment: Mapping[str, str] = os.environ) -> TflmTre
     tree = TflmTree(root, folder)
     if not tree.third_party:
         raise ToolchainError(
-            f"{VARIABLE}={setting} has no third-party headers (flatbuffers, gemmlowp, ruy): "
+            f"{VARIABLE}={setting} has no third-party headers (such as flatbuffers): "
             "make the tree with create_tflm_tree.py, or run its third_party_downloads"
         )
     return tree

@@ -17,6 +17,7 @@ from tests.support.compiler.operators import random_weighted_operators as weight
 from tests.support.compiler.operators.arm_cases import (
     _RUNS,
     TREES,
+    cropped_transpose_conv,
     deep_transpose_conv,
     drawn,
     in_groups,
@@ -68,6 +69,7 @@ CASES = [
     (wide.lstm, "arm_nn_vec_mat_mul_result_acc_s16", 6),
     *((case, "", 4) for case in (wide.relu, wide.logistic, wide.tanh, wide.softmax)),
     (weighted.matmul, "arm_batch_matmul_s", 7),
+    (cropped_transpose_conv, "arm_transpose_conv_", 7),
 ]
 
 
@@ -78,7 +80,11 @@ CASES = [
 def test_cmsis_nn_kernels_match_tflm(tree, core, tmp_path, monkeypatch):
     monkeypatch.setenv(ROOT_VARIABLE, tree)
     release = int(configured_tree().release.partition(".")[0])
-    cases = [each for each in CASES if each[0] is not weighted.matmul or release >= 7]
+    cases = [
+        case
+        for case in CASES
+        if case[0] not in (weighted.matmul, cropped_transpose_conv) or release >= 7
+    ]
     parts = [model for case, _, _ in cases for model in drawn(case)]
     parts = [part for part in parts if release >= 6 or not in_groups(part)]
     parts += [padded(*case) for _, case in PADDINGS]

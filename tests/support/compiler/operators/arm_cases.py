@@ -19,8 +19,13 @@ def deep_transpose_conv(draw: st.DrawFn, model: Model) -> None:
     single.transpose_conv(draw, model, more_depth=16)
 
 
+def cropped_transpose_conv(draw: st.DrawFn, model: Model) -> None:
+    """Before 8.1, Arm's kernel writes rows beyond such an output."""
+    single.transpose_conv(draw, model, cropped=True)
+
+
 def short_softmax(draw: st.DrawFn, model: Model) -> None:
-    """Arm's int16 kernel is called only for the rows that cannot overflow it."""
+    """Before 8.1, Arm's int16 kernel is called only for the rows that cannot overflow it."""
     random_int16.softmax(draw, model, sizes=(2, 8))
 
 

@@ -318,7 +318,9 @@ def resize_bilinear(draw: st.DrawFn, model: Model) -> None:
     _resize(draw, model, "RESIZE_BILINEAR", ResizeBilinearOptions)
 
 
-def transpose_conv(draw: st.DrawFn, model: Model, more_depth: int = 0) -> None:
+def transpose_conv(
+    draw: st.DrawFn, model: Model, more_depth: int = 0, cropped: bool = False
+) -> None:
     rng = np.random.default_rng(draw(seeds))
     window = draw(st.integers(1, 4)), draw(st.integers(1, 4))
     stride = draw(st.integers(1, 3)), draw(st.integers(1, 3))
@@ -329,6 +331,8 @@ def transpose_conv(draw: st.DrawFn, model: Model, more_depth: int = 0) -> None:
         n * s if padding == 0 else (n - 1) * s + w
         for n, s, w in zip(size, stride, window, strict=True)
     ]
+    if cropped and padding == 0:  # SAME also undoes a stride that did not divide the size
+        shape = [n - draw(st.integers(0, s - 1)) for n, s in zip(shape, stride, strict=True)]
     one, out = draw(scales), draw(scales)
     source = model.input(T((1, *size, depth), "int8", one, draw(zero_points)))
     data = weights(rng, (channels, *window, depth))

@@ -21,6 +21,7 @@ from tinymlaas.compiler.kernels.depthwise.generic import depthwise_s8
 from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, CallSite, NoKernel
 from tinymlaas.workers.compilers.source_trees.arm_buffers import pad_for_helium
+from tinymlaas.workers.compilers.source_trees.arm_tree import FIXED_CROPPED_ROWS
 
 _MAX_SCATTER_CHANNELS = 16  # input channels: REVERSE_TCOL_EFFICIENT_THRESHOLD
 
@@ -151,13 +152,16 @@ def _rolling_buffer_sizes(
         }
     (height, width) = layer.weights.shape[1:3]
     (down, across) = layer.stride
-    if cut[0] > height - down or cut[0] < min(0, height - down) or cut[1] < min(0, width - across):
+    writes_cropped_rows = cut[0] > height - down and not site.tree.source_contains(
+        *FIXED_CROPPED_ROWS
+    )
+    if writes_cropped_rows or cut[0] < min(0, height - down) or cut[1] < min(0, width - across):
         raise NoKernel(f"{name} writes another number of rows or columns than this output has")
     if layer.padding[0] % down and not site.tree.source_contains(name, "rows_to_flush"):
         raise NoKernel(
             f"{name} of {site.tree.release} is wrong for this padding; Arm has fixed it since"
         )
-    # As the kernel uses it. Its size function (99f736a) takes the vertical stride for both.
+    # As the kernel uses it. Before 8.1, its size function takes the vertical stride for both.
     columns = (layer.input_shape[2] - 1) * across + max(width, across)
     return {"ctx": f"4 * {columns * max(height, down)} * output.c", "ctx2": "0"}
 

@@ -18,7 +18,10 @@ from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
     in_loops,
     pointer_at,
 )
-from tinymlaas.workers.compilers.source_trees.arm_tree import MAX_SOFTMAX_S16_SIZE
+from tinymlaas.workers.compilers.source_trees.arm_tree import (
+    FIXED_SOFTMAX_S16,
+    MAX_SOFTMAX_S16_SIZE,
+)
 
 
 def pool(layer: layers.PoolLayer | layers.PoolS16Layer, site: CallSite) -> Call:
@@ -61,12 +64,10 @@ def softmax(layer: layers.SoftmaxLayer, site: CallSite) -> Call:
 
 def softmax_s16(layer: layers.SoftmaxS16Layer, site: CallSite) -> Call:
     """Generate the CMSIS-NN call for an int16 softmax, using TFLite's lookup tables."""
-    if layer.size == 1:
-        raise NoKernel("arm_softmax_s16 overflows for rows of one element")
-    if layer.size > MAX_SOFTMAX_S16_SIZE:
-        raise NoKernel(
-            f"arm_softmax_s16 can overflow for rows of over {MAX_SOFTMAX_S16_SIZE} elements"
-        )
+    can_overflow = not 1 < layer.size <= MAX_SOFTMAX_S16_SIZE
+    if can_overflow and not site.tree.source_contains(*FIXED_SOFTMAX_S16):
+        rows = "one element" if layer.size == 1 else f"over {MAX_SOFTMAX_S16_SIZE} elements"
+        raise NoKernel(f"before CMSIS-NN 8.1, arm_softmax_s16 can overflow for rows of {rows}")
     numbers = f"{layer.rows}, {layer.size}, {layer.multiplier}, {layer.shift}"
     # The C names of the two arrays below: the tables of the exponential and of the reciprocal.
     tables = braces(f"{site.function}_e", f"{site.function}_r")

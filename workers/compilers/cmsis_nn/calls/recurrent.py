@@ -16,6 +16,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.cmsis_nn.calls.call import Call, CallSite, NoKernel
 from tinymlaas.workers.compilers.cmsis_nn.calls.convolution import row_sums
 from tinymlaas.workers.compilers.cmsis_nn.calls.convolution_s16 import widen_multiplier
+from tinymlaas.workers.compilers.source_trees.arm_tree import FIXED_LSTM_CELL
 
 # The order of `LstmLayer.gates`. Arm's parameter struct has the forget gate first.
 _GATES = ("input", "forget", "cell", "output")
@@ -122,10 +123,11 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
     step = f"arm_nn_lstm_step_s{bits}"
     if layer.dtype is DType.INT16 and not all(map(_sums_fit_int32, layer.gates)):
         raise NoKernel(f"the 32-bit sums of {kernel} could overflow")
-    # The cell state's scale is 2^cell_power.
-    if layer.cell_power < -15:  # then the product of two gates may exceed int16
+    # The cell state's scale is 2^cell_power. Below 2⁻¹⁵, the product of two gates may exceed int16.
+    if layer.cell_power < -15 and not site.tree.source_contains(*FIXED_LSTM_CELL):
         raise NoKernel(
-            f"{kernel} does not saturate additions to an LSTM cell state with so small a scale"
+            f"before CMSIS-NN 8.1, {kernel} does not saturate additions to an LSTM cell state "
+            "with so small a scale"
         )
     c_type = f"int{bits}_t"
     cells = layer.batch * hidden_size
@@ -211,8 +213,8 @@ def _sums_fit_int32(gate: layers.LstmGate) -> bool:
 def _saturates_like_tflm(layer: layers.LstmLayer) -> bool:
     """Return whether CMSIS-NN's LSTM step gives TFLM's result for every possible input.
 
-    Arm's step always clips the cell state, and does not saturate a gate's recurrent sum before it
-    adds the input's.
+    Arm's step always clips the cell state. Before 8.1, it does not saturate a gate's recurrent sum
+    before it adds the input's.
     """
     for gate in layer.gates:
         multiplier, shift = _requant(layer, gate.recurrent_factor)

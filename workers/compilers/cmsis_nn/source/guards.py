@@ -29,7 +29,7 @@ _HEADER = """\
 #if defined(_ARM_NNFUNCTIONS_H) && !defined(ARM_NN_MATH_TYPES_H)
 #error "{name} needs CMSIS-NN 4.1 or later: update it, or compile the model with --compiler native"
 #endif
-#ifdef CMSIS_NN_USE_SINGLE_ROUNDING
+#ifdef CMSIS_NN_USE_SINGLE_ROUNDING /* TFLM's build defines it, unless TFLITE_SINGLE_ROUNDING=0 */
 #error "{name} was checked with TFLite's double rounding: remove CMSIS_NN_USE_SINGLE_ROUNDING"
 #endif
 """

@@ -57,7 +57,7 @@ class UsersCmsisNn:
     def bound_scratch_bytes(self, layer: layers.Layer) -> int:
         """Return as much scratch memory as any release asks for, with any C compiler.
 
-        The bounds cover Arm's ``*_get_buffer_sizes_s8.c`` from 4.1.0 to the commit 99f736a.
+        The bounds cover Arm's ``*_get_buffer_sizes_s8.c`` from 4.1.0 to 8.1.0.
         """
         if isinstance(layer, layers.ConvLayer):
             return _bound_convolution(layer.weights[0].size)
@@ -80,7 +80,8 @@ class UsersCmsisNn:
             bounds.append(4 * window * _HELIUM_CHANNEL_BLOCK)  # four windows of a block of channels
         if self._has_helium and channels == 1:
             # Release 7 transposes the weights into the buffer, and runs an ordinary convolution.
-            bounds.append(_bound_convolution(window) + layer.weights.size)
+            # Release 8.1 adds a vector, which that may read beyond them.
+            bounds.append(_bound_convolution(window) + layer.weights.size + 16)
         return max(bounds)
 
 

@@ -1,5 +1,6 @@
-"""TFLM with Arm's kernels, if TINYMLAAS_TEST_TFLM names a tree that has its CMSIS-NN.
+"""TFLM with Arm's kernels, if TINYMLAAS_TEST_TFLM names a tree.
 
+CMSIS-NN is the tree's own, or else the last one of TINYMLAAS_TEST_CMSIS_NN.
 The first test of a core compiles the library, which takes minutes.
 """
 
@@ -13,7 +14,7 @@ from tests.support.compiler.operators import random_int16 as wide
 from tests.support.compiler.operators import random_pools_and_sums as sums
 from tests.support.compiler.operators import random_state as state
 from tests.support.compiler.operators import random_weighted_operators as weighted
-from tests.support.compiler.operators.arm_cases import deep_transpose_conv, drawn, in_groups
+from tests.support.compiler.operators.arm_cases import TREES, deep_transpose_conv, drawn, in_groups
 from tests.support.compiler.operators.random_cases import merged, values
 from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.operators.schema import Model
@@ -28,6 +29,7 @@ from tinymlaas.module.toolchain.static_library import build_library
 from tinymlaas.module.verify.run import run_module
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
+from tinymlaas.workers.compilers.source_trees import arm_tree
 from tinymlaas.workers.compilers.tflm import arm_arena, arm_faults, plugin, source_tree
 
 TREE = os.environ.get("TINYMLAAS_TEST_TFLM")
@@ -37,6 +39,7 @@ CASES = (
     sums.average_pool,
     state.lstm,
     wide.conv,
+    wide.softmax,
 )
 
 
@@ -70,7 +73,9 @@ def assert_same_as_reference_kernels(model: Model, samples, got, note: str = "")
 
 def is_declined(model: Model) -> bool:
     try:
-        arm_faults.decline_wrong_layers(model.to_bytes())
+        arm_faults.decline_wrong_layers(
+            model.to_bytes(), source_tree.configured_tflm_tree().find_cmsis_nn()
+        )
     except UnsupportedModel:
         return True
     return False
@@ -83,10 +88,16 @@ pytestmark = [
 on_boards = pytest.mark.parametrize("board", ["nucleo-l4r5zi", "mps3-an547"])
 
 
-@on_boards
-def test_arena_has_room_for_cmsis_nn_buffers(board, tmp_path, cache, monkeypatch):
-    """Each kind of layer is alone, so that no other's buffers make room for its own."""
+@pytest.fixture(autouse=True)
+def _name_trees(monkeypatch):
     monkeypatch.setenv(source_tree.VARIABLE, TREE)
+    if TREES:
+        monkeypatch.setenv(arm_tree.ROOT_VARIABLE, TREES[-1])
+
+
+@on_boards
+def test_arena_has_room_for_cmsis_nn_buffers(board, tmp_path, cache):
+    """Each kind of layer is alone, so that no other's buffers make room for its own."""
     for case in CASES:
         # Without a bias, arm_convolve_s8 (4ab83cc) reads one for the later groups from address 0.
         model = merged([p for p in drawn(case) if not in_groups(p) and not is_declined(p)][-3:])
@@ -96,8 +107,7 @@ def test_arena_has_room_for_cmsis_nn_buffers(board, tmp_path, cache, monkeypatch
 
 
 @on_boards
-def test_svdfs_that_are_taken_are_right_on_all_inputs(board, tmp_path, cache, monkeypatch):
-    monkeypatch.setenv(source_tree.VARIABLE, TREE)
+def test_svdfs_that_are_taken_are_right_on_all_inputs(board, tmp_path, cache):
     model = merged([svdf(126.9), *(each for each in drawn(state.svdf) if not is_declined(each))])
     samples = draw_samples(model, 20)
     got = run_with_arms_kernels(model, samples, board, tmp_path / "out", cache)
@@ -106,10 +116,9 @@ def test_svdfs_that_are_taken_are_right_on_all_inputs(board, tmp_path, cache, mo
 
 def test_layers_that_are_declined_would_be_wrong(tmp_path, cache, monkeypatch):
     """If this fails, the tree has mended a fault, and the compiler may take that layer again."""
-    monkeypatch.setenv(source_tree.VARIABLE, TREE)
     parts = [svdf(300), svdf(20, zero_point=5), drawn(state.lstm)[-1]]
     assert all(map(is_declined, parts[:2]))  # the build declines the LSTM
-    monkeypatch.setattr(arm_faults, "decline_wrong_layers", lambda _: None)
+    monkeypatch.setattr(arm_faults, "decline_wrong_layers", lambda *_: None)
     monkeypatch.setattr(arm_arena, "extra_arena_bytes", lambda *_: 4096)
     model = merged(parts)
     samples, oracle = draw_samples(model, 40), Oracle(model.to_bytes())

@@ -8,13 +8,15 @@ import pytest
 from tests.support.compiler.operators.options import FullyConnectedOptions
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import needs
+from tests.support.workers.build.networks import build_with
 from tests.support.workers.compilers.tflm import fake_tree
 from tests.support.workers.compilers.tflm.small_model import SHAPE, model
 from tinymlaas.contract.errors import ToolchainError, UnsupportedModel
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.workers.compilers.tflm import source_tree
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
+from tinymlaas.workers.compilers.tflm import plugin, source_tree
 from tinymlaas.workers.compilers.tflm.cpp_source import TflmModule, generate_source
 
 needs("tflite_micro", "tflm")
@@ -73,6 +75,15 @@ def test_tflm_without_a_source_tree_gives_source_checked_on_the_host(cli, tmp_pa
     assert "source code without TFLM's interpreter" in tried.err
 
 
+def test_source_is_not_failed_by_another_build_of_the_wheel(tmp_path, monkeypatch):
+    monkeypatch.delenv(source_tree.VARIABLE, raising=False)
+    monkeypatch.setattr(tflm_host, "is_exact", lambda: False)
+    compiler = BuiltInCompiler(plugin.__name__)
+    outcome, *_ = build_with(compiler, model(), "model", tmp_path, "source", "nucleo-l4r5zi")
+    assert (outcome.report.status, outcome.report.bit_exact) == ("built", None)
+    assert "its outputs are not compared" in outcome.report.reasons[0]
+
+
 @pytest.mark.parametrize("choice", ["tflm", "tflm/cmsis-nn"])
 def test_tflm_without_a_source_tree_names_the_tree_and_native(cli, tmp_path, choice):
     path = tmp_path / "tiny.tflite"
@@ -102,7 +113,7 @@ def test_doctor_and_compilers_show_how_the_tflm_source_tree_is_set(cli, tmp_path
 @pytest.mark.wide(every=2)
 @pytest.mark.parametrize("namespace", ["tflite", "tflite::micro"])
 def test_tflm_with_a_source_tree_is_linked_and_simulated(cli, tmp_path, namespace):
-    """TFLM moved its classes to another namespace in 2026. A module compiles with both."""
+    """TFLM moved its classes and its schema in 2026. A module compiles with both layouts."""
     path = tmp_path / "tiny.tflite"
     path.write_bytes(model())
     root = fake_tree.make(tmp_path / "tree", namespace)
@@ -113,6 +124,9 @@ def test_tflm_with_a_source_tree_is_linked_and_simulated(cli, tmp_path, namespac
     assert (report["status"], report["level"]) == ("verified", "simulated")
     assert report["bit_exact"] is True
     assert report["flash_bytes"] > len(model())
+    with zipfile.ZipFile(cli.home / result["module"]) as archive:
+        flags = json.loads(archive.read("manifest.json"))["compiler"]["cflags"]
+    assert {"-DTFLITE_SINGLE_ROUNDING=0", "-DTFLM_REMOVE_VIRTUAL_DELETE"} <= set(flags)
 
 
 def test_tflm_with_a_source_tree_computes_a_stream(cli, tmp_path):

@@ -48,7 +48,7 @@ _INTERPRETER_H = """
 #pragma once
 #include "flatbuffers/flatbuffers.h"
 #include "tensorflow/lite/micro/micro_allocator.h"
-#include "tensorflow/lite/schema/schema_generated.h"
+#include "SCHEMA"
 namespace SPACE {
 class MicroOpResolver { public: virtual unsigned added() const = 0; };
 class MicroResourceVariables;
@@ -141,15 +141,19 @@ _FILES = {
     "tensorflow/lite/micro/micro_interpreter.cc": _INTERPRETER_CC,
     "tensorflow/lite/micro/micro_interpreter_test.cc": "#error tests are not part of a module\n",
     "tensorflow/lite/micro/micro_mutable_op_resolver.h": _RESOLVER_H,
-    "tensorflow/lite/schema/schema_generated.h": _SCHEMA_H,
     "third_party/flatbuffers/include/flatbuffers/flatbuffers.h": "#pragma once\n",
 }
 
 
 def make(root: Path, namespace: str = "tflite") -> Path:
-    """Write the tree below `root`, TFLM's classes in `namespace`; return `root`."""
-    for name, text in _FILES.items():
+    """Write the tree below `root`, TFLM's classes in `namespace`; return `root`.
+
+    A tree with ``tflite::micro`` also has its schema in micro/, as TFLM has since October 2026.
+    """
+    folder = "tensorflow/lite" if namespace == "tflite" else "tensorflow/lite/micro"
+    schema = f"{folder}/schema/schema_generated.h"
+    for name, text in (_FILES | {schema: _SCHEMA_H}).items():
         path = root / name
         path.parent.mkdir(parents=True, exist_ok=True)
-        path.write_text(text.lstrip().replace("SPACE", namespace))
+        path.write_text(text.lstrip().replace("SPACE", namespace).replace("SCHEMA", schema))
     return root

@@ -154,6 +154,14 @@ def test_an_int16_softmax_that_could_overflow_gets_our_kernel(tree: Path, size, 
     assert ("arm_softmax_s16" in code.external) == is_arms
 
 
+@pytest.mark.parametrize("size", [1, 9])
+def test_every_int16_softmax_is_arms_since_its_fix(tree: Path, size: int) -> None:
+    (tree / "Source" / "softmax.c").write_text("void arm_softmax_s16(void) { (uint32_t)sum; }\n")
+    layer = SoftmaxS16Layer(1, size, 1 << 30, 1)
+    (code,) = generate([layer], "net", KernelContext(HOST), CmsisNnTree(tree)).codes
+    assert "arm_softmax_s16" in code.external
+
+
 def test_layers_without_a_cmsis_nn_kernel_are_named(
     tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -23,7 +23,7 @@ def found(folder: Path | str):
     return configured_tree({ROOT_VARIABLE: str(folder)})
 
 
-# From ARM-software/CMSIS-NN, where the pack description of every tag says 0.0.0.
+# From ARM-software/CMSIS-NN, where the pack description of every tag before 8.1 says 0.0.0.
 @pytest.mark.parametrize(
     ("public", "support", "pack", "version"),
     [
@@ -33,7 +33,9 @@ def found(folder: Path | str):
         ("16.0.0", "22.0.0", "0.0.0", "6.0.0+tree."),
         ("17.3.0", "22.6.1", "0.0.0", "6.0.0+later.tree."),  # c47e857
         ("18.0.0", "22.7.0", "0.0.0", "7.0.0+tree."),
-        ("19.1.0", "22.11.0", "0.0.0", "7.0.0+later.tree."),  # 99f736a
+        ("19.1.0", "22.11.0", "0.0.0", "8.0.0+tree."),  # 99f736a has the same sources
+        ("19.2.1", "22.14.3", "0.0.0", "8.1.0+tree."),
+        ("19.2.1", "22.14.3", "8.1.1-dev", "8.1.1-dev+tree."),  # 8101bfd
         ("20.0.0", "23.0.0", "8.1.0", "8.1.0+tree."),
         ("", "", "6.0.0", "6.0.0+tree."),
         ("", "", "0.0.0", "unknown+tree."),

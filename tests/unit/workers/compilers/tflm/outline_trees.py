@@ -47,9 +47,11 @@ ARMS = {
     "Include/arm_nnfunctions.h": "",
     "LICENSE": "Arm's",
     "Source/arm_add.c": "void arm_add(void) {\n}\n",
+    "Source/arm_add_f32.c": "void arm_add_f32(void) {\n}\n",  # off, unless a macro enables it
     "Source/arm_other.c": "void arm_other(void) {\n}\n",
 }
 OPTIMISED = FILES | {
-    f"{KERNELS}/cmsis_nn/add.cc": FILES[f"{KERNELS}/add.cc"] + "void Eval() { arm_add(); }\n",
+    f"{KERNELS}/cmsis_nn/add.cc": FILES[f"{KERNELS}/add.cc"]
+    + "void Eval() { arm_add(); arm_add_f32(); }\n",
     "LICENSE": "Google's",
 }

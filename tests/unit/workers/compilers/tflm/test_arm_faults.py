@@ -23,15 +23,18 @@ from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.build.compiling.wrapped_network import decline_lost_state
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
+from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 from tinymlaas.workers.compilers.tflm import plugin, source_tree
 from tinymlaas.workers.compilers.tflm.arm_faults import decline_wrong_layers
 
 needs("tflite_micro", "tflm")
 
+UNFIXED = CmsisNnTree(Path(__file__).parent)  # it has no sources, and so none of Arm's fixes
+
 
 @pytest.mark.parametrize("model", [svdf(126.9), svdf(50_000, "int16")], ids=["int8", "int16"])
 def test_an_svdf_whose_state_cannot_wrap_is_taken(model: Model) -> None:
-    assert decline_wrong_layers(model.to_bytes()) is None
+    assert decline_wrong_layers(model.to_bytes(), UNFIXED) is None
 
 
 @pytest.mark.parametrize(
@@ -41,7 +44,7 @@ def test_an_svdf_whose_state_cannot_wrap_is_taken(model: Model) -> None:
 )
 def test_an_svdf_that_would_be_wrong_is_declined(model: Model, fault: str) -> None:
     with pytest.raises(UnsupportedModel, match=rf"operator 0, SVDF: .* TFLM {fault}"):
-        decline_wrong_layers(model.to_bytes())
+        decline_wrong_layers(model.to_bytes(), UNFIXED)
 
 
 def softmax(size: int, dtype: str) -> bytes:
@@ -55,10 +58,10 @@ def softmax(size: int, dtype: str) -> bytes:
 # TFLM's kernels/cmsis_nn/softmax.cc calls arm_softmax_s16 only for an int16 input. In CMSIS-NN
 # (99f736a), that function overflows where it computes shifted_sum.
 def test_only_a_long_int16_softmax_is_declined() -> None:
-    assert decline_wrong_layers(softmax(8, "int16")) is None
-    assert decline_wrong_layers(softmax(9, "int8")) is None
+    assert decline_wrong_layers(softmax(8, "int16"), UNFIXED) is None
+    assert decline_wrong_layers(softmax(9, "int8"), UNFIXED) is None
     with pytest.raises(UnsupportedModel, match=r"operator 0, SOFTMAX: .* double .* tflm/reference"):
-        decline_wrong_layers(softmax(9, "int16"))
+        decline_wrong_layers(softmax(9, "int16"), UNFIXED)
 
 
 def lstm_with_cell_scale(scale: float) -> bytes:
@@ -79,7 +82,17 @@ def test_the_compiler_declines_an_lstm_whose_cell_could_wrap(
     task = CompileTask.model_validate_json(task_of(data, tmp_path, kernels="cmsis-nn").read_bytes())
     with pytest.raises(UnsupportedModel, match=r"does not saturate .* tflm/reference"):
         plugin.compile(task, data, tmp_path)
-    assert decline_wrong_layers(lstm_with_cell_scale(2.0**-15)) is None
+    assert decline_wrong_layers(lstm_with_cell_scale(2.0**-15), UNFIXED) is None
+
+
+def test_layers_that_arm_has_fixed_are_taken(tmp_path: Path) -> None:
+    fixes = {
+        "Source/softmax.c": "void arm_softmax_s16(void) {\n  ((uint32_t)sum << 1);\n}\n",
+        "Source/cell.c": "void arm_elementwise_mul_acc_s16(void) {\n  CLAMP(mul_res, 1, 0);\n}\n",
+    }
+    tree = CmsisNnTree(written(tmp_path, fixes))
+    assert decline_wrong_layers(softmax(9, "int16"), tree) is None
+    assert decline_wrong_layers(lstm_with_cell_scale(2.0**-16), tree) is None
 
 
 @pytest.mark.parametrize("case", [random_state.lstm, random_int16.lstm], ids=["int8", "int16"])
