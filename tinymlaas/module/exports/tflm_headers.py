@@ -24,8 +24,14 @@ _LATER_MICRO = """
     micro_log micro_op_resolver micro_profiler micro_profiler_interface micro_resource_variable
     micro_string micro_time mock_micro_graph recording_micro_allocator recording_micro_interpreter
     recording_simple_memory_allocator span static_vector system_setup test_helper_custom_ops
-    testing/micro_test_v2 tflite_bridge/flatbuffer_conversions_bridge
+    testing/micro_test_v2 testing/test_all_op_resolver tflite_bridge/flatbuffer_conversions_bridge
     tflite_bridge/micro_error_reporter tflite_bridge/op_resolver_bridge
+"""
+# TFLM took these into micro/ in the autumn of 2026, and removed the folders beside that.
+_MOVED_INTO_MICRO = """
+    builtin_op_data c/builtin_op_data c/c_api_types c/common flatbuffer_conversions
+    kernels/op_macros kernels/padding kernels/tflite_kernel_util portable_type_to_tflitetype
+    schema/schema_generated
 """
 _ALLOCATORS = """
     ibuffer_allocator non_persistent_arena_buffer_allocator persistent_arena_buffer_allocator
@@ -36,11 +42,12 @@ _PLANNERS = """
     micro_memory_planner non_persistent_buffer_planner_shim
 """
 _KERNELS = """
-    activation_utils activations add batch_matmul circular_buffer conv depthwise_conv dequantize
-    ethosu fully_connected hard_swish kernel_runner kernel_util leaky_relu logical logistic
-    lstm_eval lstm_shared maximum_minimum micro_tensor_utils micro_utils mul pad pooling prelu
-    quantize reduce reshape softmax strided_slice sub svdf transpose transpose_conv
-    unidirectional_sequence_lstm
+    activation_utils activations add batch_matmul circular_buffer comparisons conv decode_state
+    decode_state_huffman decode_state_lut decode_state_prune decompress depthwise_conv dequantize
+    dynamic_update_slice ethosu fully_connected hard_swish kernel_runner kernel_util leaky_relu
+    logical logistic lstm_eval lstm_shared maximum_minimum micro_tensor_utils micro_utils mul neg
+    pad pooling prelu quantize reduce reshape softmax squared_difference strided_slice sub svdf tanh
+    transpose transpose_conv unidirectional_sequence_lstm
 """
 _LITE = """
     array builtin_op_data builtin_ops c/builtin_op_data c/c_api_internal c/c_api_types c/common
@@ -50,8 +57,8 @@ _LITE = """
     schema/schema_generated schema/schema_utils type_to_tflitetype version
 """
 _INTERNAL = """
-    common compatibility cppmath max min portable_tensor quantization_util round runtime_shape
-    tensor tensor_ctypes types
+    common compatibility cppmath fixedpoint max min portable_tensor portable_tensor_utils
+    quantization_util round runtime_shape strided_slice_logic tensor tensor_ctypes types
 """
 _FRONT_END = """
     bits fft fft_util filterbank filterbank_util frontend frontend_util log_lut log_scale
@@ -64,9 +71,10 @@ INTERPRETER = (
     *_list_headers("tensorflow/lite", _LITE),
     *_list_headers("tensorflow/lite/experimental/micro", _FIRST_MICRO),
     *_list_headers("tensorflow/lite/kernels/internal", _INTERNAL),
-    *_list_headers("tensorflow/lite/micro", _FIRST_MICRO + _LATER_MICRO),
+    *_list_headers("tensorflow/lite/micro", _FIRST_MICRO + _LATER_MICRO + _MOVED_INTO_MICRO),
     *_list_headers("tensorflow/lite/micro/arena_allocator", _ALLOCATORS),
     *_list_headers("tensorflow/lite/micro/kernels", _KERNELS),
+    *_list_headers("tensorflow/lite/micro/kernels/internal", _INTERNAL),
     *_list_headers("tensorflow/lite/micro/memory_planner", _PLANNERS),
     "tensorflow/core/public/version.h",
     # By these, sketches choose one of TFLM's packages for Arduino.

@@ -69,6 +69,14 @@ def test_resolver_without_a_size_runs(flags: str, library: Path, tmp_path: Path)
     assert run_application(library, tmp_path, head, body + _INVOKE, flags) == "status 0"
 
 
+def test_application_with_the_paths_and_namespaces_of_2026_runs(
+    library: Path, tmp_path: Path
+) -> None:
+    head = (builds.STAND_INS / "tflm_of_2026.cpp").read_text()
+    printed = run_application(library, tmp_path, head, "return recognise(bytes);", "-std=c++17")
+    assert printed == "2 setups, 7 ticks, 64 bytes, reals 3 -1, status 0"
+
+
 def test_all_headers_go_together_with_eloquents_runtime(library: Path, tmp_path: Path) -> None:
     """The call is that of EloquentTinyML 3.0.1, in src/eloquent_tinyml/tf.h."""
     headers = [path.relative_to(library) for path in sorted(library.rglob("*.h"))]
