@@ -9,6 +9,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 cp README.md tests/portable/readme_tour.py "$folder"
+cp --parents examples/digits/digits_int8.tflite "$folder"
 cd "$folder"
 python3 -m venv venv
 venv/bin/pip install --quiet "${wheel}[standalone,sklearn,farm]"

@@ -1,5 +1,5 @@
-# The README's install and example on each system, with the newest packages. It also runs weekly,
-# since another project's release can break them without a commit of ours.
+# The README's install and example, and an int8 model, on each system with the newest packages that
+# our bounds admit. It also runs weekly: another project's release can break them without our commit.
 name: readme
 
 on:

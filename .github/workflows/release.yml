@@ -80,11 +80,7 @@ jobs:
           scripts/try-wheel.sh out/tinymlaas-*.whl
 
       - name: Unpack the source trees
-        run: |
-          mkdir -p .cache/trees
-          curl --fail --location --silent --show-error --output .cache/trees.tar "$TREES_URL"
-          sha256sum --check <<<"$TREES_SHA256  .cache/trees.tar"
-          tar --extract --file .cache/trees.tar --directory .cache/trees
+        run: scripts/unpack-trees.sh .cache/trees
 
       - uses: docker/login-action@dbcb813823bdd20940b903addbd779551569679f # v4.6.0
         with:

@@ -57,10 +57,22 @@ jobs:
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo install "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
+      - name: Give the tests the vendors' source trees that a release's images get
+        if: ${{ vars.TREES_URL }}
+        env:
+          TREES_URL: ${{ vars.TREES_URL }}
+          TREES_SHA256: ${{ vars.TREES_SHA256 }}
+        run: |
+          scripts/unpack-trees.sh "$RUNNER_TEMP/trees"
+          {
+            echo "TINYMLAAS_TEST_CMSIS_NN=$RUNNER_TEMP/trees/cmsis-nn"
+            echo "TINYMLAAS_TEST_TFLM=$RUNNER_TEMP/trees/tflm"
+          } >>"$GITHUB_ENV"
       - name: Run the tests as root, which the tests of images and of a Kubernetes node need
         run: |
           sudo git config --system safe.directory "$PWD"
-          sudo --preserve-env=CI,EVERY_COMBINATION env "PATH=$PATH" make test-all "$PART"
+          sudo --preserve-env=CI,EVERY_COMBINATION,TINYMLAAS_TEST_CMSIS_NN,TINYMLAAS_TEST_TFLM \
+            env "PATH=$PATH" make test-all "$PART"
       - name: Keep the durations, for `make durations FROM=...`
         if: ${{ !cancelled() && startsWith(matrix.part, 'AREA') }}
         uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1

@@ -1,7 +1,7 @@
 """What the README's install must do, on any system: ``python readme_tour.py README.md``.
 
-It runs the README's example as it stands there, in the working folder, then compiles a pipeline and
-a float network, and trains on recordings. It needs nothing but what the README's line installs.
+It runs the README's example as it stands there, in the working folder, then compiles a pipeline, a
+float and an int8 network, and trains on recordings. It needs only what the README's line installs.
 """
 
 from __future__ import annotations
@@ -10,11 +10,14 @@ import os
 import re
 import subprocess
 import sys
+import zlib
 from pathlib import Path
 
 import numpy as np
 
 BOARD = "nucleo-f446re"
+# Of what tflite-micro 0.dev20261023182759 computes in `check_int8_bits`. LiteRT gives another sum.
+INT8_CHECKSUM = 1741799872
 
 
 def run_example(readme: Path) -> None:
@@ -68,6 +71,17 @@ def check_layer_normalisation() -> None:
     np.testing.assert_allclose(got.reshape(wanted.shape), wanted, atol=1e-4)
 
 
+def check_int8_bits(model: Path) -> None:
+    """Fail if a newer package changes an int8 module's bits, even if its reference agrees."""
+    import tinymlaas
+
+    module = tinymlaas.compile(model, BOARD, first=True, progress=False)
+    assert (module.report.verdict, module.report.bit_exact) == ("verified", True), module
+    images = np.random.RandomState(0).randint(-128, 128, (100, 1, 1, 8, 8)).astype(np.int8)
+    steps = np.round(np.asarray(module.predict(images, output=0)) * 256).astype(np.uint8)
+    assert zlib.crc32(steps.tobytes()) == INT8_CHECKSUM
+
+
 def check_training() -> None:
     random = np.random.default_rng(0)
     for name, turn in (("slow", 0.4), ("fast", 1.8)):
@@ -86,5 +100,6 @@ if __name__ == "__main__":
     run_example(Path(sys.argv[1]))
     check_pipeline()
     check_layer_normalisation()
+    check_int8_bits(Path(sys.argv[1]).parent / "examples/digits/digits_int8.tflite")
     check_training()
-    print(f"4 modules are verified; this is {sys.platform}")
+    print(f"5 modules are verified; this is {sys.platform}")

@@ -8,6 +8,7 @@ import yaml
 from packaging.requirements import Requirement
 
 from tests.support.project.project import ROOT
+from tinymlaas.models.tflite import tflm_host
 
 
 def test_packages_whose_private_names_we_use_have_an_upper_bound() -> None:
@@ -20,6 +21,23 @@ def test_packages_whose_private_names_we_use_have_an_upper_bound() -> None:
     for each in required:
         if each.name in listed:
             assert {"<", "=="} & {bound.operator for bound in each.specifier}, each
+
+
+def test_only_the_tflm_whose_bits_we_have_can_be_installed() -> None:
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    requirements = map(Requirement, chain(*project["optional-dependencies"].values()))
+    bounds = [str(wheel.specifier) for wheel in requirements if wheel.name == "tflite-micro"]
+    assert bounds == [f"=={tflm_host.EXACT_VERSION}"]
+
+
+def test_the_tests_of_a_release_get_its_source_trees() -> None:
+    jobs = yaml.safe_load((ROOT / ".github/workflows/test-all.yml").read_text())["jobs"]
+    script = "\n".join(step.get("run", "") for step in jobs["part"]["steps"])
+    variables = set(re.findall(r'echo "(\w+)=\$RUNNER_TEMP/trees/', script))
+    (kept_by_sudo,) = re.findall(r"--preserve-env=(\S+)", script)
+    assert variables == {"TINYMLAAS_TEST_CMSIS_NN", "TINYMLAAS_TEST_TFLM"}
+    assert variables <= set(kept_by_sudo.split(","))
+    assert script.index("unpack-trees.sh") < script.index("make test-all")
 
 
 def test_the_product_does_not_import_unittest() -> None:

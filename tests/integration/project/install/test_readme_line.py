@@ -14,7 +14,7 @@ import pytest
 from tests.integration.project.install.installed import Installed, project, repository_url
 from tests.integration.project.install.pythons import newest_python
 from tests.support.docs.pages import steps
-from tests.support.project.project import ROOT
+from tests.support.project.project import ROOT, copy
 from tinymlaas.system.broken_imports import TESTED_VERSIONS
 
 README = ROOT / "README.md"
@@ -38,6 +38,7 @@ def test_the_readmes_line_alone_compiles_trees_pipelines_and_networks(
 ) -> None:
     installed = Installed(tmp_path, newest_python(), pip=True)
     clone = clone_without_links(installed.home / "clone")
+    copy([Path("examples/digits/digits_int8.tflite")], clone)
     # Upper bounds give these very versions on the newest Python, and others on an older one.
     bounds = TESTED_VERSIONS.read_text().replace("==", "<=") if versions == "tested" else ""
     (constraints := tmp_path / "constraints.txt").write_text(bounds)
@@ -47,7 +48,7 @@ def test_the_readmes_line_alone_compiles_trees_pipelines_and_networks(
     printed = installed.run(
         *installed.bare_machine(), installed.python, tour, "README.md", cwd=clone
     )
-    assert "4 modules are verified" in printed
+    assert "5 modules are verified" in printed
 
 
 def test_the_workflow_runs_the_readmes_line_and_example_on_other_systems() -> None:
