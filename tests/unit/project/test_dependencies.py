@@ -12,7 +12,8 @@ from tinymlaas.models.tflite import tflm_host
 
 
 def test_packages_whose_private_names_we_use_have_an_upper_bound() -> None:
-    section = (ROOT / "CONTRIBUTING.md").read_text().split("### Private names")[1].split("\n#")[0]
+    page = (ROOT / "docs/design/tests-and-releases.md").read_text()
+    section = page.split("### Private names")[1].split("\n#")[0]
     cells = re.findall(r"^\| (`.*?) \|", section, re.MULTILINE)
     listed = set(re.findall(r"`(.*?)`", " ".join(cells)))
     project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
