@@ -22,17 +22,22 @@ from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.emit.source import ModuleSource
 from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_cascades
 from tinymlaas.compiler.kernels.choice.bands import with_banded_layers
+from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import generic_kernel
-from tinymlaas.compiler.kernels.choice.worth import is_worth_leaving_loop
+from tinymlaas.compiler.kernels.choice.worth import is_worth_leaving_loop, is_worth_simd
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.isa import choose_kernel_target
+from tinymlaas.compiler.kernels.common.vectors import has_float_vectors
 from tinymlaas.compiler.kernels.convolution import small_cores
 from tinymlaas.compiler.kernels.elementwise.chains import worth as element_chains
 from tinymlaas.compiler.kernels.normalisation import layer_norm
+from tinymlaas.compiler.kernels.simd_float import weighted as simd_weighted
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.finite_checks import find_checked_inputs
+from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 from tinymlaas.compiler.layers.loop import LoopLayer
+from tinymlaas.compiler.layers.normalisation import LayerNormF32Layer
 from tinymlaas.compiler.layers.step_check import check_steps
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.loop_body import loop_kernel
@@ -42,6 +47,7 @@ from tinymlaas.compiler.memory.fetched_constants import with_ram_copy
 from tinymlaas.compiler.memory.kernel_choice import KernelChooser, with_overriding_kernels
 from tinymlaas.compiler.memory.layout_check import check_layout
 from tinymlaas.compiler.passes.element_chains import fuse_element_chains
+from tinymlaas.compiler.passes.formulas import fuse_formulas
 from tinymlaas.compiler.passes.layer_norm import fuse_layer_norms
 from tinymlaas.compiler.passes.loop_products import move_products_out_of_loops
 from tinymlaas.compiler.passes.table import optimise
@@ -266,7 +272,24 @@ def with_fused_layers(program: Program, context: KernelContext) -> Program:
         program = fuse_layer_norms(program, partial(layer_norm.is_faster, context))
     if element_chains.is_wanted(context):
         program = fuse_element_chains(program, partial(element_chains.is_faster, context))
+    if _fuses_vector_floats(program, context):
+        program = fuse_layer_norms(program, lambda layer: isinstance(layer, LayerNormF32Layer))
+        program = fuse_formulas(program, partial(simd_weighted.has_kernel, context=context))
     return program
+
+
+def _fuses_vector_floats(program: Program, context: KernelContext) -> bool:
+    """Return whether `program` gets vector kernels of floats, and its steps may be fused for them.
+
+    They may not if the steps must stay the model's own, or if a later one depends on the last bit.
+    """
+    switches = context.switches
+    if not has_float_vectors(context) or not KernelFamily.SIMD.is_wanted(switches):
+        return False
+    layers = [step.layer for step in program.steps]
+    rounds = any(isinstance(layer, QuantizeRowsLayer) for layer in layers)
+    keeps_steps = switches.updatable or switches.stepwise or not switches.is_on("activation-fusion")
+    return is_worth_simd(layers, context) and not (keeps_steps or rounds)
 
 
 def _multiplier_address(target: CapabilityClass, switches: Switches) -> int | None:

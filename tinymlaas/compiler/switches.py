@@ -63,7 +63,7 @@ class Switches:
         least_ram: Whether to minimise RAM.
         bulky_kernels: Whether the fast kernels that add most flash may be used: chains, int16
             element-wise layers and means, the ESP32-S3's longer pools, and convolutions' segments.
-        winograd: Whether convolutions may use Winograd's method.
+        winograd: Whether int8 convolutions may use Winograd's method.
         fma: Whether floats may use fused multiply-add. If None, the faster way for the core is
             taken.
         integer_onnx: Whether quantised ONNX operators may be computed in integers.

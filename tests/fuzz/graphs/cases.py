@@ -67,7 +67,10 @@ SUPPLIED = "with kernels of TVM"
 WITH_BANDS = "with a banded kernel"
 KERNELS = ("portable", "tvm")
 # The C for each of these has a plain form, which this machine can run.
-TARGETS = {**CORES, **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST)}}
+TARGETS = {
+    **CORES,
+    **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST, Core.X86_64)},
+}
 TARGETS["rv32f"] = CapabilityClass(core=Core.RV32IMAFC, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD)
 TARGETS |= {"s3": S3, "p4": P4}
 REAL_CORES = ("m0+", "m4", "m55", "rv32", "s3", "p4")
@@ -96,6 +99,7 @@ _BROADCASTS = (3,)
 _BANDED = (11,)
 _UNGUARDED = (1, 5, 7, 13, 17)
 _FOR_VECTORS = (2, 6, 14, 18)
+_FOR_FLOAT_VECTORS = (12, 15)
 _TRAINED = (4, 10, 16)
 _FLOAT_GAPS = (8,)
 _NEGATED = (
@@ -107,6 +111,7 @@ _NEGATED = (
     *_BANDED,
     *_UNGUARDED,
     *_FOR_VECTORS,
+    *_FOR_FLOAT_VECTORS,
 )
 _MANUAL = Path(__file__).parents[3] / "docs" / "reference" / "compilers.md"
 _REFUSING_SECTION = "### What only TFLM runs"
@@ -174,6 +179,10 @@ def drawn(seed: int) -> Case:
     for_vectors = seed < 0 and -seed % _CYCLE in _FOR_VECTORS
     trained = seed < 0 and -seed % _CYCLE in _TRAINED
     has_float_gaps = seed < 0 and -seed % _CYCLE in _FLOAT_GAPS
+    if seed < 0 and -seed % _CYCLE in _FOR_FLOAT_VECTORS:
+        # Unlike host, this core has vector kernels for the smallest graphs too.
+        graph = moves.grown(rng, quantised=False, mixed=False)
+        return Case(graph, "x86-64", {"objective": "latency"})
     if seed >= FIRST_CONVERTED:
         graph = converted.draw_graph(rng, choose_converted_form(seed))
     elif int8_weights:

@@ -30,13 +30,14 @@ WITHOUT_KERNEL: Exemptions = {
 }
 WITHOUT_MACS: Exemptions = {
     "`macs_of` adds up those of its steps": "Loop RowFused Strips",
+    "`macs_of` counts those of its head": "ActivatedF32",
     "it only moves or selects elements": (
         "Reshape Move Scatter ScatterNd Gather History ResizeNearest MinMax TopK"
     ),
     "it does a fixed amount of work for each element": (
         "Add Elementwise Lut Softmax SoftmaxS16 ReluS16 SigmoidS16 LogSoftmax L2Normalisation "
         "ElementChain Quantize Dequantize Requantize QuantizeRows Bilinear Unquantised Camera "
-        "BinaryF32 ActivationF32 SoftmaxF32 LayerNorm LayerNormF32 KerasLayerNorm"
+        "BinaryF32 ActivationF32 SoftmaxF32 LayerNorm LayerNormF32 KerasLayerNorm FormulaF32"
     ),
     "it only adds or compares": (
         "Pool PoolS16 PoolF32 UnsignedAverage Reduce ReduceF32 Trees Detection NonMaxSuppression"
@@ -48,7 +49,7 @@ WITHOUT_MACS: Exemptions = {
 WITHOUT_STREAM_RULE: Exemptions = {
     "it is made when streams are planned, or later": (
         "History FrontEnd Camera RowFused Strips Banded BandedF32 LayerNorm LayerNormF32 "
-        "KerasLayerNorm ElementChain"
+        "KerasLayerNorm ElementChain FormulaF32 ActivatedF32"
     ),
     "it is another compiler's code": "Delegated ExternalCall",
     "each of its steps depends on all earlier ones": "Lstm RecurrentF32 Svdf Loop",
@@ -64,7 +65,8 @@ WITHOUT_STREAM_RULE: Exemptions = {
 WITHOUT_TRAINED_FIELDS: Exemptions = {
     "`trained_fields` decides by the layer's values": "Move Unquantised",
     "an updatable module never has it": (
-        "Banded BandedF32 LayerNorm LayerNormF32 KerasLayerNorm ElementChain"
+        "Banded BandedF32 LayerNorm LayerNormF32 KerasLayerNorm ElementChain FormulaF32 "
+        "ActivatedF32"
     ),
     "its steps have their own": "Loop RowFused Strips",
     "it is another compiler's code": "Delegated ExternalCall",

@@ -11,6 +11,7 @@ from tinymlaas.compiler.layers import classical, features, normalisation, select
 from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.banded import BandedF32Layer, BandedLayer, BandedProduct
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
+from tinymlaas.compiler.layers.formulas import ActivatedF32Layer, FormulaF32Layer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.indexing import (
     GatherLayer,
@@ -116,11 +117,21 @@ def _banded(layer: BandedProduct) -> Extents:
 
 
 def _broadcast(
-    layer: layers.ElementwiseLayer | f32.BinaryF32Layer | UnquantisedLayer | ElementChainLayer,
+    layer: layers.ElementwiseLayer
+    | f32.BinaryF32Layer
+    | UnquantisedLayer
+    | ElementChainLayer
+    | FormulaF32Layer,
 ) -> Extents:
     return [extent(layer.shape, operand_strides) for operand_strides in layer.strides], [
         prod(layer.shape)
     ]
+
+
+def _activated(layer: ActivatedF32Layer) -> Extents:
+    head_reads, writes = access_extents(layer.head)
+    formula_reads, _ = _broadcast(layer.formula)
+    return [*head_reads, *formula_reads[1:]], writes
 
 
 def _gather(layer: GatherLayer) -> Extents:
@@ -172,6 +183,7 @@ def _by_size(layer: Any) -> Extents:
 
 
 EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
+    ActivatedF32Layer: _activated,
     BandedF32Layer: _banded,
     BandedLayer: _banded,
     BiasedMatMulLayer: _biased_matmul,
@@ -190,6 +202,7 @@ EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
     features.FilterBankLayer: _by_shapes,
     features.FourierLayer: _by_shapes,
     features.FrontEndLayer: _by_shapes,
+    FormulaF32Layer: _broadcast,
     GatherLayer: _gather,
     layers.AddLayer: _by_size,
     layers.BilinearLayer: _resize,

@@ -6,12 +6,15 @@ from math import prod
 
 from tinymlaas.compiler.layers import RowFusedLayer, TransposeConvLayer, TransposeConvS16Layer
 from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
+from tinymlaas.compiler.layers.formulas import ActivatedF32Layer
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.strips import StripsLayer
 
 
 def macs_of(layer: object) -> int:
     """Return the number of multiply-accumulates (MACs) that a layer performs."""
+    if isinstance(layer, ActivatedF32Layer):
+        layer = layer.head
     if isinstance(layer, StripsLayer):
         return sum(macs_of(step.layer) for step in layer.steps)
     if isinstance(layer, RowFusedLayer):

@@ -111,7 +111,9 @@ class _BufferGroups:
             for number in (*step.inputs, *step.outputs):
                 self._extend_lifetime(number, index)
                 if number in self.align:
-                    self.align[number] = max(self.align[number], code.alignment)
+                    self.align[number] = max(
+                        self.align[number], code.alignment, code.best_alignment
+                    )
         for number in program.outputs:
             self._extend_lifetime(number, end)
         # Each entry is (tensor, bytes, first step, last step), as they are before any merging.

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import platform
-import subprocess
 from dataclasses import astuple, dataclass, field, replace
 from math import inf, prod
 from pathlib import Path
@@ -11,6 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.integration.compiler.hosted.cross_runs import build_program, run_program
 from tests.support.compiler.kernels import random_layers, reference, windows
 from tests.support.compiler.operators.running import HOST, Module, assert_equal
 from tests.support.module.exports.kernel_models import int8
@@ -30,9 +30,7 @@ from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.tensors import DType
-from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.targets import catalog
-from tinymlaas.targets.cores import record_of
 from tinymlaas.workers.compilers.native.compile_model import build
 
 CORES = [Core.X86_64, Core.AARCH64, Core.ARMV7, Core.RV64GCV, Core.WASM32]
@@ -41,22 +39,6 @@ on_x86 = pytest.mark.skipif(
 )
 ASSEMBLER = """#!/bin/sh
 tee seen.s | sed "s/{vex} vpdpbusd/{evex} vpdpbusd/" | /usr/bin/as "$@"
-"""
-MAIN = """
-#include "model.c"
-_Alignas(16) uint8_t arena[SIZE];
-#ifndef __wasm__
-#include <stdio.h>
-int main(void) {
-  return !fread(arena, SIZE, 1, stdin) || m_run(arena) || !fwrite(arena, SIZE, 1, stdout);
-}
-#endif
-"""
-NODE = """
-const { exports } = new WebAssembly.Instance(new WebAssembly.Module(fs.readFileSync("main")));
-const given = fs.readFileSync(0);
-const arena = new Uint8Array(exports.memory.buffer, exports.arena.value, given.length);
-arena.set(given), exports.m_run(arena.byteOffset), process.stdout.write(arena);
 """
 
 
@@ -136,28 +118,10 @@ class Layers:
         return self
 
     def check(self, core: Core, folder: Path, *flags: str, runners=None, more=()) -> None:
-        built, toolchain = self.built(core), toolchain_for(core)
-        built.write(folder)
-        (folder / "main.c").write_text(MAIN)
-        command = [
-            toolchain.path(toolchain.compiler),
-            *toolchain.cflags(CapabilityClass(core=core)),
-        ]
-        command += ["-std=c11", "-Wall", "-Wextra", "-Wconversion", "-Werror", "-ffp-contract=off"]
-        command += [*flags, f"-DSIZE={built.layout.size}", "main.c", "-o", "main", "-lm"]
-        record = record_of(core)
-        runner = [record.runner, "-cpu", record.runner_cpu] if record.runner else []
-        if core is Core.WASM32:
-            command += ["-nostdlib", "-Wl,--no-entry,--export=m_run,--export=arena", "-lc"]
-            runner = ["node", "-e", NODE]
-        subprocess.run([*command, *["-static"] * bool(runner)], cwd=folder, check=True)
-        arena, places = bytearray(b"\xff" * built.layout.size), built.layout.values
-        for number, data in self.inputs.items():
-            arena[places[number] : places[number] + data.nbytes] = data.tobytes()
+        built = self.built(core)
+        runner = build_program(built, core, folder, "-ffp-contract=off", *flags)
         for each in runners or [runner, *more]:
-            after = subprocess.check_output([*each, "./main"], input=arena, cwd=folder)
-            pairs = zip(self.outputs, self.expected, strict=True)
-            got = [np.frombuffer(after, want.dtype, want.size, places[n]) for n, want in pairs]
+            got = list(run_program(built, folder, each, self.inputs))
             assert_equal(got, self.expected, str(each))
 
 

@@ -22,6 +22,7 @@ from tests.support.compiler import (
     small_graphs,
 )
 from tests.support.compiler.banded_models import BandedModel
+from tests.support.compiler.float_branches import draw_branches
 from tests.support.compiler.kernels.forests import fit_forest
 from tests.support.compiler.memory import tall_networks
 from tests.support.compiler.onnx_networks import Net
@@ -240,6 +241,7 @@ def _rare_layers() -> Iterator[Case]:
 def _unusual_convolutions() -> Iterator[Case]:
     builds = _fixed_and_updatable([*_MICROCONTROLLERS, X86])
     yield Case("unusual convolutions", _odd_windows_and_scales(), builds)
+    yield Case("vectors of floats", draw_branches(0).file(), _fixed_and_updatable([X86]))
     yield Case("unusual global pool", _global_pool(), [(AVR, _LEAST_RAM), (MSP430, _LEAST_RAM)])
 
 

@@ -57,6 +57,16 @@ def as_convolution(write: Writer) -> Writer:
     return write_dense
 
 
+def with_fused_simd(write: Writer) -> Writer:
+    """Wrap the writer of a layer that exists only in programs whose last bits do not matter."""
+
+    def write_fused(layer: Layer, function: str, context: KernelContext) -> KernelCode | None:
+        may_fuse = context.switches.allows_fused_multiply_add(context.target.core)
+        return write(layer, function, replace(context, fused_simd=may_fuse))
+
+    return write_fused
+
+
 def masked(write: Writer) -> Writer:
     """Return a writer that in an updatable module hides the trained values from `write`."""
     return partial(with_masked_fields, write)

@@ -22,6 +22,7 @@ from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.isa import Family
+from tinymlaas.compiler.kernels.common.vectors import has_float_vectors
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
 from tinymlaas.compiler.kernels.depthwise.specialised import reads_input_directly
 from tinymlaas.compiler.kernels.elementwise import fast as elementwise
@@ -103,6 +104,11 @@ def is_product_link(layer: layers.ElementwiseLayer, context: KernelContext) -> b
     """Return whether a layer is a MUL that may have a chain's kernel, in a module for speed."""
     switches = context.switches
     return layer.kind == "mul" and switches.for_speed and switches.allows_chain_kernels
+
+
+def has_float_simd(_layer: Layer, context: KernelContext) -> bool:
+    """Return whether the core has AVX2, NEON or WebAssembly's SIMD."""
+    return has_float_vectors(context)
 
 
 def has_groups(layer: Layer, context: KernelContext) -> bool:

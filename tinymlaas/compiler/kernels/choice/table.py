@@ -36,6 +36,7 @@ from tinymlaas.compiler.kernels.choice.conditions import (
     gains_from_tiles,
     has_dual_mac,
     has_fast_elements,
+    has_float_simd,
     has_groups,
     has_helium,
     has_mac16,
@@ -121,6 +122,11 @@ from tinymlaas.compiler.kernels.reduction import fast as reduction_fast
 from tinymlaas.compiler.kernels.reduction import pie as reduction_pie
 from tinymlaas.compiler.kernels.resize import fast as resize_fast
 from tinymlaas.compiler.kernels.resize import pie as resize_pie
+from tinymlaas.compiler.kernels.simd_float import formula as simd_formula
+from tinymlaas.compiler.kernels.simd_float import movement as simd_movement
+from tinymlaas.compiler.kernels.simd_float import recurrent as simd_recurrent
+from tinymlaas.compiler.kernels.simd_float import rows as simd_rows
+from tinymlaas.compiler.kernels.simd_float import weighted as simd_weighted
 from tinymlaas.compiler.kernels.soft_float import classical as soft_float_classical
 from tinymlaas.compiler.kernels.soft_float import layers as soft_float_layers
 from tinymlaas.compiler.kernels.softmax import fast as softmax_fast
@@ -132,6 +138,7 @@ from tinymlaas.compiler.layers import float32 as f32
 from tinymlaas.compiler.layers.banded import BandedF32Layer, BandedLayer
 from tinymlaas.compiler.layers.classical import DistanceLayer, SvmLayer, TreesLayer
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
+from tinymlaas.compiler.layers.formulas import ActivatedF32Layer, FormulaF32Layer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.matmul import BiasedMatMulLayer, MatMulF32Layer, MatMulLayer
 from tinymlaas.compiler.layers.tiers import Tier
@@ -336,6 +343,11 @@ _INT16_ACTIVATION_LINKS = [
     Kernel(FAST, chains.scalar_kernel, when=[is_int16_link]),
 ]
 _INT16_ACTIVATION = Kernel(GENERIC, from_template("activation/activation_s16.c.j2", in_place=True))
+_SIMD_FLOAT_PRODUCT = Kernel(
+    SIMD, simd_weighted.kernel, when=[has_float_simd, simd_weighted.has_kernel]
+)
+_SIMD_FLOAT_ELEMENTS = Kernel(SIMD, simd_formula.single_kernel, when=[has_float_simd])
+_SIMD_FLOAT_REDUCTION = Kernel(SIMD, simd_rows.reduce, when=[has_float_simd])
 KERNELS: dict[type[Layer], list[Kernel]] = {
     # Layers of int8.
     layers.ConvLayer: [
@@ -516,37 +528,53 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     # Layers of floats.
     f32.ConvF32Layer: [
         Kernel(SOFT_FLOAT, soft_float_layers.convolution, when=[has_soft_float_kernel]),
+        _SIMD_FLOAT_PRODUCT,
         Kernel(SIMD, convolution_vector.weighted_kernel),
         Kernel(GENERIC, convolution_float32.conv_f32),
     ],
     BandedF32Layer: [Kernel(GENERIC, banded_products.banded_f32)],
-    f32.GroupedConvF32Layer: [Kernel(GENERIC, convolution_float32.conv_f32)],
+    f32.GroupedConvF32Layer: [_SIMD_FLOAT_PRODUCT, Kernel(GENERIC, convolution_float32.conv_f32)],
     f32.DepthwiseF32Layer: [
         Kernel(SOFT_FLOAT, soft_float_layers.depthwise, when=[has_soft_float_kernel]),
+        _SIMD_FLOAT_PRODUCT,
         Kernel(SIMD, convolution_vector.weighted_kernel),
         Kernel(GENERIC, depthwise_float32.depthwise_f32),
     ],
     f32.PoolF32Layer: [
+        Kernel(SIMD, simd_rows.pool, when=[has_float_simd]),
         Kernel(SIMD, pooling_vector.pool),
         Kernel(GENERIC, pooling_float32.pool_f32),
     ],
     MatMulF32Layer: [
         Kernel(SOFT_FLOAT, soft_float_layers.matmul, when=[has_soft_float_kernel]),
+        _SIMD_FLOAT_PRODUCT,
         Kernel(GENERIC, matmul_generic.matmul),
     ],
     f32.RecurrentF32Layer: [
         Kernel(SOFT_FLOAT, soft_float_layers.recurrent, when=[has_soft_float_kernel]),
+        Kernel(SIMD, simd_recurrent.kernel, when=[has_float_simd]),
         Kernel(GENERIC, recurrent_float32.recurrent_f32),
     ],
-    f32.ActivationF32Layer: [Kernel(GENERIC, activation_float32.activation_f32)],
-    f32.BinaryF32Layer: [Kernel(GENERIC, elementwise_float32.binary_f32)],
-    f32.ReduceF32Layer: [Kernel(GENERIC, from_template("reduction/reduce_f32.c.j2"))],
+    f32.ActivationF32Layer: [
+        _SIMD_FLOAT_ELEMENTS,
+        Kernel(GENERIC, activation_float32.activation_f32),
+    ],
+    f32.BinaryF32Layer: [_SIMD_FLOAT_ELEMENTS, Kernel(GENERIC, elementwise_float32.binary_f32)],
+    # Only cores with vectors of floats get these two layers.
+    FormulaF32Layer: [Kernel(GENERIC, adapters.with_fused_simd(simd_formula.kernel))],
+    ActivatedF32Layer: [Kernel(GENERIC, adapters.with_fused_simd(simd_weighted.kernel))],
+    f32.ReduceF32Layer: [
+        _SIMD_FLOAT_REDUCTION,
+        Kernel(GENERIC, from_template("reduction/reduce_f32.c.j2")),
+    ],
     f32.SoftmaxF32Layer: [
+        Kernel(SIMD, simd_rows.softmax, when=[has_float_simd]),
         Kernel(GENERIC, softmax_helium.softmax),
         Kernel(GENERIC, from_template("softmax/softmax_f32.c.j2", in_place=True)),
     ],
     normalisation.LayerNormF32Layer: [
-        Kernel(GENERIC, from_template("normalisation/layer_norm_f32.c.j2", in_place=True))
+        Kernel(SIMD, simd_rows.layer_norm, when=[has_float_simd]),
+        Kernel(GENERIC, from_template("normalisation/layer_norm_f32.c.j2", in_place=True)),
     ],
     # Classical models.
     TreesLayer: [Kernel(GENERIC, adapters.trees)],
@@ -567,6 +595,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     features.FilterBankLayer: [Kernel(GENERIC, banded_products.filter_bank)],
     # Layers that move or select elements of any type.
     layers.MoveLayer: [
+        Kernel(SIMD, simd_movement.kernel, when=[has_float_simd]),
         Kernel(FAST, masked(movement_fast.move), when=[has_fast_elements]),
         Kernel(GENERIC, from_template("movement/move.c.j2", own_copy=False, short=0)),
     ],
@@ -576,7 +605,10 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     HistoryLayer: [Kernel(GENERIC, from_template("movement/history.c.j2"))],
     indexing.ScatterNdLayer: [Kernel(GENERIC, movement_generic.scatter_nd)],
     indexing.GatherLayer: [Kernel(GENERIC, from_template("indexing/gather.c.j2"))],
-    indexing.MinMaxLayer: [Kernel(GENERIC, from_template("indexing/extreme.c.j2"))],
+    indexing.MinMaxLayer: [
+        _SIMD_FLOAT_REDUCTION,
+        Kernel(GENERIC, from_template("indexing/extreme.c.j2")),
+    ],
     indexing.UnquantisedLayer: [Kernel(GENERIC, from_template("indexing/plain.c.j2"))],
     selection.TopKLayer: [Kernel(GENERIC, from_template("selection/top.c.j2"))],
     selection.DetectionLayer: [

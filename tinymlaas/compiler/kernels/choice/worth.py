@@ -46,6 +46,7 @@ from tinymlaas.compiler.layers import (
 )
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
 from tinymlaas.compiler.layers.float32 import ConvF32Layer, FloatLayer, RecurrentF32Layer
+from tinymlaas.compiler.layers.formulas import ActivatedF32Layer
 from tinymlaas.compiler.layers.loop import with_body_layers
 from tinymlaas.compiler.layers.macs import macs_of
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
@@ -228,7 +229,12 @@ def _count_weight_bytes(loop: Loop) -> int:
 
 def is_worth_simd(network: Sequence[Layer], context: KernelContext) -> bool:
     """Return whether a program gets SIMD kernels at all."""
-    macs = sum(_count_simd_macs(layer) for layer in network if isinstance(layer, Weighted))
+    macs = sum(
+        _count_simd_macs(layer) if isinstance(layer, Weighted) else macs_of(layer)
+        for layer in network
+        if isinstance(layer, Weighted | ActivatedF32Layer | MatMulF32Layer | RecurrentF32Layer)
+    )
+    macs *= context.switches.turns
     return context.target.core is not Core.HOST or macs >= _MIN_SIMD_MACS_ON_HOST
 
 

@@ -107,6 +107,7 @@ class KernelCode:
         includes: The headers that it needs, such as ``<stdint.h>``.
         snippets: The shared C that it needs, in this order.
         alignment: The bytes to which ``in`` and ``out`` must be aligned.
+        best_alignment: The bytes to which they should be aligned, if that is faster.
         in_place: Whether ``out`` may be the very buffer of an input. Otherwise they must not
             overlap.
         preserved: The positions of the inputs that ``out`` must not overlap, even with `in_place`.
@@ -129,6 +130,7 @@ class KernelCode:
     includes: tuple[str, ...] = ("<stdint.h>",)
     snippets: tuple[Snippet, ...] = ()
     alignment: int = 4
+    best_alignment: int = 1
     in_place: bool = False
     preserved: tuple[int, ...] = ()
     fetched: tuple[int, ...] = ()

@@ -53,8 +53,8 @@ class KernelContext:
         target: The core and its memories.
         switches: The compiler's options.
         budget: The scratch that a fast kernel may use.
-        fused_simd: SIMD kernels may fuse a multiplication and an addition of floats. That depends
-            on the whole program.
+        fused_simd: SIMD kernels may fuse a multiplication and an addition of floats, and round
+            otherwise than the reference. That depends on the whole program.
         reasons: Why kernels have declined their layers, in order. Copies of a context share the
             list, unless `with_no_reasons` made them.
     """

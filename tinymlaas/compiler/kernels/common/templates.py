@@ -41,6 +41,7 @@ _RARE_FOLDERS = (
     "int8_weights/",
     "normalisation/",
     "selection/",
+    "simd_float/",
     "soft_float/",
     "unsigned/",
 )

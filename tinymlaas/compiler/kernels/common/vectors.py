@@ -81,6 +81,16 @@ class SimdSet:
         """Whether some processors of this architecture have 16-lane vectors (AVX-512 VNNI)."""
         return self.dots is not None and _AVX512_VNNI in self.dots.tiers
 
+    @property
+    def max_sums(self) -> int:
+        """How many vectors of float sums fit the registers."""
+        return max(pixels * channels for pixels, channels in self.tiles) // self.lanes
+
+    @property
+    def registers(self) -> int:
+        """How many vectors of sums and weights fit the registers together, beside one input."""
+        return self.max_sums + max(3, self.max_sums // 4)
+
     def tile(self, pixels: int, channels: int) -> tuple[int, int]:
         """Return the tile with which a layer takes the fewest multiplications and loads."""
 
@@ -114,6 +124,12 @@ def simd_set_for_core(core: Core) -> SimdSet | None:
     if not record.vectors:
         return None
     return SimdSet(record.vectors, _LANES[record.vectors], record.tiles, _DOTS.get(record.dots))
+
+
+def has_float_vectors(context: KernelContext) -> bool:
+    """Return whether C has a type for the vectors of the target, as it has not for RISC-V's."""
+    vectors = simd_set_for_core(context.target.core)
+    return vectors is not None and vectors.lanes > 1
 
 
 def simd_set_of(context: KernelContext) -> SimdSet:

@@ -79,7 +79,7 @@ class _Scaling:
 
 
 @dataclass(frozen=True)
-class _PaddedInput:
+class PaddedInput:
     """The padded copy of a layer's input: its size, row stride, and first unpadded element.
 
     All three count elements. If `copied` is false, the input is read where it lies.
@@ -200,14 +200,14 @@ def write_bounds(low: float, high: float) -> tuple[str, ...]:
     )
 
 
-def padded_input_layout(g: Geometry, beyond: int = 0, *, copied: bool = False) -> _PaddedInput:
+def padded_input_layout(g: Geometry, beyond: int = 0, *, copied: bool = False) -> PaddedInput:
     """Return the layout of a convolution's padded input, with `beyond` spare elements at
     its end.
     """
     step = max(g.reach_x, g.left + g.width) * g.channels
     size = max(g.reach_y, g.top + g.height) * step
     begin = g.top * step + g.left * g.channels
-    return _PaddedInput(copied or g.padded or beyond > 0, size + beyond, step, begin)
+    return PaddedInput(copied or g.padded or beyond > 0, size + beyond, step, begin)
 
 
 def pixels_per_thread_chunk(g: Geometry, weights: int, tile: int) -> int:
