@@ -170,7 +170,7 @@ def _skip_reason(
     if order.first and linked and variant.too_large_to_run:
         return f"like {name_of(first)}, it is too large for every simulator"
     by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
-    if not by_modelled_cycles or order.measure or first.cycles is None:
+    if not by_modelled_cycles or order.measure:
         return None
     # All variants compute the same integers, so none comes nearer to onnxruntime's floats.
     equally_near = task.summary.format is ModelFormat.ONNX and task.summary.quantised
@@ -179,7 +179,10 @@ def _skip_reason(
     usable = first.status is CandidateStatus.VERIFIED and within_limits
     if crowded_memories(first) and not is_slow_to_simulate(task):
         waits = None  # the result is to name a smaller module, so only a bound counts
-    return why_slower(variant, first.cycles, waits) if usable and exact else None
+    reason = None if first.cycles is None else why_slower(variant, first.cycles, waits)
+    if task.target.core.hosted and variant.extra_cycles > first.comparable_cycles:
+        reason = "it has no vector kernels"
+    return reason if usable and exact else None
 
 
 def count_avoidable_waits(

@@ -25,6 +25,7 @@ from tinymlaas.compiler.kernels.choice.conditions import has_soft_float_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.layers import Convolution
 from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer, FloatLayer
+from tinymlaas.compiler.layers.macs import macs_of
 from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.contract.device import CapabilityClass, Mve
 from tinymlaas.targets.cores import record_of
@@ -33,6 +34,7 @@ from tinymlaas.targets.cores import record_of
 # are the Cortex-M3's, whose library is the fastest.
 _LIBRARY_MAC = 70
 _LIBRARY_DEPTHWISE_MAC = 30
+_VECTOR_SPEEDUP = 4  # the lanes of the narrowest vectors of a hosted core
 # The tiers whose prices a tier takes, the first that has any. SMALL is at times faster than
 # COMPACT, by less than the prices can tell, so both have the same.
 _PRICED_AS = {
@@ -47,10 +49,16 @@ _PRICED_AS = {
 def comparable_cycles(built: BuiltModule, target: CapabilityClass) -> int:
     """Estimate the cycles of the layers that have a cost model, without waits for memory.
 
-    It serves only to compare variants of one model, and is 0 for 8-bit, 16-bit and hosted cores.
+    It serves only to compare variants of one model, and is 0 for 8-bit and 16-bit cores. For hosted
+    cores it only tells vector kernels from plain ones.
     """
-    if record_of(target.core).small or target.core.hosted:
+    if record_of(target.core).small:
         return 0
+    if target.core.hosted:
+        return sum(
+            macs_of(step.layer) // (_VECTOR_SPEEDUP if "nn_vector.h" in code.library else 1)
+            for _, step, code in built.module.live_steps()
+        )
     return round(sum(_price_layer(priced, built, target) for priced in list_priced_layers(built)))
 
 

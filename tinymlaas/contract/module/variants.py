@@ -41,7 +41,9 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
     if not for_speed and not may_share_code:  # no variant has this code, and cycles do not decide
         return []
     cycles_decide = for_speed and not task.target.core.hosted
-    changes = [*compiler.variants] if may_share_code or cycles_decide else []
+    # On Linux the plain kernels of a large model take minutes to verify, and never beat vectors.
+    vectors_decide = for_speed and task.target.core.hosted and summary.macs >= _MANY_MACS
+    changes = [*compiler.variants] if may_share_code or cycles_decide or vectors_decide else []
     changes += (variant.options for variant in conditional if variant.suits(summary, task.target))
     saves_ram = Objective.RAM in compiler.options.get("objective", ())
     if cycles_decide and saves_ram and (_has_costly_strips(task) or is_slow_to_simulate(task)):
