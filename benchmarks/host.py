@@ -1,14 +1,16 @@
-"""Time of the MLPerf Tiny models on this machine, beside LiteRT with XNNPACK in the same process.
+"""Time of models on this machine, beside the runtime that reads their file, in the same process.
 
-Each model is compiled for the board `host` as a user would, and the delivered library is called.
-Both engines have one thread and take turns; the shortest inference in the thread's processor time
-counts. Both include a call from Python, whose cost the last line gives.
+That is LiteRT with XNNPACK for TFLite, and onnxruntime for ONNX. Each model is compiled for the
+board `host` as a user would, and the delivered library is called. Both engines have one thread and
+take turns; the shortest inference in the thread's processor time counts. Both include a call from
+Python, whose cost the last line gives. The status is 1 if a model is slower than with its peer.
 """
 
 from __future__ import annotations
 
 import argparse
 import ctypes
+import logging
 import os
 import platform
 import re
@@ -17,120 +19,189 @@ import sys
 import tempfile
 import time
 import zipfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
+from statistics import geometric_mean
+from types import SimpleNamespace
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 import numpy as np
 from ai_edge_litert.interpreter import Interpreter
+from host_networks import NETWORKS
 
 import tinymlaas
 from tests.support.models import mlperf
+from tinymlaas.models.onnx.ort import ort
+from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 
-MODELS = [f"{name}_{kind}" for kind in ("int8", "fp32") for name in ("kws", "ic", "vww", "ad")]
-LIMITS = {"int8": 1.2, "float": 1.5}
+MLPERF_MODELS = ("kws", "ic", "vww", "ad")
 # Those of /proc/cpuinfo by which a module chooses its kernels; the last two are Arm's.
-_EXTENSIONS = ("avx2", "avx_vnni", "avx512_vnni", "asimd", "asimddp")
-_ROUNDS = 30
-_TURN = 10
+_EXTENSIONS = ("avx2", "fma", "avx_vnni", "avx512_vnni", "asimd", "asimddp")
+_SECONDS = 1.5  # for each comparison
+_TURN = 3  # inferences
+_CALIBRATION_SAMPLES = 4
+# Twelve independent sums of eight floats keep the multipliers of AVX2 and NEON busy.
+_PEAK_MACS = 12 * 8 * 20_000
+_PEAK_SOURCE = """
+typedef float lanes __attribute__((vector_size(32)));
+lanes sums[12], factor;
+void run(void) {
+  lanes own[12], x = factor;
+  __builtin_memcpy(own, sums, sizeof own);
+  for (int turn = 0; turn < 20000; turn++) {
+    _Pragma("GCC unroll 12") for (int i = 0; i < 12; i++) own[i] += own[i] * x;
+  }
+  __builtin_memcpy(sums, own, sizeof own);
+}
+"""
 
 Engine = tuple[Callable[[], object], Callable[[], object]]
 """What writes the input, and what runs one inference."""
 
 
-def ours(module: Path, sample: bytes, *, threads: bool = False) -> Engine:
-    """Load the module's library, or with `threads` its sources compiled with OpenMP."""
+def load_module(module: Path, samples: Sequence[np.ndarray], threads: int = 1) -> Engine:
+    """Load the module's library, or for several `threads` its sources compiled with OpenMP."""
     manifest = read_archive(module.read_bytes()).manifest
     folder = module.with_suffix("")
     with zipfile.ZipFile(module) as archive:
         archive.extractall(folder)
     name = manifest.name
-    made = folder / f"{int(threads)}.so"
+    shared_object = folder / f"{threads}.so"
     parts = [f"-Wl,--whole-archive,lib/lib{name}.a,--no-whole-archive"]
-    if threads:
+    if threads > 1:
+        os.environ["OMP_NUM_THREADS"] = str(threads)
         parts = [*manifest.compiler.cflags, "-fopenmp", "-fPIC", *map(str, folder.glob("src/*.c"))]
-    subprocess.run(
-        ["gcc", "-shared", "-Iinclude", *parts, "-lm", "-o", made], cwd=folder, check=True
-    )
-    library = ctypes.CDLL(str(made))
+    command = ["gcc", "-shared", "-Iinclude", *parts, "-lm", "-o", str(shared_object)]
+    subprocess.run(command, cwd=folder, check=True)
+    library = ctypes.CDLL(str(shared_object))
     memory = np.zeros(manifest.arena.size + 64, np.uint8)
     arena = memory[-memory.ctypes.data % 64 :]
     library[f"{name}_init"](ctypes.c_void_p(arena.ctypes.data))
-    place = arena[manifest.inputs[0].offset :][: len(sample)]
-    data = np.frombuffer(sample, np.uint8)
-    return lambda: np.copyto(place, data), library[f"{name}_invoke"]
+
+    def write() -> None:
+        for tensor, sample in zip(manifest.inputs, samples, strict=True):
+            arena[tensor.offset :][: sample.nbytes] = sample.view(np.uint8).ravel()
+
+    return write, library[f"{name}_invoke"]
 
 
-def xnnpack(model: Path) -> tuple[Engine, bytes]:
-    """Load the model in LiteRT, whose default delegate is XNNPACK; also return a random input."""
-    interpreter = Interpreter(model_path=str(model), num_threads=1)
+def load_peer(model: Path, threads: int = 1) -> tuple[Engine, list[np.ndarray]]:
+    """Load the model in the runtime that reads it; also return random inputs."""
+    if model.suffix == ".onnx":
+        options = ort.SessionOptions()
+        options.intra_op_num_threads = threads
+        options.log_severity_level = 3
+        session = ort.InferenceSession(model, options)
+        feeds = _draw_feeds(session, np.random.default_rng(0))
+        return (int, lambda: session.run(None, feeds)), list(feeds.values())
+    interpreter = Interpreter(model_path=str(model), num_threads=threads)
     interpreter.allocate_tensors()
     (tensor,) = interpreter.get_input_details()
     values = np.random.default_rng(0).uniform(-1, 1, tensor["shape"])
     sample = (values * (127 if tensor["dtype"] == np.int8 else 1)).astype(tensor["dtype"])
-    engine = (lambda: interpreter.set_tensor(tensor["index"], sample), interpreter.invoke)
-    return engine, sample.tobytes()
+    return (lambda: interpreter.set_tensor(tensor["index"], sample), interpreter.invoke), [sample]
 
 
-def shortest(
+def _draw_feeds(session: ort.InferenceSession, rng: np.random.Generator) -> dict[str, np.ndarray]:
+    return {
+        tensor.name: np.float32(rng.normal(size=[n if type(n) is int else 1 for n in tensor.shape]))
+        for tensor in session.get_inputs()
+    }
+
+
+def quantise(model: Path, folder: Path) -> Path:
+    """Return the int8 file that onnxruntime's quantiser makes of `model`."""
+    from onnxruntime import quantization
+
+    logging.disable(logging.WARNING)
+    session = ort.InferenceSession(model)
+    rng = np.random.default_rng(1)
+    samples = (_draw_feeds(session, rng) for _ in range(_CALIBRATION_SAMPLES))
+    reader = SimpleNamespace(get_next=lambda: next(samples, None))
+    target = folder / f"{model.stem}_int8.onnx"
+    quantization.quantize_static(model, target, reader, per_channel=True)
+    return target
+
+
+def time_engines(
     engines: Sequence[Engine], clock: Callable[[], int] = time.thread_time_ns
 ) -> list[float]:
     """Return the microseconds of each engine."""
-    least = [float("inf")] * len(engines)
-    for _ in range(_ROUNDS):
+    shortest = [float("inf")] * len(engines)
+    end = clock() + _SECONDS * 1e9
+    while clock() < end:
         for number, (write, invoke) in enumerate(engines):
             for _ in range(_TURN):
                 write()
                 start = clock()
                 invoke()
-                least[number] = min(least[number], (clock() - start) / 1e3)
-    return least
+                shortest[number] = min(shortest[number], (clock() - start) / 1e3)
+    return shortest
 
 
-def processor() -> str:
+def load_peak_loop(folder: Path) -> Engine:
+    """Return an engine that does `_PEAK_MACS` multiply-adds of floats, and nothing else."""
+    command = ["gcc", "-O2", "-march=native", "-shared", "-fPIC", "-xc", "-", "-o", "peak.so"]
+    subprocess.run(command, input=_PEAK_SOURCE.encode(), cwd=folder, check=True)
+    return int, ctypes.CDLL(str(folder / "peak.so")).run
+
+
+def describe_processor() -> str:
     """Return the processor's name, and its extensions that matter here."""
     facts = dict(re.findall(r"^(.+?)\s*: (.*)$", Path("/proc/cpuinfo").read_text(), re.MULTILINE))
     flags = facts.get("flags", facts.get("Features", "")).split()
-    found = ", ".join(each for each in _EXTENSIONS if each in flags) or "none of the extensions"
-    return f"{facts.get('model name', platform.machine())} with {found}"
+    extensions = ", ".join(name for name in _EXTENSIONS if name in flags)
+    return f"{facts.get('model name', platform.machine())} with {extensions or 'no extension'}"
+
+
+def list_models(arguments: argparse.Namespace, folder: Path) -> Iterator[Path]:
+    """Yield the files to compare, and write those that do not exist yet into `folder`."""
+    kind = "int8" if arguments.int8 else "fp32"
+    defaults = [*(arguments.mlperf / f"{name}_{kind}.tflite" for name in MLPERF_MODELS), *NETWORKS]
+    for name in arguments.models or defaults:
+        model = folder / f"{name}.onnx" if name in NETWORKS else Path(name)
+        if name in NETWORKS:
+            model.write_bytes(NETWORKS[name]())
+        if not model.is_file():
+            sys.exit(f"there is no {model}: name files, or some of {', '.join(NETWORKS)}")
+        yield quantise(model, folder) if arguments.int8 and model.suffix == ".onnx" else model
 
 
 def main() -> int:
-    """Print a line for each model; return 1 if one is beyond the limit."""
+    """Print a line for each model, and the geometric mean of the ratios."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("models", nargs="*", type=Path, help="default: MLPerf Tiny's eight")
-    parser.add_argument("--threads", action="store_true", help="also what OpenMP gains (wall time)")
+    parser.add_argument("models", nargs="*", help="default: MLPerf Tiny, and six larger networks")
+    parser.add_argument("--int8", action="store_true", help="quantise the ONNX files first")
+    parser.add_argument("--threads", type=int, default=1, help="also compare with so many threads")
     mlperf.add_option(parser)
-    asked = parser.parse_args()
-    models = asked.models or [asked.mlperf / f"{name}.tflite" for name in MODELS]
-    if missing := [model for model in models if not model.is_file()]:
-        sys.exit(f"there is no {missing[0]}: name TFLite files")
-    print(processor())
-    print(f"{'model':10} {'ours µs':>9} {'XNNPACK µs':>11} {'ratio':>6}")
-    worst = dict.fromkeys(LIMITS, 0.0)
-    with tempfile.TemporaryDirectory() as folder:
-        os.environ["TINYMLAAS_STORE"] = f"{folder}/store"
-        for model in models:
+    arguments = parser.parse_args()
+    print(describe_processor())
+    print(f"{'model':18} {'ours µs':>9} {'peer µs':>9} {'ratio':>6} {'of float peak':>14}")
+    ratios = []
+    with tempfile.TemporaryDirectory() as name:
+        folder = Path(name)
+        os.environ["TINYMLAAS_STORE"] = str(folder / "store")
+        peak_loop = load_peak_loop(folder)
+        for model in list_models(arguments, folder):
             module = tinymlaas.compile(model, "host", folder).path
-            other, sample = xnnpack(model)
-            own = ours(module, sample)
-            took, theirs = shortest([own, other])
-            integer = read_archive(module.read_bytes()).manifest.inputs[0].spec.dtype == "int8"
-            kind = "int8" if integer else "float"
-            worst[kind] = max(worst[kind], took / theirs)
-            line = f"{model.stem:10} {took:9.1f} {theirs:11.1f} {took / theirs:6.2f}"
-            if asked.threads:
-                one, many = shortest([own, ours(module, sample, threads=True)], time.monotonic_ns)
-                line += f"   {one / many:.2f} times as fast with threads"
+            peer, samples = load_peer(model)
+            ours, theirs, peak = time_engines([load_module(module, samples), peer, peak_loop])
+            ratios.append(ours / theirs)
+            # This counts the model's multiply-adds, of which Winograd's method saves some.
+            macs = inspect(model.read_bytes(), model.name).summary.macs
+            share = macs / ours / (_PEAK_MACS / peak)
+            line = f"{model.stem:18} {ours:9.1f} {theirs:9.1f} {ratios[-1]:6.2f} {share:14.0%}"
+            if (threads := arguments.threads) > 1:
+                engines = [load_module(module, samples, threads), load_peer(model, threads)[0]]
+                ours, theirs = (time_engines([x], time.monotonic_ns)[0] for x in engines)
+                line += f"   {threads} threads: {ours:9.1f} {theirs:9.1f} {ours / theirs:6.2f}"
             print(line, flush=True)
-    (empty,) = shortest([(int, ctypes.CDLL(None).getpagesize)])
-    for kind, ratio in worst.items():
-        if ratio:
-            print(f"worst ratio of {kind} {ratio:.2f}, limit {LIMITS[kind]}")
+    (empty,) = time_engines([(int, ctypes.CDLL(None).getpagesize)])
+    print(f"geometric mean {geometric_mean(ratios):.2f}, worst {max(ratios):.2f}")
     print(f"an empty call takes {empty:.1f} µs")
-    return int(any(ratio > LIMITS[kind] for kind, ratio in worst.items()))
+    return int(max(ratios) > 1)
 
 
 if __name__ == "__main__":
