@@ -41,6 +41,7 @@ from tinymlaas.cli.probe_options import (
     probe_connection,
 )
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.system.settings import api_url
@@ -49,7 +50,7 @@ if TYPE_CHECKING:
     from tinymlaas.client.jobs.http.client import HttpClient
     from tinymlaas.client.workflows.compilation import CompileOutcome
     from tinymlaas.contract.device import DeviceProfile
-    from tinymlaas.contract.module.timing import ModuleProfile
+    from tinymlaas.contract.module.timing import LayerTime, ModuleProfile
     from tinymlaas.contract.results.report import CompileResult
     from tinymlaas.module.archive import Archive
     from tinymlaas.module.verify.probe.connection import ProbeSetup
@@ -188,7 +189,7 @@ def compile(
         if result.module:  # otherwise they follow the reasons, which matter more
             output.notices([*notes, *_ota_warnings(result), *_slot_warnings(result, device)])
         if profile and result.module:
-            result = result.model_copy(update={"profile": _profile(output, result.module, device)})
+            result = result.model_copy(update=_profile_layers(output, result.module, device))
         hints = [*next_steps(result, model, typed_options, board, arguments)]
         hints += _compression_hints(outcome.remarks, options)
         exports = export_compiled(result, systems, model)
@@ -313,6 +314,27 @@ def _slot_warnings(result: CompileResult, board: DeviceProfile) -> list[str]:
     return warn_of_small_slots(None, archive)
 
 
+def _profile_layers(output: Output, module: str, board: DeviceProfile) -> dict[str, object]:
+    """Return the result's field for ``--profile``: measured on host, and otherwise modelled."""
+    if board.core is Core.HOST:
+        return {"layer_times": _time_layers(output, module)}
+    return {"profile": _profile(output, module, board)}
+
+
+def _time_layers(output: Output, module: str) -> tuple[LayerTime, ...]:
+    """Measure each layer of `module` on this machine; print a note if it names none."""
+    from tinymlaas.module.archive import read_archive
+    from tinymlaas.module.verify.replay.layer_clock import time_layers
+    from tinymlaas.system.settings import from_environment
+
+    archive = read_archive(Path(module).read_bytes())
+    layer_times = time_layers(archive, from_environment().toolchain_cache)
+    if not layer_times:
+        compiler = archive.manifest.compiler.name
+        output.notices((f"no profile by layer: {compiler} does not name this module's layers",))
+    return layer_times
+
+
 def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile | None:
     """Return the time of each layer of `module` on `board`; print a note if there is none."""
     from tinymlaas.client.inference.profiles import profile_of
@@ -324,7 +346,8 @@ def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile
     # A `small` core is one whose int has 16 bits.
     if module_profile is None or record_of(archive.manifest.target.core).small:
         requirement = (
-            "it needs a Cortex-M or RV32 board, and Unicorn or a QEMU with plugins and gcc"
+            "it needs a Cortex-M or RV32 board, and Unicorn or a QEMU with plugins and gcc; "
+            "for Linux, use --board host"
         )
         output.notices((f"no profile by layer: {requirement}",))
     elif not module_profile.layers:
@@ -363,6 +386,10 @@ def print_and_write_result(
         from tinymlaas.client.reports.render.profile import layer_profile_table
 
         output.show(*layer_profile_table(result.profile, result.candidates[result.chosen or 0]))
+    if result.layer_times and not output.as_json:
+        from tinymlaas.client.reports.render.profile import layer_times_table
+
+        output.show(*layer_times_table(result.layer_times))
     exit_status = {ResultStatus.DONE: 0, ResultStatus.REJECTED: 2}.get(result.status, 1)
     if exit_status:
         output.reasons(result.status.value, result.reasons)

@@ -227,6 +227,15 @@ class LayerProfile(Model):
     why_slow: str = omittable("")
 
 
+class LayerTime(Model):
+    """The measured time of one layer of a module on this machine."""
+
+    # The layer's kind and index in the model; for a fused one, those of its first and last part.
+    operator: str
+    # Its shortest time in one inference.
+    nanoseconds: Count
+
+
 class ModuleProfile(Model):
     """The time and energy of one inference on `board`; `wait_cycles` are memory stalls."""
 

@@ -37,6 +37,7 @@ from tinymlaas.contract.module.own_arithmetic import EVALUATED, UNDECIDED, OwnAr
 from tinymlaas.contract.module.stand_in import OTHER_CORE
 from tinymlaas.contract.module.timing import (
     FirstCall,
+    LayerTime,
     ModelCheck,
     ModuleProfile,
     SampleWork,
@@ -483,6 +484,8 @@ class CompileResult(CodedModel):
     notes: Sentences = omittable(())
     # The cycles and memory of each layer, with --profile.
     profile: ModuleProfile | None = omittable(None)
+    # The measured time of each layer, with --profile for host.
+    layer_times: tuple[LayerTime, ...] = omittable(())
     # What to try if there is no module.
     hints: Sentences = omittable(())
     # How well a trained model does.

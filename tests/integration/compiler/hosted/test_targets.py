@@ -15,6 +15,7 @@ import pytest
 
 from tests.integration.scheduler.services import MLPERF
 from tests.support.cli.runner import Cli
+from tests.support.compiler.float_branches import Branches
 from tests.support.compiler.operators.running import Oracle
 from tests.support.models import mlperf
 from tests.support.optional import optional
@@ -89,6 +90,39 @@ def test_a_machine_without_the_tools_says_what_to_install(cli):
         "failed: the tools for armv7 are not installed: apt-get install gcc-arm-linux-gnueabihf "
         "libc6-dev-armhf-cross qemu-user"
     ]
+
+
+@pytest.fixture(scope="module")
+def large_job(user):
+    """A job with --profile for a heavy convolution and a light one, of 60 million MACs."""
+    branches = Branches(0)
+    x = branches.add_convolution(branches.add_input(1, 48, 49, 49), 48, 64, (3, 3))
+    y = branches.add_convolution(branches.add_node("Tanh", x), 64, 1, (1, 1))
+    branches.outputs.append(y)
+    (model := user.home / "large.onnx").write_bytes(branches.file())
+    return "compile", model, "--board", "host", "--compiler", "native", "--profile"
+
+
+@pytest.mark.slow
+def test_profile_on_the_host_times_each_layer(user, large_job):
+    layers = user(*large_job, "--json").json["layer_times"]
+    assert [layer["operator"] for layer in layers][-2:] == ["Conv 0 to Tanh 1", "Conv 2"]
+    assert all(layer["nanoseconds"] > 0 for layer in layers)
+    assert "µs on this machine" in user(*large_job).out
+
+
+@pytest.mark.slow
+def test_a_large_model_skips_the_variant_without_vector_kernels(user, large_job):
+    result = user(*large_job, "--json").json
+    assert [report["options"]["objective"] for report in result["candidates"]] == ["latency"]
+    assert "flash (it has no vector kernels)" in " ".join(result["notes"])
+
+
+@pytest.mark.slow
+def test_a_job_with_default_options_uses_winograd_for_floats(user, large_job):
+    with zipfile.ZipFile(user.home / user(*large_job, "--json").json["module"]) as module:
+        sources = [module.read(name) for name in module.namelist() if name.endswith(".c")]
+    assert any(b"vec_winograd_inputs(&shape" in source for source in sources)
 
 
 @pytest.mark.slow

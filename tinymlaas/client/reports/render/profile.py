@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from rich import box
 from rich.console import RenderableType
@@ -11,8 +11,22 @@ from rich.text import Text
 from tinymlaas.client.reports.layer_times import describe_scaling, scale_to_stated_time
 from tinymlaas.client.reports.render.table import UncutTable
 from tinymlaas.client.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
-from tinymlaas.contract.module.timing import ModuleProfile
+from tinymlaas.contract.module.timing import LayerTime, ModuleProfile
 from tinymlaas.contract.results.report import CandidateReport
+
+
+def layer_times_table(layers: Sequence[LayerTime]) -> Iterator[RenderableType]:
+    """Yield a table of each layer's measured time, and a line with their sum."""
+    table = UncutTable(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
+    table.add_column("layer", overflow="fold")
+    for heading in ("µs", "share"):
+        table.add_column(heading, justify="right", no_wrap=True)
+    total = max(sum(layer.nanoseconds for layer in layers), 1)
+    for layer in layers:
+        cells = f"{layer.nanoseconds / 1e3:,.1f}", f"{layer.nanoseconds / total:.0%}"
+        table.add_row(Text(layer.operator), *cells)
+    yield table
+    yield Text(f"{total / 1e3:,.1f} µs on this machine: the sum of each layer's shortest time")
 
 
 def layer_profile_table(traced: ModuleProfile, winner: CandidateReport) -> Iterator[RenderableType]:

@@ -33,7 +33,7 @@ class HostLibrary:
         return self.archive.members[header_path(self.archive.manifest.name)]
 
     @staticmethod
-    def of(archive: Archive) -> HostLibrary | None:
+    def of(archive: Archive, extra_flags: Sequence[str] = ()) -> HostLibrary | None:
         """Compile a module's sources in the sandbox; None unless all are plain C and this is Linux.
 
         Raises:
@@ -51,7 +51,7 @@ class HostLibrary:
             core=Core.HOST,
             files=files,
             units=units,
-            flags=flags,
+            flags=(*flags, *extra_flags),
             objects={},
             supplied_objects={},
             two_abis=False,

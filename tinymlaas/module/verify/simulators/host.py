@@ -36,6 +36,7 @@ STOPWATCH = "stopwatch"
 # In `time_interleaved`, each module gets this many turns of this length.
 _ROUNDS = 4
 _TURN_MICROSECONDS = 2000
+_PROFILE_MICROSECONDS = 500_000
 _CALLS_BEFORE = 3  # the harness measures two empty calls and init before the samples
 
 
@@ -126,6 +127,15 @@ def run_on_host(job: RunJob) -> JobResult:
 def link_static_program(job: RunJob) -> bytes:
     """Return module and harness as a program that needs only Linux. Runs in the sandbox."""
     return RunFolder.of(job, 0).link(extra=["-static", "-s"]).read_bytes()
+
+
+def time_layer_calls(job: RunJob) -> list[tuple[int, int]]:
+    """Run a module that has ``layer_clock.c``; return each layer's calls and least nanoseconds."""
+    bench, command = _prepare_run(job)
+    (bench.folder / STOPWATCH).write_text(str(_PROFILE_MICROSECONDS), newline="\n")
+    _run_harness(bench, command)
+    lines = (bench.folder / "layer_times.out").read_text().splitlines()
+    return [(int(calls), int(nanoseconds)) for calls, nanoseconds in map(str.split, lines)]
 
 
 def time_interleaved(jobs: list[RunJob]) -> list[int]:
