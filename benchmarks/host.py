@@ -2,7 +2,7 @@
 
 That is LiteRT with XNNPACK for TFLite, and onnxruntime for ONNX. Each model is compiled for the
 board `host` as a user would, and the delivered library is called. Both engines have one thread and
-take turns; the shortest inference in the thread's processor time counts. Both include a call from
+take turns; their fastest inferences in the thread's processor time count. Both include a call from
 Python, whose cost the last line gives. The status is 1 if a model is slower than with its peer.
 """
 
@@ -128,8 +128,11 @@ def quantise(model: Path, folder: Path) -> Path:
 def time_engines(
     engines: Sequence[Engine], clock: Callable[[], int] = time.thread_time_ns
 ) -> list[float]:
-    """Return the microseconds of each engine."""
-    shortest = [float("inf")] * len(engines)
+    """Return the microseconds of each engine: the fifth percentile of its inferences.
+
+    The minimum would be too short at times, since a thread's clock can stall in a virtual machine.
+    """
+    durations: list[list[int]] = [[] for _ in engines]
     end = clock() + _SECONDS * 1e9
     while clock() < end:
         for number, (write, invoke) in enumerate(engines):
@@ -137,8 +140,8 @@ def time_engines(
                 write()
                 start = clock()
                 invoke()
-                shortest[number] = min(shortest[number], (clock() - start) / 1e3)
-    return shortest
+                durations[number].append(clock() - start)
+    return [sorted(times)[len(times) // 20] / 1e3 for times in durations]
 
 
 def load_peak_loop(folder: Path) -> Engine:
