@@ -128,16 +128,16 @@ nav:
       - service/webhooks.md
   - Run a farm:
       - farm/run-a-farm.md
-      - farm/store.md
       - farm/tenants.md
       - farm/sign-in.md
+      - farm/store.md
       - farm/network.md
       - farm/observability.md
-      - farm/compose.md
-      - Kubernetes:
-          - Install and operate: farm/kubernetes-install.md
-          - farm/kubernetes-components.md
+      - farm/runbooks.md
+      - In containers:
+          - farm/compose.md
           - farm/container-images.md
+          - farm/kubernetes-install.md
           - farm/gitops.md
   - Concepts:
       - concepts/how-it-works.md
@@ -186,13 +186,16 @@ nav:
           - Evaluation: reference/evaluation.md
           - Verification: reference/verification.md
           - Runs on a board: reference/board-runs.md
-          - Isolation and signatures: reference/security.md
+          - Provenance and signatures: reference/signatures.md
+          - Threats and isolation: reference/threats.md
       - Farms:
           - HTTP routes: reference/http.md
           - AMQP: reference/amqp.md
           - Farm messages: reference/messages.md
           - Processes of a farm: reference/farm.md
+          - Rules of the store: reference/store-rules.md
           - Metrics: reference/metrics.md
+          - Images and Compose: reference/containers.md
           - Kubernetes: reference/kubernetes.md
       - Devices:
           - Rules of rollouts: reference/rollouts.md

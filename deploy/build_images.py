@@ -1,6 +1,6 @@
 """Builds container images into the local engine's store: ``make images``.
 
-Without names it builds those of a default farm. Variables say how: docs/farm/container-images.md.
+Without names it builds those of a default farm. Variables say how: docs/reference/containers.md.
 """
 
 from __future__ import annotations

@@ -35,7 +35,8 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_API_ACCESS",
         "scheduler",
-        "a TOML file of [tokens with scopes, and OIDC providers](../service/http-api.md#tokens)",
+        "a TOML file of [tokens with scopes, and OIDC providers]"
+        "(../farm/tenants.md#give-out-tokens)",
     ),
     Variable(
         "TINYMLAAS_API_AUDIENCE",
@@ -48,7 +49,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_API_TOKENS",
         "scheduler",
-        "`TENANT=TOKEN` for each token of the [HTTP API](../service/http-api.md#tokens), "
+        "`TENANT=TOKEN` for each token of the [HTTP API](../farm/tenants.md#give-out-tokens), "
         "separated by commas "
         "or spaces; a token has 16 to 256 ASCII characters",
         "no API",
@@ -57,7 +58,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_API_TOKEN_FILE",
         "clients",
-        "a file with the token, which is [read for each request](../farm/sign-in.md#renewal); it "
+        "a file with the token, which is [read for each request](http.md#renewal-of-tokens); it "
         "takes "
         "precedence over `TINYMLAAS_API_TOKEN`",
     ),
@@ -212,7 +213,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_POLICY",
         "scheduler",
-        "TOML file with [limits and tenant classes](../farm/run-a-farm.md#policy)",
+        "TOML file with [limits and tenant classes](../farm/tenants.md#set-limits-and-shares)",
         "the defaults there",
     ),
     Variable(
@@ -305,7 +306,7 @@ VARIABLES = (
         "TINYMLAAS_SEAWEEDFS_MASTER",
         "command line",
         "URL of SeaweedFS's master, which `store erase` asks to "
-        "[remove the deleted bytes](../farm/tenants.md#what-the-server-keeps)",
+        "[remove the deleted bytes](store-rules.md#erasure)",
         "they stay",
     ),
     Variable(
@@ -386,8 +387,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_WEED",
         "`farm up`",
-        "[your own SeaweedFS program](../concepts/security-model.md#whose-programs-we-run), 4.18 "
-        "or newer",
+        "[your own SeaweedFS program](threats.md#whose-programs-we-run), 4.18 or newer",
         "the one that pip has installed",
     ),
 )

@@ -1,4 +1,4 @@
-# A tag vX.Y.Z publishes the images, the chart and the wheel. docs/farm/container-images.md names the variables.
+# A tag vX.Y.Z publishes the images, the chart and the wheel. docs/design/tests-and-releases.md names the variables.
 name: release
 
 on:

@@ -1,7 +1,7 @@
 # A namespace has one farm, and its objects have the same names as with kustomize.
 # The chart creates neither the Namespace nor Secrets: docs/farm/kubernetes-install.md.
 
-# The components of docs/farm/kubernetes-components.md.
+# The components of docs/reference/kubernetes.md.
 components:
   priorities: true
   # One of these three, and one of the next two.
@@ -38,7 +38,7 @@ components:
   openshift: false
 
 # Other images than the release's, such as scheduler: registry.example.com/scheduler@sha256:…
-# docs/farm/container-images.md lists ours; the others are rabbitmq and seaweedfs.
+# docs/reference/containers.md lists ours; the others are rabbitmq and seaweedfs.
 images: {}
 # A mirror, which has each image as REGISTRY/NAME with the same digest.
 registry: ""
@@ -51,7 +51,7 @@ imagePullSecrets: []  # [{name: registry}]
 settings: {}
 # The time limit of a task. A worker's drain and its pod's grace period follow from it.
 buildSeconds: 1500
-# The rest of the scheduler's policy.toml: docs/farm/run-a-farm.md.
+# The rest of the scheduler's policy.toml: docs/farm/tenants.md.
 policy: ""
 # The HTTP API's scoped tokens and OIDC issuers, as TOML: docs/farm/sign-in.md.
 apiAccess: ""

@@ -1,4 +1,4 @@
-# Workers for the pools xmos and nncase, which no release publishes: see docs/farm/container-images.md.
+# Workers for the pools xmos and nncase, which no release publishes: see docs/reference/containers.md.
 #   docker buildx build -f deploy/images/vendors.Dockerfile --target worker-xmos \
 #     --build-arg WORKER_IMAGE=…/worker-emx@sha256:… --build-arg BASE_IMAGE=debian@sha256:… .
 # For worker-nncase, add .NET 7: --build-context dotnet=.venv/dotnet/lib/dotnet

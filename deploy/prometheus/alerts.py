@@ -1,4 +1,4 @@
-"""Defines the alerts. Each has a runbook in docs/farm/observability.md and a panel."""
+"""Defines the alerts. Each has a runbook in docs/farm/runbooks.md and a panel."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Alert:
         return {
             "summary": self.summary,
             "description": self.description,
-            "runbook_url": f"{links.docs}/farm/observability.html#{self.anchor}",
+            "runbook_url": f"{links.docs}/farm/runbooks.html#{self.anchor}",
             "dashboard_url": f"{links.grafana}/d/{uid}?viewPanel={number}{chosen}",
         }
 

@@ -1,4 +1,4 @@
-"""Tries rows of the threat table in docs/concepts/security-model.md on a farm with real servers.
+"""Tries rows of the threat table in docs/reference/threats.md on a farm with real servers.
 
 The other rows have tests of their own: a compiler in `test_farm.py`, the users of RabbitMQ and S3
 in `integration/farm/rights`, and the owner of S3 in `integration/storage/healing`.

@@ -83,7 +83,7 @@ objects:
 - apiVersion: v1
   data:
     policy.toml: |
-      # The scheduler's limits and shares: docs/farm/run-a-farm.md. Workers drain for TINYMLAAS_DRAIN_SECONDS, which has
+      # The scheduler's limits and shares: docs/farm/tenants.md. Workers drain for TINYMLAAS_DRAIN_SECONDS, which has
       # to be more than build_seconds, and pods have terminationGracePeriodSeconds, which has to be more still.
       build_seconds = 1500
   kind: ConfigMap

@@ -28,7 +28,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: requests wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
     - exp_labels:
         severity: critical
@@ -36,7 +36,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: jobs wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
 - name: TinymlaasFarmStalled is silent
   interval: 1m
@@ -77,7 +77,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: jobs wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
 - name: TinymlaasFarmStalled is silent
   interval: 1m
@@ -134,7 +134,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: requests wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
 - name: TinymlaasFarmStalled fires
   interval: 1m
@@ -162,7 +162,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: tasks wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
 - name: TinymlaasFarmStalled fires
   interval: 1m
@@ -190,7 +190,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: tasks wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
 - name: TinymlaasFarmStalled is silent
   interval: 1m
@@ -241,7 +241,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: tasks wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
     - exp_labels:
         severity: critical
@@ -249,7 +249,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: jobs wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
 - name: TinymlaasFarmStalled is silent
   interval: 1m
@@ -287,7 +287,7 @@ tests:
       exp_annotations:
         summary: 'The farm is stalled: jobs wait, and none ends'
         description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
 - name: TinymlaasBrokerNotScraped fires
   interval: 1m
@@ -301,7 +301,7 @@ tests:
       exp_annotations:
         summary: Prometheus has no metrics of RabbitMQ's queues
         description: Without them, the alert on a stalled farm cannot fire.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasbrokernotscraped
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasbrokernotscraped
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
 - name: TinymlaasBrokerNotScraped is silent
   interval: 1m
@@ -324,7 +324,7 @@ tests:
       exp_annotations:
         summary: No scheduler is active
         description: Requests wait in RabbitMQ and no job starts, or Prometheus cannot reach the farm.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasnoactivescheduler
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasnoactivescheduler
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=4
 - name: TinymlaasNoActiveScheduler is silent
   interval: 1m
@@ -353,7 +353,7 @@ tests:
       exp_annotations:
         summary: More than one scheduler is active
         description: They interfere with each other's jobs. The lock in RabbitMQ should prevent this.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaastwoactiveschedulers
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaastwoactiveschedulers
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=4
 - name: TinymlaasTwoActiveSchedulers is silent
   interval: 1m
@@ -384,7 +384,7 @@ tests:
       exp_annotations:
         summary: 'The farm has a fault that waiting does not cure: store-denied'
         description: It is in tvm. Jobs that meet it wait, and go on once it is mended.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasneedsoperator
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasneedsoperator
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=19
 - name: TinymlaasNeedsOperator is silent
   interval: 1m
@@ -419,7 +419,7 @@ tests:
       exp_annotations:
         summary: A process of the farm is stuck
         description: The main loop of a:9100 does not run; its /healthz returns 503.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasloopstuck
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasloopstuck
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=5
 - name: TinymlaasLoopStuck is silent
   interval: 1m
@@ -446,7 +446,7 @@ tests:
       exp_annotations:
         summary: 'A scheduler is near its limit: processor'
         description: a:9100 is busy over 70% of the time. Soon more workers will not help.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasschedulernearitslimit
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasschedulernearitslimit
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
 - name: TinymlaasSchedulerNearItsLimit is silent
   interval: 1m
@@ -480,7 +480,7 @@ tests:
       exp_annotations:
         summary: RabbitMQ is short of memory or disk, and takes no messages
         description: Requests are refused, and jobs wait until the alarm ends.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasbrokeralarm
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasbrokeralarm
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
 - name: TinymlaasBrokerAlarm is silent
   interval: 1m
@@ -520,7 +520,7 @@ tests:
       exp_annotations:
         summary: The farm waits for the object store
         description: It, or the service that gives its credentials, does not answer; jobs wait for it.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasstoreaway
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasstoreaway
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
 - name: TinymlaasStoreAway is silent
   interval: 1m
@@ -557,7 +557,7 @@ tests:
       exp_annotations:
         summary: a cannot reach the object store
         description: Its peers can, and do its work. Check the network of its machine.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaascutofffromstore
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaascutofffromstore
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
 - name: TinymlaasCutOffFromStore is silent
   interval: 1m
@@ -602,7 +602,7 @@ tests:
       exp_annotations:
         summary: Pool tvm has tasks but no worker
         description: Tasks of pool tvm wait, and no worker sends heartbeats.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaaspoolwithoutworkers
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaaspoolwithoutworkers
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=1&var-pool=tvm
 - name: TinymlaasPoolWithoutWorkers is silent
   interval: 1m
@@ -656,7 +656,7 @@ tests:
       exp_annotations:
         summary: The queue of pool tvm grows
         description: For half an hour, it has received more tasks than its workers finish.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasqueuegrows
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasqueuegrows
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=2&var-pool=tvm
 - name: TinymlaasQueueGrows is silent
   interval: 1m
@@ -688,7 +688,7 @@ tests:
       exp_annotations:
         summary: A job of class gold has waited for half an hour
         description: It is still queued, or cannot be planned before a pool has its first worker.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasoldestjobwaits
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasoldestjobwaits
         dashboard_url: https://grafana.example.com/d/tinymlaas-tenants?viewPanel=2&var-tenant_class=gold
 - name: TinymlaasOldestJobWaits fires
   interval: 1m
@@ -707,7 +707,7 @@ tests:
       exp_annotations:
         summary: A job of class gold has waited for half an hour
         description: It is still queued, or cannot be planned before a pool has its first worker.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasoldestjobwaits
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasoldestjobwaits
         dashboard_url: https://grafana.example.com/d/tinymlaas-tenants?viewPanel=2&var-tenant_class=gold
 - name: TinymlaasOldestJobWaits is silent
   interval: 1m
@@ -741,7 +741,7 @@ tests:
       exp_annotations:
         summary: A task of pool tvm has waited for half an hour
         description: Pool tvm has workers, but none has started it.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasoldesttaskwaits
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasoldesttaskwaits
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=3&var-pool=tvm
 - name: TinymlaasOldestTaskWaits is silent
   interval: 1m
@@ -773,7 +773,7 @@ tests:
       exp_annotations:
         summary: A task has killed workers of pool tvm
         description: Its jobs are quarantined. Replay them when the cause is fixed.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasquarantine
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasquarantine
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=14&var-pool=tvm
 - name: TinymlaasOwnCompilerDefect fires
   interval: 1m
@@ -789,7 +789,7 @@ tests:
       exp_annotations:
         summary: A candidate of our own compiler or adapters did not build, or gave wrong numbers
         description: That is a bug in tinymlaas. Its job may have ended with a slower module.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasowncompilerdefect
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasowncompilerdefect
         dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=8
 - name: TinymlaasSigningFails fires
   interval: 1m
@@ -806,7 +806,7 @@ tests:
       exp_annotations:
         summary: Modules of pool tvm cannot be signed
         description: Unsigned modules are not delivered. Each task is retried five times.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaassigningfails
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaassigningfails
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=6
 - name: TinymlaasUnroutable fires
   interval: 1m
@@ -823,7 +823,7 @@ tests:
       exp_annotations:
         summary: RabbitMQ has no queue for messages of kind task
         description: 'A queue or a binding is missing. No message is lost: they are sent again.'
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasunroutable
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasunroutable
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
 - name: TinymlaasDeadLetters fires
   interval: 1m
@@ -839,7 +839,7 @@ tests:
       exp_annotations:
         summary: There are new dead letters
         description: These messages were malformed, or could not be answered. Each contains the reason.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasdeadletters
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasdeadletters
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
 - name: TinymlaasQuarantine is silent
   interval: 1m
@@ -903,7 +903,7 @@ tests:
       exp_annotations:
         summary: Compiler tvm fails often
         description: More than a tenth of the candidates of tvm failed within an hour.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaascompilerfails
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaascompilerfails
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=9&var-pool=tvm
 - name: TinymlaasCompilerFails is silent
   interval: 1m
@@ -944,7 +944,7 @@ tests:
       exp_annotations:
         summary: 'A worker of pool tvm takes no tasks: worker-disk'
         description: The machine of a has a fault. Other workers get its tasks.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasworkerpaused
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasworkerpaused
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=1&var-pool=tvm
 - name: TinymlaasWorkerPaused is silent
   interval: 1m
@@ -970,7 +970,7 @@ tests:
       exp_annotations:
         summary: Jobs have gone without a board of pool lab
         description: They asked to be measured, found no working board, and ended with modelled times.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasboardsaway
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasboardsaway
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=17&var-pool=lab
 - name: TinymlaasBoardsAway is silent
   interval: 1m
@@ -1011,7 +1011,7 @@ tests:
       exp_annotations:
         summary: Tasks of pool tvm are retried often
         description: Workers of pool tvm cannot reach the store, the signer or RabbitMQ.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaastasksretried
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaastasksretried
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=13&var-pool=tvm
 - name: TinymlaasTasksRetried is silent
   interval: 1m
@@ -1041,7 +1041,7 @@ tests:
       exp_annotations:
         summary: 'Step compile of pool tvm is stopped: memory'
         description: More than five sandbox jobs were stopped for this reason within an hour.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaassandboxstops
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaassandboxstops
         dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=15&var-pool=tvm
 - name: TinymlaasSandboxStops is silent
   interval: 1m
@@ -1067,7 +1067,7 @@ tests:
       exp_annotations:
         summary: RabbitMQ refuses messages of kind outcome
         description: A queue is full, or RabbitMQ has been unavailable for a long time.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaaspublishesrefused
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaaspublishesrefused
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
 - name: TinymlaasPublishesRefused is silent
   interval: 1m
@@ -1094,7 +1094,7 @@ tests:
       exp_annotations:
         summary: a:9100 has no connection to RabbitMQ
         description: It cannot work, and keeps trying. After its start it may be waiting for the store.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasbrokeraway
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasbrokeraway
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
 - name: TinymlaasBrokerAway is silent
   interval: 1m
@@ -1123,7 +1123,7 @@ tests:
       exp_annotations:
         summary: a:9100 often loses its connection publisher
         description: More than five new connections within a quarter of an hour.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasbrokerflaps
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasbrokerflaps
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
 - name: TinymlaasBrokerFlaps is silent
   interval: 1m
@@ -1160,7 +1160,7 @@ tests:
       exp_annotations:
         summary: get requests to the object store fail
         description: More than 5 % of these requests failed within ten minutes.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasstorefails
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasstorefails
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=13
 - name: TinymlaasStoreFails is silent
   interval: 1m
@@ -1203,7 +1203,7 @@ tests:
       exp_annotations:
         summary: put requests to the object store are slow
         description: 5 % of these requests take longer than 2.5 s.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasstoreslow
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasstoreslow
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
 - name: TinymlaasStoreSlow is silent
   interval: 1m
@@ -1233,7 +1233,7 @@ tests:
       exp_annotations:
         summary: The disk of the farm's SeaweedFS is almost full
         description: Less than a tenth of it is left for new objects. When nothing is left, jobs wait.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasstorealmostfull
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasstorealmostfull
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
 - name: TinymlaasStoreAlmostFull is silent
   interval: 1m
@@ -1261,7 +1261,7 @@ tests:
       exp_annotations:
         summary: A rollout on d:9100 was rolled back
         description: More devices failed than the rollout allows; the others return to their previous module.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasrolloutfailed
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasrolloutfailed
         dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=2
 - name: TinymlaasRolloutFailed is silent
   interval: 1m
@@ -1288,7 +1288,7 @@ tests:
       exp_annotations:
         summary: A rollout on d:9100 is halted
         description: Its module has failed on devices, and it waits for a command.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasrollouthalted
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasrollouthalted
         dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=5
 - name: TinymlaasRolloutHalted is silent
   interval: 1m
@@ -1317,7 +1317,7 @@ tests:
       exp_annotations:
         summary: Many devices of d:9100 are offline
         description: More than a fifth of the devices that were online in the last two hours are now offline.
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasdevicesaway
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasdevicesaway
         dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=14
 - name: TinymlaasDevicesAway is silent
   interval: 1m
@@ -1356,7 +1356,7 @@ tests:
       exp_annotations:
         summary: The error budget of 'jobs' is burning fast
         description: 'Jobs complete: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, a month''s budget lasts only days.'
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasjobsbudgetburnsfast
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasjobsbudgetburnsfast
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 - name: TinymlaasJobsBudgetBurnsFast is silent
   interval: 1m
@@ -1401,7 +1401,7 @@ tests:
       exp_annotations:
         summary: The error budget of 'wait' is burning fast
         description: 'Jobs wait at most 60 s for their turn and for workers: 95% within 30d. At this rate, a month''s budget lasts only days.'
-        runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaaswaitbudgetburnsfast
+        runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaaswaitbudgetburnsfast
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 - name: TinymlaasWaitBudgetBurnsFast is silent
   interval: 1m

@@ -1,5 +1,5 @@
 // Read a farm's keyring, and say which keys may sign modules now. It follows rotation and revocation.
-// The format is in tinymlaas/contract/schemas/keyring.schema.json, the rules in docs/reference/security.md.
+// The format is in tinymlaas/contract/schemas/keyring.schema.json, the rules in docs/reference/signatures.md.
 
 import { createHash, createPublicKey, verify } from 'node:crypto';
 

@@ -167,15 +167,13 @@ def test_a_fleet_is_updated_as_the_page_says() -> None:
 
 
 @pytest.mark.slow
-def test_a_tenant_is_removed_as_the_page_says() -> None:
-    before = """```console
-$ tinymlaas farm up --private --state farm --pool native --tenant acme --tenant lab
-$ . farm/lab.env
-$ tinymlaas devices add pump-1
-```
-"""
+def test_a_tenant_is_added_and_removed_as_the_page_says() -> None:
+    # Each part starts the farm.
+    parts = read_page("docs/farm/tenants.md").split("\n## Remove a tenant\n")
+    assert len(parts) == 2
     with guardian.scratch_folder("test-pages") as folder:
-        for page in (before, read_page("docs/farm/tenants.md")):
+        newcomer(folder)
+        for page in parts:
             assert run(page, folder, environment_of(folder), SECONDS) == []
 
 

@@ -110,7 +110,7 @@ def test_the_chart_and_the_manual_have_every_component(tmp_path):
     there = {each.name for each in (render.K8S / "components").iterdir()}
     values = {"devices", "path-prefix"}
     assert there - ours == {"namespace", "gvisor", "no-s3-keys", *values}
-    page = (ROOT / "docs/farm/kubernetes-components.md").read_text()
+    page = (ROOT / "docs/reference/kubernetes.md").read_text()
     assert [name for name in there | ours if f"`{name}`" not in page] == []
 
 

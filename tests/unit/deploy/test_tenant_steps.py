@@ -28,10 +28,10 @@ def written() -> dict[str, dict[str, str]]:
     return {each["metadata"]["name"]: each.get("stringData") for each in found}
 
 
-@pytest.mark.parametrize("heading", ["Remove a tenant", "Replace a tenant's credentials"])
-def test_the_printed_commands_are_those_of_the_manual(heading, capsys):
-    page = (ROOT / "docs/farm/kubernetes-install.md").read_text()
-    block = re.search(rf"^### {heading}\n.*?^```\n(.*?)\n```", page, re.M | re.S)[1]
+@pytest.mark.parametrize("task", ["Remove a tenant", "Replace credentials"])
+def test_the_printed_commands_are_those_of_the_manual(task, capsys):
+    page = (ROOT / "docs/farm/tenants.md").read_text()
+    block = re.search(rf"^### {task} on Kubernetes\n.*?^```\n(.*?)\n```", page, re.M | re.S)[1]
     first, *others = block.splitlines()
     assert secrets.main(shlex.split(first)[3:]) == 0
     assert [line for line in capsys.readouterr().err.splitlines() if line[0] != "#"] == others

@@ -96,9 +96,7 @@ def test_changed_image_is_refused_after_anything_but_a_wake(
 ) -> None:
     sleeper.flip_bit(FLASH, offset)
     sleeper.wake()
-    assert (
-        sleeper.report().state.version == 1
-    )  # the trade that docs/concepts/security-model.md states
+    assert sleeper.report().state.version == 1  # the trade that docs/reference/threats.md states
     if cause == "damaged RAM":
         sleeper.flip_bit(RETAINED_STATE, 300)
     elif cause == "reset in an inference":

@@ -11,9 +11,7 @@ import pytest
 from tests.support.project.project import ROOT
 
 FOLDERS = ("tinymlaas", "broker", "scheduler", "storage", "workers")
-RUNBOOKS = (
-    (ROOT / "docs/farm/observability.md").read_text(encoding="utf-8").partition("## Runbooks")[2]
-)
+RUNBOOKS = (ROOT / "docs/farm/runbooks.md").read_text(encoding="utf-8")
 # Words in backticks that no command, path or name begins with.
 QUOTED = re.compile(
     r"`((?:a|the|no|internal|cannot|does|refuses|job|RabbitMQ) ?[^`]* [^`]*|refuses: …)`"

@@ -61,7 +61,7 @@ def test_tenant_class_has_its_own_monthly_limits(tmp_path: Path) -> None:
 
 def test_documented_policy_example_shows_the_defaults(tmp_path: Path) -> None:
     (example,) = re.findall(
-        r"```toml\n(.*?)```", (ROOT / "docs/farm/run-a-farm.md").read_text(), re.DOTALL
+        r"```toml\n(.*?)```", (ROOT / "docs/farm/tenants.md").read_text(), re.DOTALL
     )
     found, _ = read_policy(written(tmp_path, example))
     assert replace(found, tenants=None, weights={}) == Policy()

@@ -159,7 +159,7 @@ objects:
         annotations:
           summary: No scheduler is active
           description: Requests wait in RabbitMQ and no job starts, or Prometheus cannot reach the farm.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasnoactivescheduler
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasnoactivescheduler
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=4
       - alert: TinymlaasTwoActiveSchedulers
         expr: sum(tinymlaas_scheduler_active) > 1
@@ -169,7 +169,7 @@ objects:
         annotations:
           summary: More than one scheduler is active
           description: They interfere with each other's jobs. The lock in RabbitMQ should prevent this.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaastwoactiveschedulers
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaastwoactiveschedulers
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=4
       - alert: TinymlaasNeedsOperator
         expr: max by (part, cause) (tinymlaas_fault) == 1
@@ -179,7 +179,7 @@ objects:
         annotations:
           summary: 'The farm has a fault that waiting does not cure: {{ $labels.cause }}'
           description: It is in {{ $labels.part }}. Jobs that meet it wait, and go on once it is mended.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasneedsoperator
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasneedsoperator
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=19
       - alert: TinymlaasLoopStuck
         expr: tinymlaas_loop_age_seconds > 30
@@ -189,7 +189,7 @@ objects:
         annotations:
           summary: A process of the farm is stuck
           description: The main loop of {{ $labels.instance }} does not run; its /healthz returns 503.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasloopstuck
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasloopstuck
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=5
       - alert: TinymlaasSchedulerNearItsLimit
         expr: max by (instance, part) (rate(tinymlaas_scheduler_busy_seconds_total[5m])) > 0.7
@@ -199,7 +199,7 @@ objects:
         annotations:
           summary: 'A scheduler is near its limit: {{ $labels.part }}'
           description: '{{ $labels.instance }} is busy over 70% of the time. Soon more workers will not help.'
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasschedulernearitslimit
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasschedulernearitslimit
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
       - alert: TinymlaasFarmStalled
         expr: |-
@@ -224,7 +224,7 @@ objects:
         annotations:
           summary: 'The farm is stalled: {{ $labels.waiting }} wait, and none ends'
           description: RabbitMQ holds work that nobody does. One of its nodes may be cut off from the others.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasfarmstalled
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasfarmstalled
           dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
       - alert: TinymlaasBrokerNotScraped
         expr: absent(farm:rabbitmq_requests:max)
@@ -234,7 +234,7 @@ objects:
         annotations:
           summary: Prometheus has no metrics of RabbitMQ's queues
           description: Without them, the alert on a stalled farm cannot fire.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasbrokernotscraped
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasbrokernotscraped
           dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=22
       - alert: TinymlaasPoolWithoutWorkers
         expr: |-
@@ -250,7 +250,7 @@ objects:
         annotations:
           summary: Pool {{ $labels.pool }} has tasks but no worker
           description: Tasks of pool {{ $labels.pool }} wait, and no worker sends heartbeats.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaaspoolwithoutworkers
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaaspoolwithoutworkers
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=1&var-pool={{ $labels.pool }}
       - alert: TinymlaasQueueGrows
         expr: |-
@@ -263,7 +263,7 @@ objects:
         annotations:
           summary: The queue of pool {{ $labels.pool }} grows
           description: For half an hour, it has received more tasks than its workers finish.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasqueuegrows
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasqueuegrows
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=2&var-pool={{ $labels.pool }}
       - alert: TinymlaasOldestJobWaits
         expr: max by (tenant_class) (state_class:tinymlaas_oldest_job_seconds:active{state=~"queued|planning"}) > 1800
@@ -273,7 +273,7 @@ objects:
         annotations:
           summary: A job of class {{ $labels.tenant_class }} has waited for half an hour
           description: It is still queued, or cannot be planned before a pool has its first worker.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasoldestjobwaits
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasoldestjobwaits
           dashboard_url: https://grafana.example.com/d/tinymlaas-tenants?viewPanel=2&var-tenant_class={{ $labels.tenant_class }}
       - alert: TinymlaasOldestTaskWaits
         expr: |-
@@ -287,7 +287,7 @@ objects:
         annotations:
           summary: A task of pool {{ $labels.pool }} has waited for half an hour
           description: Pool {{ $labels.pool }} has workers, but none has started it.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasoldesttaskwaits
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasoldesttaskwaits
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=3&var-pool={{ $labels.pool }}
       - alert: TinymlaasQuarantine
         expr: sum by (pool) (increase(tinymlaas_quarantines_total[1h])) > 0
@@ -297,7 +297,7 @@ objects:
         annotations:
           summary: A task has killed workers of pool {{ $labels.pool }}
           description: Its jobs are quarantined. Replay them when the cause is fixed.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasquarantine
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasquarantine
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=14&var-pool={{ $labels.pool }}
       - alert: TinymlaasCompilerFails
         expr: |-
@@ -310,7 +310,7 @@ objects:
         annotations:
           summary: Compiler {{ $labels.compiler }} fails often
           description: More than a tenth of the candidates of {{ $labels.compiler }} failed within an hour.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaascompilerfails
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaascompilerfails
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=9&var-pool={{ $labels.compiler }}
       - alert: TinymlaasOwnCompilerDefect
         expr: sum(increase(tinymlaas_own_compiler_defects_total[1h])) > 0
@@ -320,7 +320,7 @@ objects:
         annotations:
           summary: A candidate of our own compiler or adapters did not build, or gave wrong numbers
           description: That is a bug in tinymlaas. Its job may have ended with a slower module.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasowncompilerdefect
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasowncompilerdefect
           dashboard_url: https://grafana.example.com/d/tinymlaas-farm?viewPanel=8
       - alert: TinymlaasCacheCollapse
         expr: |-
@@ -333,7 +333,7 @@ objects:
         annotations:
           summary: Far fewer candidates are found in the store than before
           description: The share of the last hour is less than half of that of the last day.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaascachecollapse
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaascachecollapse
           dashboard_url: https://grafana.example.com/d/tinymlaas-life?viewPanel=6
       - alert: TinymlaasBoardsAway
         expr: sum by (pool) (increase(tinymlaas_board_jobs_total{outcome=~"no-board|failed"}[1h])) > 0
@@ -343,7 +343,7 @@ objects:
         annotations:
           summary: Jobs have gone without a board of pool {{ $labels.pool }}
           description: They asked to be measured, found no working board, and ended with modelled times.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasboardsaway
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasboardsaway
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=17&var-pool={{ $labels.pool }}
       - alert: TinymlaasWorkerPaused
         expr: max by (pool, instance, cause) (tinymlaas_worker_paused) == 1
@@ -353,7 +353,7 @@ objects:
         annotations:
           summary: 'A worker of pool {{ $labels.pool }} takes no tasks: {{ $labels.cause }}'
           description: The machine of {{ $labels.instance }} has a fault. Other workers get its tasks.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasworkerpaused
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasworkerpaused
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=1&var-pool={{ $labels.pool }}
       - alert: TinymlaasTasksRetried
         expr: sum by (pool) (increase(tinymlaas_retries_total[30m])) > 20
@@ -363,7 +363,7 @@ objects:
         annotations:
           summary: Tasks of pool {{ $labels.pool }} are retried often
           description: Workers of pool {{ $labels.pool }} cannot reach the store, the signer or RabbitMQ.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaastasksretried
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaastasksretried
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=13&var-pool={{ $labels.pool }}
       - alert: TinymlaasSandboxStops
         expr: sum by (pool, step, reason) (increase(tinymlaas_sandbox_stops_total{reason=~"memory|time|cpu|processes|threads|answer|sandbox"}[1h])) > 5
@@ -373,7 +373,7 @@ objects:
         annotations:
           summary: 'Step {{ $labels.step }} of pool {{ $labels.pool }} is stopped: {{ $labels.reason }}'
           description: More than five sandbox jobs were stopped for this reason within an hour.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaassandboxstops
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaassandboxstops
           dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=15&var-pool={{ $labels.pool }}
       - alert: TinymlaasSigningFails
         expr: sum by (pool) (increase(tinymlaas_signatures_total{outcome="failed"}[15m])) > 0
@@ -383,7 +383,7 @@ objects:
         annotations:
           summary: Modules of pool {{ $labels.pool }} cannot be signed
           description: Unsigned modules are not delivered. Each task is retried five times.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaassigningfails
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaassigningfails
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=6
       - alert: TinymlaasUnroutable
         expr: sum by (to) (increase(tinymlaas_broker_publishes_total{outcome="returned", to=~"task|outcome|dead_letter"}[15m])) > 0
@@ -393,7 +393,7 @@ objects:
         annotations:
           summary: RabbitMQ has no queue for messages of kind {{ $labels.to }}
           description: 'A queue or a binding is missing. No message is lost: they are sent again.'
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasunroutable
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasunroutable
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
       - alert: TinymlaasPublishesRefused
         expr: sum by (to) (increase(tinymlaas_broker_publishes_total{outcome="refused"}[15m])) > 0
@@ -403,7 +403,7 @@ objects:
         annotations:
           summary: RabbitMQ refuses messages of kind {{ $labels.to }}
           description: A queue is full, or RabbitMQ has been unavailable for a long time.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaaspublishesrefused
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaaspublishesrefused
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
       - alert: TinymlaasDeadLetters
         expr: sum(increase(tinymlaas_broker_publishes_total{to="dead_letter"}[1h])) > 0
@@ -413,7 +413,7 @@ objects:
         annotations:
           summary: There are new dead letters
           description: These messages were malformed, or could not be answered. Each contains the reason.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasdeadletters
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasdeadletters
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
       - alert: TinymlaasBrokerAway
         expr: tinymlaas_broker_connected{link=~"publisher|kills"} == 0
@@ -423,7 +423,7 @@ objects:
         annotations:
           summary: '{{ $labels.instance }} has no connection to RabbitMQ'
           description: It cannot work, and keeps trying. After its start it may be waiting for the store.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasbrokeraway
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasbrokeraway
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
       - alert: TinymlaasBrokerAlarm
         expr: max(tinymlaas_broker_blocked) == 1
@@ -433,7 +433,7 @@ objects:
         annotations:
           summary: RabbitMQ is short of memory or disk, and takes no messages
           description: Requests are refused, and jobs wait until the alarm ends.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasbrokeralarm
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasbrokeralarm
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
       - alert: TinymlaasStoreAway
         expr: max(tinymlaas_store_away unless tinymlaas_store_cut_off == 1) == 1
@@ -443,7 +443,7 @@ objects:
         annotations:
           summary: The farm waits for the object store
           description: It, or the service that gives its credentials, does not answer; jobs wait for it.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasstoreaway
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasstoreaway
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
       - alert: TinymlaasCutOffFromStore
         expr: max by (instance) (tinymlaas_store_cut_off) == 1
@@ -453,7 +453,7 @@ objects:
         annotations:
           summary: '{{ $labels.instance }} cannot reach the object store'
           description: Its peers can, and do its work. Check the network of its machine.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaascutofffromstore
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaascutofffromstore
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
       - alert: TinymlaasBrokerFlaps
         expr: increase(tinymlaas_broker_connections_total{link!="control"}[15m]) > 5
@@ -463,7 +463,7 @@ objects:
         annotations:
           summary: '{{ $labels.instance }} often loses its connection {{ $labels.link }}'
           description: More than five new connections within a quarter of an hour.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasbrokerflaps
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasbrokerflaps
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
       - alert: TinymlaasStoreFails
         expr: |-
@@ -476,7 +476,7 @@ objects:
         annotations:
           summary: '{{ $labels.operation }} requests to the object store fail'
           description: More than 5 % of these requests failed within ten minutes.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasstorefails
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasstorefails
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=13
       - alert: TinymlaasStoreAlmostFull
         expr: instance:seaweedfs_room:ratio < 0.1
@@ -486,7 +486,7 @@ objects:
         annotations:
           summary: The disk of the farm's SeaweedFS is almost full
           description: Less than a tenth of it is left for new objects. When nothing is left, jobs wait.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasstorealmostfull
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasstorealmostfull
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
       - alert: TinymlaasStoreSlow
         expr: operation:tinymlaas_store_seconds:p95_5m > 2.5
@@ -496,7 +496,7 @@ objects:
         annotations:
           summary: '{{ $labels.operation }} requests to the object store are slow'
           description: 5 % of these requests take longer than 2.5 s.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasstoreslow
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasstoreslow
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
       - alert: TinymlaasRolloutFailed
         expr: increase(tinymlaas_rollouts_failed_total[15m]) > 0
@@ -506,7 +506,7 @@ objects:
         annotations:
           summary: A rollout on {{ $labels.instance }} was rolled back
           description: More devices failed than the rollout allows; the others return to their previous module.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasrolloutfailed
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasrolloutfailed
           dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=2
       - alert: TinymlaasRolloutHalted
         expr: tinymlaas_rollouts_held{reason="halted"} > 0
@@ -516,7 +516,7 @@ objects:
         annotations:
           summary: A rollout on {{ $labels.instance }} is halted
           description: Its module has failed on devices, and it waits for a command.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasrollouthalted
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasrollouthalted
           dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=5
       - alert: TinymlaasDevicesAway
         expr: |-
@@ -528,7 +528,7 @@ objects:
         annotations:
           summary: Many devices of {{ $labels.instance }} are offline
           description: More than a fifth of the devices that were online in the last two hours are now offline.
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasdevicesaway
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasdevicesaway
           dashboard_url: https://grafana.example.com/d/tinymlaas-fleet?viewPanel=14
       - alert: TinymlaasJobsBudgetBurnsFast
         expr: |-
@@ -543,7 +543,7 @@ objects:
         annotations:
           summary: The error budget of 'jobs' is burning fast
           description: 'Jobs complete: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, a month''s budget lasts only days.'
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasjobsbudgetburnsfast
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasjobsbudgetburnsfast
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
       - alert: TinymlaasJobsBudgetBurnsSlowly
         expr: |-
@@ -558,7 +558,7 @@ objects:
         annotations:
           summary: The error budget of 'jobs' is running out
           description: 'Jobs complete: neither failed nor quarantined (cancelled ones do not count): 99% within 30d. At this rate, it is used up before the month ends.'
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaasjobsbudgetburnsslowly
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaasjobsbudgetburnsslowly
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
       - alert: TinymlaasWaitBudgetBurnsFast
         expr: |-
@@ -573,7 +573,7 @@ objects:
         annotations:
           summary: The error budget of 'wait' is burning fast
           description: 'Jobs wait at most 60 s for their turn and for workers: 95% within 30d. At this rate, a month''s budget lasts only days.'
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaaswaitbudgetburnsfast
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaaswaitbudgetburnsfast
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
       - alert: TinymlaasWaitBudgetBurnsSlowly
         expr: |-
@@ -588,7 +588,7 @@ objects:
         annotations:
           summary: The error budget of 'wait' is running out
           description: 'Jobs wait at most 60 s for their turn and for workers: 95% within 30d. At this rate, it is used up before the month ends.'
-          runbook_url: https://docs.example.com/tinymlaas/farm/observability.html#tinymlaaswaitbudgetburnsslowly
+          runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaaswaitbudgetburnsslowly
           dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 - apiVersion: monitoring.coreos.com/v1
   kind: PrometheusRule

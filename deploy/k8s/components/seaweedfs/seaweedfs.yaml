@@ -43,7 +43,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         # SeaweedFS confirms writes before they are on the disk. This sidecar has the file system
-        # flush them, and logs a warning if the volume cannot do that: docs/farm/store.md.
+        # flush them, and logs a warning if the volume cannot do that: docs/reference/store-rules.md.
         - name: durable-writes
           image: tinymlaas/scheduler
           restartPolicy: Always
@@ -66,7 +66,7 @@ spec:
       containers:
         - name: seaweedfs
           image: seaweedfs
-          # The keeper sizes the store for its volume, and recovers it from a full one: docs/farm/store.md.
+          # The keeper sizes the store for its volume, and recovers it from a full one: docs/reference/store-rules.md.
           # The parts that ask for no login listen only on loopback.
           command: [sh, /etc/keeper/keeper.sh, weed]
           args:

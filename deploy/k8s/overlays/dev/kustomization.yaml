@@ -52,6 +52,6 @@ images:
   - {name: tinymlaas/worker-emx, newTag: dev}
   - {name: tinymlaas/worker-fpga, newTag: dev}
   - {name: tinymlaas/devices, newTag: dev}
-  # Not 4.3, which cannot open the volume of an earlier release: docs/farm/kubernetes-install.md.
+  # Not 4.3, which cannot open the volume of an earlier release: docs/reference/kubernetes.md.
   - {name: rabbitmq, newTag: 4.2-management}
   - {name: seaweedfs, newName: chrislusf/seaweedfs, newTag: "4.48"}

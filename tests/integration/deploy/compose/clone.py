@@ -34,7 +34,11 @@ JOB_SECONDS = 900.0
 # The version and commit from which each engine upgrades. The volumes of 0.6.0 have no marks.
 RELEASES = {"podman": ("0.6.0", "58d50336e"), "docker": ("0.8.0", "04c33a1b1")}
 RELEASE_TAG = "released"
-_MANUAL_PAGES = (ROOT / "docs/farm/compose.md", ROOT / "docs" / "reference" / "upgrades.md")
+_MANUAL_PAGES = (
+    ROOT / "docs/farm/compose.md",
+    ROOT / "docs/farm/tenants.md",
+    ROOT / "docs/reference/upgrades.md",
+)
 _WITHOUT_GRAFANA = "services: {grafana: {profiles: [unused]}}\n"
 _RELEASE_DOCKERFILE = """\
 ARG IMAGE

@@ -14,8 +14,12 @@ from pathlib import Path
 
 from tests.integration.deploy.node.node import Node, wait_for
 
-# Today's page, and that of the releases up to 0.8.0.
-_MANUAL_PAGES = ("docs/farm/kubernetes-install.md", Path("docs", "kubernetes.md"))
+# Today's pages, and that of the releases up to 0.8.0.
+_MANUAL_PAGES = (
+    "docs/farm/kubernetes-install.md",
+    "docs/farm/tenants.md",
+    Path("docs", "kubernetes.md"),
+)
 _PUBLISHED_CHART = "oci://ghcr.io/OWNER/REPOSITORY/charts/tinymlaas"
 _VENDORS_POOLS = ("tflm", "cmsis-nn")  # they have images only if the user names source trees
 # All else that differs from the manual: the default requests add up to more processors than a small
@@ -69,9 +73,9 @@ class Farm:
         `options` are appended to the last command.
         """
         paths = (self.version.checkout / name for name in _MANUAL_PAGES)
-        page = next(path for path in paths if path.exists()).read_text()
+        page = "\n".join(path.read_text() for path in paths if path.exists())
         found = re.search(rf"^#+ {re.escape(heading)}\n.*?^```\n(.*?)\n```", page, re.M | re.S)
-        assert found, f"docs/farm/kubernetes-install.md has no commands under {heading}"
+        assert found, f"the manual has no commands under {heading}"
         script = f"{found[1].replace(_PUBLISHED_CHART, 'out/chart')} {options}"
         for line in script.splitlines():
             self.say(f"$ {line}")

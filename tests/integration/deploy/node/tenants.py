@@ -56,14 +56,14 @@ def _access_ends(farm: Farm) -> Iterator[None]:
 
 def replace_credentials(farm: Farm) -> None:
     with _access_ends(farm):
-        farm.follow("Replace a tenant's credentials")
+        farm.follow("Replace credentials on Kubernetes")
     assert _QUEUE in farm.shell(f"{_CONTROL} list_queues name")
     farm.say("the API, RabbitMQ and S3 refuse the former credentials of sales")
 
 
 def remove(farm: Farm) -> None:
     with _access_ends(farm):
-        farm.follow("Remove a tenant")
+        farm.follow("Remove a tenant on Kubernetes")
     assert _QUEUE not in farm.shell(f"{_CONTROL} list_queues name")
     farm.say("the API, RabbitMQ and S3 refuse the removed tenant sales")
 
@@ -79,7 +79,7 @@ def erase(farm: Farm) -> None:
         try:
             assert forwarding.stdout.readline().startswith(b"Forwarding")
             assert "jobs/sales/job_0/result.json" in stored()
-            print(farm.follow("Erase a tenant's data"))
+            print(farm.follow("Erase data on Kubernetes"))
             assert stored() == []
         finally:
             forwarding.kill()

@@ -221,7 +221,7 @@ def rotate_a_key(farm: Farm, jobs: Jobs) -> None:
 
 
 def add_a_tenant(farm: Farm, earlier: Jobs) -> None:
-    farm.follow("Add a tenant")
+    farm.follow("Add a tenant on Kubernetes")
     farm.await_rollouts()
     jobs = Jobs(farm, "sales")
     jobs.submit("native")

@@ -109,7 +109,7 @@ def test_a_winner_without_an_image_is_signed_and_says_why(cache: Path) -> None:
 def test_a_task_can_name_a_false_origin_but_not_a_module_that_the_pool_has_not_built(
     cache: Path,
 ) -> None:
-    """docs/concepts/security-model.md states this limit for whoever controls the scheduler."""
+    """docs/reference/threats.md states this limit for whoever controls the scheduler."""
     pool = NativePool(cache, "host")
     pool.store.put(keys.module_archive(sha256(b"foreign")), b"foreign")
     with pytest.raises(ObjectNotAuthentic):

@@ -27,7 +27,7 @@ from tinymlaas.system.observability.metrics import DeviceMetrics
 
 ACTIVE = "tinymlaas_scheduler_active"
 _LINK = r"/d/([a-z-]+)\?viewPanel=(\d+)(?:&var-(\w+)=\{\{ \$labels\.\w+ \}\})?$"
-RUNBOOKS = (ROOT / "docs/farm/observability.md").read_text()
+RUNBOOKS = (ROOT / "docs/farm/runbooks.md").read_text()
 
 
 def promtool(*arguments: str | Path) -> subprocess.CompletedProcess[str]:
@@ -133,7 +133,7 @@ def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
     assert sorted(headings) == sorted(alert["alert"] for alert in alerts())
     for alert in alerts():
         page, _, anchor = alert["annotations"]["runbook_url"].partition("#")
-        assert page.endswith("/farm/observability.html"), "as the site names the page"
+        assert page.endswith("/farm/runbooks.html"), "as the site names the page"
         assert anchor == alert["alert"].lower(), "as the site makes anchors of headings"
 
 
