@@ -2,6 +2,7 @@
 
 CHANGELOG.md is a page of its own. Each other file or folder of the repository that a page links to
 becomes a page below `source/`, for a reader of the site may have no checkout.
+So do the earlier releases' changelogs, which the site's search therefore leaves out.
 Links are written for the repository, as GitHub and an editor show them, and are rewritten here.
 """
 

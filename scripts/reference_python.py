@@ -18,7 +18,7 @@ _API = """\
 # Python
 
 These names of `tinymlaas` are its stable API, with their arguments and members; every other module may change in any version.
-If a release changes one of them, its changelog says what to write instead.
+If a release changes one of them, the [upgrade guide](upgrades.md) says what to write instead.
 `**keywords` are the [options of a job](options.md).
 """
 _OPTIONS = """\

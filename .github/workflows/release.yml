@@ -127,4 +127,6 @@ jobs:
           cosign sign --yes "$REGISTRY/charts/tinymlaas@$(sed -n 's/^Digest: //p' pushed)"
           sha256sum tinymlaas-* images.* >SHA256SUMS
           cosign sign-blob --yes --bundle SHA256SUMS.sigstore.json SHA256SUMS
-          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file ../CHANGELOG.md tinymlaas-* images.* SHA256SUMS*
+          # The notes only name the upgrade's steps, so their links must lead to this release's guide.
+          sed -E "s|\]\(([^):]+)\)|]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/\1)|g" ../CHANGELOG.md >notes.md
+          gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md tinymlaas-* images.* SHA256SUMS*

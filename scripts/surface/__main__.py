@@ -1,6 +1,6 @@
 """Compare what this tree offers to programs with what the last release's manual showed.
 
-Additions pass, and so do the breaks that the changelog declares.
+Additions pass, and so do the breaks that the upgrade guide declares.
 The exit status is 1 if something is gone or incompatible, 2 if the tree cannot be read.
 """
 
@@ -14,10 +14,10 @@ from pathlib import Path
 
 from scripts import commits
 from scripts.surface import commands, firmware, python, wire
-from scripts.surface.changelog import find_undeclared
 from scripts.surface.listing import Surface, breaks, written
 from scripts.surface.manual import read_shown_names, select_shown
 from scripts.surface.tree import Tree
+from scripts.surface.upgrade_guide import find_undeclared
 
 RELEASED = Path(__file__).with_name("released.json")
 _READERS = (
@@ -47,13 +47,13 @@ def record(commit: str) -> None:
 
 
 def compare() -> int:
-    """Print the breaks that the changelog does not declare, and return their number."""
+    """Print the breaks that the upgrade guide does not declare, and return their number."""
     listing = json.loads(RELEASED.read_bytes())
     release = listing["release"]
     all_breaks = breaks(listing["surface"], read(commits.ROOT, listing["surface"]))
-    changelog = (commits.ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
-    lines = find_undeclared(all_breaks, changelog, release)
-    summary = f"{len(all_breaks)} breaks of {release}, {len(lines)} without a step in the changelog"
+    guide = (commits.ROOT / "docs/reference/upgrades.md").read_text(encoding="utf-8")
+    lines = find_undeclared(all_breaks, guide, release)
+    summary = f"{len(all_breaks)} breaks of {release}, {len(lines)} without an upgrade step"
     print(*lines, summary, sep="\n")
     return len(lines)
 

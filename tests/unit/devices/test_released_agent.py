@@ -112,7 +112,7 @@ def last_program_of_0_4(tmp_path_factory: pytest.TempPathFactory) -> Path:
         pytest.param(b"\0", False, 2, id="bin without the rollout brings the bad module back"),
     ],
 )
-def test_a_device_of_0_4_is_upgraded_as_the_changelog_says(
+def test_a_device_of_0_4_is_upgraded_as_the_upgrade_guide_says(
     last_program_of_0_4: Path,
     program: Path,
     net: Image,

@@ -23,6 +23,8 @@ def turned(uri: str, markdown: str) -> str:
         ("index.md", "../CHANGELOG.md#new", "changelog.md#new"),
         ("changelog.md", "docs/farm/store.md#pins", "farm/store.md#pins"),
         ("changelog.md", "README.md", "index.md"),
+        ("changelog.md", "changelogs/", "source/changelogs/index.md"),
+        ("source/changelogs/0.8.0.md.md", "../docs/farm/store.md", "../../farm/store.md"),
         ("reference/messages.md", "../../asyncapi.yaml", "../source/asyncapi.yaml.md"),
         ("index.md", "../examples/plugin/", "source/examples/plugin/index.md"),
         ("source/examples/plugin/index.md", "elementwise.py", "elementwise.py.md"),

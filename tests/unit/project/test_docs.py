@@ -47,9 +47,19 @@ def test_each_section_of_the_navigation_is_one_folder_with_all_its_pages() -> No
     assert [page.name for page in (ROOT / "docs").glob("*.md")] == ["index.md"]
 
 
+def test_the_changelog_names_each_step_of_the_latest_upgrade() -> None:
+    guide = (ROOT / "docs/reference/upgrades.md").read_text(encoding="utf-8")
+    latest_upgrade = guide.split("\n## ")[1]
+    steps = re.findall(r"^#### (.*)", latest_upgrade, re.M)
+    anchors = {re.sub(r"[^\w -]", "", step.lower()).replace(" ", "-") for step in steps}
+    changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    assert set(re.findall(r"upgrades\.md#([\w-]+)", changelog)) == anchors
+
+
 def test_package_changelog_and_manual_name_one_version() -> None:
     assert f'\nversion = "{__version__}"\n' in (ROOT / "pyproject.toml").read_text(encoding="utf-8")
-    assert f"\n## {__version__}\n" in (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
+    assert re.findall(r"^## (.*)", changelog, re.M) == [__version__], "others: changelogs/"
     for page in ("farm/gitops.md", "farm/container-images.md", "start/windows-macos.md"):
         text = (ROOT / "docs" / page).read_text(encoding="utf-8")
         assert set(re.findall(r"[ :=v](\d+\.\d+\.\d+)\b(?!\.)", text)) == {__version__}, page

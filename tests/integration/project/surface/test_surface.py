@@ -1,4 +1,4 @@
-"""What the last release's manual showed is still there, or the changelog has a step for it."""
+"""What the last release's manual showed is still there, or the upgrade guide has its step."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ from pathlib import Path
 import pytest
 
 from scripts.surface.__main__ import RELEASED
-from scripts.surface.changelog import find_undeclared
 from scripts.surface.listing import breaks
 from scripts.surface.manual import read_shown_names, select_shown
+from scripts.surface.upgrade_guide import find_undeclared
 from tests.support.project import project
 
 OLD = json.loads(RELEASED.read_bytes())["surface"]
@@ -26,7 +26,7 @@ def compared(root: Path) -> tuple[int, list[str]]:
     return done.returncode, done.stdout.splitlines()[:-1]
 
 
-def test_every_break_of_the_last_release_has_a_step_in_the_changelog() -> None:
+def test_every_break_of_the_last_release_has_an_upgrade_step() -> None:
     assert compared(project.ROOT) == (0, [])
 
 
@@ -53,25 +53,24 @@ def test_only_what_the_manual_shows_is_recorded(tmp_path: Path) -> None:
     assert select_shown(shown | hidden, read_shown_names(tmp_path)) == shown
 
 
-_STEP = "- Write `--new` for `--old`.\n  <!-- breaks commands: tinymlaas * :: --old is gone -->\n"
+_DECLARATION = "<!-- breaks commands: tinymlaas * :: --old is gone -->\n"
+_STEP = f"#### Use `--new`\n\nWrite it for `--old`.\n\n```sh\n# before\n```\n{_DECLARATION}"
 
 
 @pytest.mark.parametrize(
-    ("changelog", "is_declared"),
+    ("guide", "is_declared"),
     [
-        (f"\n## 2.0\n\n**What you must do**\n\n- Another step.\n{_STEP}\n## 1.0\n", True),
-        (f"\n## 2.0\n\n**What you must do**\n\n**Changed**\n\n{_STEP}\n## 1.0\n", False),
-        (f"\n## 2.0\n\n## 1.0\n\n**What you must do**\n\n{_STEP}", False),
-        ("\n## 2.0\n\n**What you must do**\n\n- <!-- breaks * -->\n\n## 1.0\n", False),
+        (f"\n## From 1.0\n\n### Laptop\n\n#### Another step\n\nDo it.\n\n{_STEP}", True),
+        (f"\n## From 1.0\n\n#### A step\n\nDo it.\n\n### Farm\n\nText.\n{_DECLARATION}", False),
+        (f"\n## From 1.0\n\n## From 0.9\n\n### Laptop\n\n{_STEP}", False),
+        ("\n## From 1.0\n\n### Laptop\n\n#### A step\n\n<!-- breaks * -->\n", False),
     ],
     ids=["step", "no step", "earlier release", "step without text"],
 )
-def test_a_break_passes_only_with_a_step_of_a_newer_release(
-    changelog: str, is_declared: bool
-) -> None:
+def test_a_break_passes_only_with_a_step_from_that_release(guide: str, is_declared: bool) -> None:
     old, other = (f"commands: tinymlaas fit :: {option} is gone" for option in ("--old", "--other"))
     expected = [other] if is_declared else [old, other]
-    assert find_undeclared([old, other], changelog, "1.0") == expected
+    assert find_undeclared([old, other], guide, "1.0") == expected
 
 
 _COMPILE, _ORDER = "tinymlaas:compile", OLD["python"]["tinymlaas:compile"]["order"]
