@@ -93,7 +93,6 @@ nav:
           - models/choose-a-compiler.md
           - models/accuracy.md
           - models/compression.md
-          - models/faster-network.md
           - models/ram.md
           - models/time-and-energy.md
       - Inputs and kinds of models:
@@ -163,6 +162,7 @@ nav:
           - The rules of train --stream: reference/train-stream.md
           - Old against new: reference/retraining.md
           - Front ends and streams: reference/front-ends.md
+          - Object detectors: reference/object-detectors.md
           - Board profiles: reference/board-profiles.md
       - What is supported:
           - Boards: reference/boards.md
@@ -173,9 +173,7 @@ nav:
       - Compilers:
           - Compilers: reference/compilers.md
           - Refusals: reference/refusals.md
-          - Memory and trees in native: reference/native.md
           - Toolchains: reference/toolchains.md
-          - Timing model: reference/timing-model.md
           - Published times: reference/published-times.md
           - Plugin interface: reference/plugin-interface.md
           - Modules: reference/modules.md

@@ -17,6 +17,7 @@ from tinymlaas.system import guardian
         "docs/firmware/migrate.md",
         "docs/models/classical-models.md",
         "docs/models/accuracy.md",
+        "docs/models/ram.md",
         "docs/models/time-and-energy.md",
         "docs/models/linux.md",
         "docs/service/client.md",

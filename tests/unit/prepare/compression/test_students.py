@@ -370,7 +370,7 @@ def test_student_competes_under_a_time_limit_and_few_samples_are_named_first(tmp
 
 
 def test_guides_number_of_samples_leaves_a_student_enough_to_learn_from():
-    guide = (ROOT / "docs/models/faster-network.md").read_text()
+    guide = (ROOT / "docs/models/compression.md").read_text()
     count = int(re.search(r"# ([\d,]+) or more", guide)[1].replace(",", ""))
     file = LabelledFile([waves(count, 1)[0]], "fit.npz", np.zeros(count, int))
     parts = split_samples(file, LabelledFile([X], "check.npz", LABELS))
