@@ -75,13 +75,12 @@ nav:
   - Home: index.md
   - Getting started:
       - start/quickstart.md
+      - start/install.md
       - start/train-a-model.md
       - start/record.md
       - start/notebooks.md
-      - start/windows-macos.md
       - start/troubleshooting.md
   - Tutorials:
-      - tutorials/setup.md
       - tutorials/pytorch.md
       - tutorials/keras.md
       - tutorials/firmware.md

@@ -35,7 +35,7 @@ def require_job_runner() -> None:
     if not has_job_runner():
         raise NeedsLinux(
             f"there is no sandbox on {system_name()}: use a farm or Linux "
-            "(docs/start/windows-macos.md); "
+            "(docs/start/install.md#windows-and-macos); "
             f"or, {sandbox_choice.WAY_ON}"
         )
 

@@ -46,7 +46,7 @@ def require_linux(feature: str) -> None:
         return
     raise NeedsLinux(
         f"{feature} needs Linux, and this is {system_name()}; there are "
-        "three ways (docs/start/windows-macos.md):",
+        "three ways (docs/start/install.md#windows-and-macos):",
         "WSL, on Windows: run 'wsl --install', and install tinymlaas there as on Ubuntu",
         "a container: 'docker run' the image private-farm, which is a farm on this machine",
         "a farm: set TINYMLAAS_API_TOKEN, and give 'tinymlaas compile' the option --farm URL",

@@ -57,9 +57,9 @@ def read_page(name: str) -> str:
 
 def read_tutorial(name: str) -> str:
     """Return the pages that a reader of one of the `TUTORIALS` follows, as one."""
-    setup, page, firmware = (
-        read_page(f"docs/tutorials/{each}.md") for each in ("setup", name, "firmware")
-    )
+    installing = read_page("docs/start/install.md")
+    setup = installing.split("\n## For the tutorials\n")[1].partition("\n## ")[0]
+    page, firmware = (read_page(f"docs/tutorials/{each}.md") for each in (name, "firmware"))
     if (board := TUTORIALS[name]) is None:
         return setup + page
     common, *boards = firmware.split("\n### ")

@@ -47,6 +47,6 @@ def test_a_candidate_that_wins_on_the_board_has_its_loss_measured_too() -> None:
 
 
 def test_the_manual_lists_the_phases_in_their_order() -> None:
-    page = (Path(__file__).parents[3] / "docs/concepts/how-it-works.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/design/source-code.md").read_text()
     listed = [Phase[name] for name in re.findall(r"^\| `([A-Z_]+)` \|", page, re.MULTILINE)]
     assert listed == list(Phase) == [Phase.STORING_FILES, Phase.QUEUED, *SEQUENCE, Phase.ENDING]

@@ -1,4 +1,4 @@
-"""Runs the image `private-farm` as the line in docs/start/windows-macos.md has Docker run it."""
+"""Runs the image `private-farm` as the line in docs/start/install.md has Docker run it."""
 
 from __future__ import annotations
 
@@ -23,9 +23,7 @@ SECONDS = 900
 
 def options() -> list[tuple[str, str]]:
     """Return the options of the page's line that have a value."""
-    (line,) = re.findall(
-        r"^docker run .*", (ROOT / "docs/start/windows-macos.md").read_text(), re.M
-    )
+    (line,) = re.findall(r"^docker run .*", (ROOT / "docs/start/install.md").read_text(), re.M)
     words = shlex.split(line)
     return [(word, words[at + 1]) for at, word in enumerate(words) if word.startswith("-")]
 

@@ -58,8 +58,8 @@ def test_the_workflow_runs_the_readmes_line_and_example_on_other_systems() -> No
 
 
 @pytest.mark.slow
-def test_the_pip_that_comes_with_python_takes_the_quickstarts_url(tmp_path: Path) -> None:
-    page = (ROOT / "docs/start/quickstart.md").read_text(encoding="utf-8")
+def test_the_pip_that_comes_with_python_takes_the_manuals_url(tmp_path: Path) -> None:
+    page = (ROOT / "docs/start/install.md").read_text(encoding="utf-8")
     (line,) = re.findall(r"`(pip install '[^']*git\+file:[^']*')`", page)
     repository_url(clone := tmp_path / "clone")
     installed = Installed(tmp_path, sys.executable, pip=True)

@@ -136,7 +136,8 @@ def _check_this_machine() -> Iterator[Finding]:
             name="Linux",
             ok=False,
             detail=f"{host_system.system_name()} has no sandbox: use WSL, a container or a farm "
-            "(docs/start/windows-macos.md); commands that do not compile or simulate work here",
+            "(docs/start/install.md#windows-and-macos); "
+            "commands that do not compile or simulate work here",
             serves="compiling on this machine",
             remedy="wsl --install" if os.name == "nt" else None,
             alternatives=(f"or, {WAY_ON}",),
