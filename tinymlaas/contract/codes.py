@@ -704,6 +704,16 @@ class Code(Enum):
     MISSES_BOARD = _Stops("the model misses {board} by {shortage}")
     NEAREST_MISS = "no module meets the limits; the nearest is {candidate}: {why}"
     CANCELLED = _Stops("cancelled")
+    RAISE_LIMITS = "the model as it is needs higher limits: give {options}"
+    ONE_CLASS = (
+        "the recordings have only one class, so the result is an anomaly detector. For a "
+        "classifier, add a folder with a second class"
+    )
+    NO_NORMAL_CLASS = _Stops(
+        "no sample has the detector's normal class, {normal}; the labels are {labels}. Add normal "
+        "samples with that label, or label all samples 'anomaly'"
+    )
+    COUNTED_AS_ANOMALIES = "these classes count as anomalies: {classes}"
     # A job's progress; see `progress_codes` before you reword these
     CANDIDATE_FAILED = "{candidate}: failed: {why}"
     INPUTS_DONE = "{done:,} of {total:,} inputs done"

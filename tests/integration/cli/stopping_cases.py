@@ -310,6 +310,15 @@ def forget_to_call_it_a_table(cli: Cli) -> Case:
     return Case(("train", "rows.csv", *HOST, "--effort", "0.1"), ("--table",))
 
 
+@provokes(Code.NO_NORMAL_CLASS)
+def misspell_a_detectors_normal_class(cli: Cli) -> Case:
+    write_tones(cli.home)
+    module = cli("train", "tones.npz", "--normal", "low", *QUICK, "--json").json["module"]
+    new_tones = make_tones(30, seed=1) | {"classes": ("lwo", "middle", "high")}
+    np.savez(cli.home / "new.npz", **{name: new_tones[name] for name in ("x", "labels", "classes")})
+    return Case(("run", module, "new.npz"))
+
+
 @provokes(Code.TEST_ON_KNOWN_RECORDINGS)
 def measure_a_trained_model_on_its_own_table(cli: Cli) -> Case:
     write_table(cli)

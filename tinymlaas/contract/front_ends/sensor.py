@@ -31,17 +31,19 @@ Columns = Annotated[tuple[Column, ...], Field(min_length=1, max_length=MAX_COLUM
 
 
 class TrainedWindows(Model):
-    """How recordings are cut for a model that `train` has made.
+    """How recordings are cut and labelled for a model that `train` has made.
 
     Attributes:
         is_raw: It takes windows of [readings, axes], and has no front end to say so.
         rate: The rate of those readings in hertz, if it is known.
         min_take_share: The share of a window that a take needs; its last reading fills the rest.
+        normal_class: For an anomaly detector, the user's name for the class that it has learnt.
     """
 
     is_raw: bool = False
     rate: Rate | None = None
     min_take_share: Annotated[float, Field(ge=0, le=1)] = 1
+    normal_class: str | None = omittable(None)
 
 
 class KnownRows(Model):

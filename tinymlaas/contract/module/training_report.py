@@ -23,6 +23,9 @@ _Sketch = Annotated[str, Field(pattern=r"^([0-9a-f]{2} ?)*$")]
 
 MAX_FALSE_ALARMS = 0.5
 """An anomaly detector is rejected if at least this share of its normal test windows alarm."""
+NORMAL_CLASS = "normal"
+ANOMALY_CLASS = "anomaly"
+"""The two classes of every trained anomaly detector, whatever the user calls them."""
 SHARED_GROUPS_DOUBT = "may be too good: some groups are in both training and test"
 # The same doubt from workers before 0.6.0, which named the groups.
 _NAMED_GROUPS_DOUBT = re.compile(r"may be too good: .* are in both training and test", re.DOTALL)
@@ -30,7 +33,7 @@ _NAMED_GROUPS_DOUBT = re.compile(r"may be too good: .* are in both training and 
 _ABOUT_MODEL = (
     *("training_windows", "training_groups", "classes", "design", "rate", "resolution", "columns"),
     *("normal", "rms", "padding", "regression", "whole_takes", "left_out", "trained_on", "preview"),
-    *("ignored_split", "trained_rows"),
+    *("ignored_split", "trained_rows", "only_class"),
 )
 _NO_STREAM_FIGURES = {"classes": (), "found": None, "false_alarms_per_hour": None, "repeats": 0}
 _NO_STREAM_FIGURES |= {"delay": None, "delay_after_end": None}
@@ -150,6 +153,7 @@ class TrainingReport(Model):
     - `confusion`: test windows by true class (rows) and answer (columns).
     - `false_alarms`, `auc`: an anomaly detector's figures. `auc` needs anomalies to test with;
       `normal` then names the normal class.
+    - `only_class`: the class of recordings that had no other, and so gave an anomaly detector.
     - `stream`: an event detector's only figures. Its window counts are hops.
     - `design`: everything that decides the module's code.
     - `rate`: the recordings' readings a second.
@@ -220,6 +224,7 @@ class TrainingReport(Model):
     left_out: LeftOut | None = omittable(None)
     ignored_split: bool = omittable(False)
     untested: bool = omittable(False)
+    only_class: str | None = omittable(None)
     preview: DataPreview | None = omittable(None)
 
     def without_user_data(self) -> TrainingReport:
@@ -272,7 +277,7 @@ class TrainingReport(Model):
 
     @property
     def windows(self) -> TrainedWindows | None:
-        """How recordings are cut for the model; None for a table's rows."""
+        """How recordings are cut and labelled for the model; None for a table's rows."""
         if self.is_table:
             return None
         if self.stream:
@@ -282,7 +287,13 @@ class TrainingReport(Model):
         is_padded = self.padding == "last" and not self.is_anomaly_detector
         min_take_share = 0 if self.whole_takes else 0.5 if is_padded else 1
         rate = self.rate if is_raw else None
-        return TrainedWindows(is_raw=is_raw, rate=rate, min_take_share=min_take_share)
+        normal_class = self.normal or self.only_class or NORMAL_CLASS
+        return TrainedWindows(
+            is_raw=is_raw,
+            rate=rate,
+            min_take_share=min_take_share,
+            normal_class=normal_class if self.is_anomaly_detector else None,
+        )
 
     @property
     def known_recordings(self) -> KnownRecordings | None:

@@ -12,11 +12,15 @@ ColumnRole = Literal["input", "label", "group", "take", "time", "unused"]
 
 
 class ColumnUse(Model):
-    """The `role` that a column was given, and the `reason`. `name` is its heading or number."""
+    """The `role` that a column was given, and the `reason`. `name` is its heading or number.
+
+    A column that `has_text` cannot be an input.
+    """
 
     name: str
     role: ColumnRole
     reason: str
+    has_text: bool = omittable(False)
 
 
 class DataSetPart(Model):

@@ -52,6 +52,7 @@ class ModelTensors:
         trained_rate: The rate of those readings in hertz, if it is known.
         has_nominal_rate: Whether the front end's rate only scales its features. The sensor's is
             then `trained_rate`.
+        normal_class: For a trained anomaly detector, the user's name for the class that is normal.
         needs_clock: Whether events are marked by a log's time stamps, so that `Samples.clock` is
             wanted.
     """
@@ -81,6 +82,7 @@ class ModelTensors:
     trained_rate: float | None = None
     has_nominal_rate: bool = False
     predicts_values: bool = False
+    normal_class: str | None = None
     needs_clock: bool = False
 
     @classmethod
@@ -119,6 +121,7 @@ class ModelTensors:
             is_raw_window=windows.is_raw,
             trained_rate=windows.rate,
             min_take_share=windows.min_take_share,
+            normal_class=windows.normal_class,
         )
 
     def with_columns(

@@ -20,6 +20,8 @@ import numpy as np
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS
+from tinymlaas.contract.job.training import Training
+from tinymlaas.contract.module.training_report import ANOMALY_CLASS, NORMAL_CLASS
 from tinymlaas.contract.text import respell
 from tinymlaas.data.evaluate.runs import count_overlapping_windows, find_correlated_runs
 from tinymlaas.data.evaluate.text import name_list
@@ -258,11 +260,30 @@ def _describe_untested_classes(
         )
 
 
+def find_only_class(data: DataSet, training: Training) -> str | None:
+    """Return the one class for whose sake a training gives an anomaly detector, if it does.
+
+    It is "" for recordings without labels.
+    """
+    if training.normal is not None or training.stream or data.is_table or data.has_values:
+        return None
+    for_training = (recording for recording in data.recordings if not recording.is_for_testing)
+    numbers = {part.class_number for x in for_training for part in _split_by_label(x, data)}
+    if len(numbers) != 1:
+        return None
+    return data.classes[numbers.pop()] if data.classes else ""
+
+
+def check_is_signal(data: DataSet) -> None:
+    """Refuse a table that would be trained as a signal. Packed data lacks the note that tells."""
+    if stop := next(filter(Code.LOOKS_LIKE_TABLE.matches, data.notes), None):
+        raise UsageError(stop)
+
+
 def _check_task(request: TrainingRequest) -> None:
     """Refuse conflicting options, a table as a signal, and one with nothing to tell apart."""
     data = request.data
-    if stop := next(filter(Code.LOOKS_LIKE_TABLE.matches, data.notes), None):  # a worker has none
-        raise UsageError(stop)
+    check_is_signal(data)
     if (data.is_table or data.has_values) and request.normal is not None:
         raise UsageError("--normal does not go with --table or --regression: leave it out")
     if data.is_table and not data.has_values and len(data.classes) < 2:
@@ -435,7 +456,7 @@ def _choose_classes(
     """
     if request.data.has_values:  # a regression is split like a single class
         return {0: 0}, ("the data",), False
-    names = request.data.classes or ("normal",)
+    names = request.data.classes or (NORMAL_CLASS,)
     trained = sorted({take.class_number for take in training})
     if request.normal is None and len(trained) > 1:
         if missing := [name for label, name in enumerate(names) if label not in trained]:
@@ -448,7 +469,8 @@ def _choose_classes(
     if normal is None:
         class_list = name_list([names[label] for label in trained])
         raise UsageError(f"the normal class must be one of those for training: {class_list}")
-    return {label: int(label != normal) for label in range(len(names))}, ("normal", "anomaly"), True
+    new_numbers = {label: int(label != normal) for label in range(len(names))}
+    return new_numbers, (NORMAL_CLASS, ANOMALY_CLASS), True
 
 
 def _check_shapes(request: TrainingRequest, axes: int, outputs: int) -> None:

@@ -125,6 +125,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     Raises:
         UsageError: the recordings or options cannot be used, or no model meets the limits.
     """
+    from tinymlaas.prepare.training.data_checks import find_only_class
     from tinymlaas.prepare.training.previews import make_preview
     from tinymlaas.prepare.training.streams.detector_search import train_detector
     from tinymlaas.prepare.training.train_and_test import train_model
@@ -154,6 +155,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     report_fields |= {"columns": data.axes, "rms": measure_rms(data)}
     report_fields |= {"held_out": _find_held_out(data, result), "regression": goal.asked.regression}
     report_fields |= {"normal": goal.asked.normal, "design": result.design.model_dump(mode="json")}
+    report_fields["only_class"] = find_only_class(data, goal.asked) or None
     report_fields["trained_on"] = encode_fingerprints(data)
     report_fields["trained_rows"] = encode_rows(data)
     report_fields |= {"left_out": data.left_out or None, "ignored_split": goal.asked.ignore_split}

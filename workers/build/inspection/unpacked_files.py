@@ -6,7 +6,7 @@ Python client uploads for such an input.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -209,11 +209,17 @@ def _read_new_samples(path: Path, task: UnpackTask, index: bytes) -> _Content:
 def _read_recordings(path: Path, task: UnpackTask, index: bytes) -> _Content:
     """Read recordings for training, and pack them. `index` is the table that describes them."""
     from tinymlaas.data.samples import read_for_training
+    from tinymlaas.prepare.training.data_checks import check_is_signal, find_only_class
     from tinymlaas.prepare.training.packing import pack_data_set
     from tinymlaas.prepare.training.previews import summarise_for_page
 
     options = _to_read_options(task, index)
-    data = read_for_training(path, None, options, task.training or Training(), task.classes)
+    training = task.training or Training()
+    data = read_for_training(path, None, options, training, task.classes)
+    if not training.stream:
+        check_is_signal(data)
+    if find_only_class(data, training) is not None:
+        data = replace(data, notes=(Code.ONE_CLASS(), *data.notes))
     return _Content(pack_data_set(data), data.notes, summarise_for_page(data))
 
 

@@ -31,6 +31,7 @@ from tinymlaas.data.samples.labels.foreign_labels import (
     list_known_classes,
     refuse_foreign_labels,
 )
+from tinymlaas.data.samples.labels.normal_class import to_detector_classes
 from tinymlaas.data.samples.labels.truth_arrays import read_truth, read_values
 from tinymlaas.data.samples.model_tensors import ModelTensors
 from tinymlaas.data.samples.numbers import is_whole
@@ -108,6 +109,13 @@ def read_class_labels(
         if tensors.any_labels:
             return replace(read_unmatched_labels(array, file_classes), output=first_output), ""
         names, known_classes = _spell_labels(array, file_classes, outputs, tensors)
+        remark = ""
+        if tensors.normal_class and (
+            renamed := to_detector_classes(names, tensors.normal_class, name)
+        ):
+            array, remark = renamed
+            names = array
+            file_classes = None
         foreign = settle_foreign_labels(
             names,
             known_classes,
@@ -125,7 +133,8 @@ def read_class_labels(
             labels = read_indexed_labels(array, file_classes, outputs, tensors.classes)
         else:
             labels = read_labels(array, outputs, tensors.classes)
-        return replace(labels, output=first_output + labels.output), ""
+        output = first_output + labels.output
+        return replace(labels, output=output, remark=remark or labels.remark), ""
     except NotClassLabels as error:
         if arrays.unlabelled:  # a table's words, for a model that has no names for its classes
             return None, arrays.unlabelled

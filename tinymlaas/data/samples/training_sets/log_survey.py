@@ -32,6 +32,7 @@ from tinymlaas.data.samples.tables.column_roles import (
     make_label_doubt,
 )
 from tinymlaas.data.samples.tables.logs import find_log_rate
+from tinymlaas.data.samples.tables.number_notation import is_number
 from tinymlaas.data.samples.tables.number_roles import has_spare_columns, take_role_columns
 from tinymlaas.data.samples.tables.parsed_table import ColumnSelection, Table
 from tinymlaas.data.samples.tables.row_tags import drop_window_tags
@@ -381,10 +382,22 @@ def _list_uses(
         uses.setdefault(
             name, ("take", "name the takes") if headings.is_take(name) else ("unused", "hold text")
         )
+    text_columns = _list_text_columns(table)
     return tuple(
-        ColumnUse(name=name, role=role, reason=f"columns that {reason}")
+        ColumnUse(
+            name=name, role=role, reason=f"columns that {reason}", has_text=name in text_columns
+        )
         for name, (role, reason) in uses.items()
     )
+
+
+def _list_text_columns(table: Table) -> set[str]:
+    """Return the columns that hold no plain numbers, whatever their role."""
+    names = {*table.text_columns, *([table.clock.heading] if table.clock else ())}
+    for name, cells in ((table.label_column, table.words), (table.group_column, table.groups)):
+        if cells is not None and not any(is_number(str(cell)) for cell in cells[:1]):
+            names.add(name)
+    return names
 
 
 def _describe_choice(

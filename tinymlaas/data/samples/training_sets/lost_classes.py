@@ -79,7 +79,10 @@ def _list_lasting_classes(recording: Recording, min_readings: int) -> set[int]:
 
 def _refuse(lost: set[str], usable_classes: set[str], notes: Sequence[str]) -> UsageError:
     """Return the error for the `lost` classes, with the `notes` that may have its cause."""
-    hints = (Code.LOOKS_LIKE_TABLE, Code.LOOKS_LIKE_VALUES, Code.COPIES_LEFT_OUT)
+    # A table's classes are lost only because few of its successive rows have the same one.
+    if stop := next(filter(Code.LOOKS_LIKE_TABLE.matches, notes), None):
+        return UsageError(stop)
+    hints = (Code.LOOKS_LIKE_VALUES, Code.COPIES_LEFT_OUT)
     causes = [
         note
         for note in notes

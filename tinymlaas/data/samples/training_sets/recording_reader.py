@@ -393,10 +393,11 @@ class RecordingReader:
             self._signal = replace(self._signal, are_roles_shown=options.are_roles_shown)
         self.group_column = survey.group_column
         if self.yields_to_paths(self.group_column) and any(x.group is not None for x in files):
-            take_use = ColumnUse(
-                name=self.group_column, role="take", reason="columns that number the takes"
+            take_use = {"role": "take", "reason": "columns that number the takes"}
+            self.columns = tuple(
+                x.model_copy(update=take_use) if x.name == self.group_column else x
+                for x in self.columns
             )
-            self.columns = tuple(take_use if x.name == take_use.name else x for x in self.columns)
             self.group_column = ""
         self.has_stated_groups |= survey.has_subjects
 
