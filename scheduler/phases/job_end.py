@@ -43,7 +43,9 @@ from tinymlaas.scheduler.rules.header_notes import header_notes
 from tinymlaas.scheduler.rules.memory_misses import explain_memory_miss
 from tinymlaas.scheduler.rules.missed_candidates import missed_candidate_notes
 from tinymlaas.scheduler.rules.nearest_miss import (
+    needs_smaller_model,
     report_loss_or_nearest_miss,
+    suggest_higher_limits,
     suggest_int8_weights,
     suggest_max_loss,
 )
@@ -88,6 +90,7 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
         result = report_loss_or_nearest_miss(plan, result)
     elif result.chosen is None:
         result = explain_memory_miss(plan, result).model_copy(update={"ways": plan.ways})
+        plan.notes += suggest_higher_limits(plan)
         if not plan.model.trained:  # a training has no such limit
             plan.notes += suggest_int8_weights(plan, result) + suggest_max_loss(plan, result)
     if result.chosen is not None:
@@ -256,7 +259,10 @@ class JobEnder:
         """Return the final state and the result of a job whose candidates are all finished."""
         assert job.plan is not None  # noqa: S101 - for the type checker: it has candidates
         state, result = self._cached_final_result(job.order_digest, job.plan)
-        job.plan.notes += skipped_compilers_note(job.plan, has_module=result.chosen is not None)
+        # Another compiler is no remedy for a model that is too large or too slow.
+        misses_limits = needs_smaller_model(result, job.plan.order.race.limits)
+        lacks_compiler = result.chosen is None and not misses_limits
+        job.plan.notes += skipped_compilers_note(job.plan, lacks_compiler=lacks_compiler)
         return state, result
 
     def _cached_final_result(

@@ -1,4 +1,4 @@
-"""The phase that finds the ways in which a model would fit, if no candidate has had the memory."""
+"""The phase that finds the ways in which a model would fit, if it is too large or too slow."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class PlanWays(JobPhase):
     requested_at: float = 0.0
 
     def start(self) -> None:
-        """Request the plans if the job is going to be rejected for lack of memory."""
+        """Request the plans if the job is going to be rejected for its size or time."""
         plan = self.plan
         order = plan.order
         if self._is_out_of_time() or (miss := find_own_miss(plan)) is None:

@@ -181,16 +181,12 @@ def _compiler_display_name(compiler: CompilerDescription, kernels: str) -> str:
     return candidate_name(compiler.name, kernels if len(compiler.kernels) > 1 else "", {})
 
 
-def skipped_compilers_note(plan: Plan, *, has_module: bool) -> tuple[str, ...]:
+def skipped_compilers_note(plan: Plan, *, lacks_compiler: bool) -> tuple[str, ...]:
     """Return the line that names the compilers and variants that did not race, if there are any.
 
-    Those that are not installed are named only if there is no module, as they may be the remedy.
+    Those that are not installed are named only if the job `lacks_compiler` for its model.
     """
-    left_out = (
-        plan.left_out.cannot_win
-        if has_module
-        else plan.left_out.cannot_win | plan.left_out.not_installed
-    )
+    left_out = plan.left_out.cannot_win | (plan.left_out.not_installed if lacks_compiler else {})
     raced = {report.compiler for report in plan.reports() if report.action_digest}
     absent = [
         f"{name} ({reason})" for name, reason in sorted(left_out.items()) if name not in raced

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.contract.codes import Code
+from tinymlaas.contract.codes import Code, fields_of
 from tinymlaas.contract.compiler_names import FAST_RAM
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import ReasonCode
@@ -51,7 +51,12 @@ class MemoryMiss:
 
 
 def list_memory_misses(plan: Plan, limits: Limits) -> list[MemoryMiss]:
-    """Return the candidates that are too large for the board or the `limits`, the nearest first.
+    """Return the candidates that are too large for the board or the `limits`, the nearest first."""
+    return [miss for miss in list_memory_needs(plan, limits) if miss.excess > 1]
+
+
+def list_memory_needs(plan: Plan, limits: Limits) -> list[MemoryMiss]:
+    """Return what each candidate needs of its room, even if that is enough; the least first.
 
     Those for an accelerator are left out, since it may have memory of its own.
     """
@@ -67,10 +72,11 @@ def list_memory_misses(plan: Plan, limits: Limits) -> list[MemoryMiss]:
         flash_bytes = report.flash_bytes or report.estimated_flash_bytes or 0
         # For a core with 16-bit pointers, a compiler refuses such weights before it has any size.
         if not flash_bytes and row.build and row.summary and report.cause is ReasonCode.TOO_LARGE:
-            flash_bytes = row.summary.weight_bytes
+            stated_sizes = (fields_of(reason).get("weight_bytes") for reason in report.reasons)
+            flash_bytes = int(next(filter(None, stated_sizes), row.summary.weight_bytes))
         ram_bytes = report.ram_bytes or report.estimated_ram_bytes or 0
         misses.append(MemoryMiss(row, report, row.board, room, flash_bytes, ram_bytes))
-    return sorted((miss for miss in misses if miss.excess > 1), key=lambda miss: miss.excess)
+    return sorted(misses, key=lambda miss: miss.excess)
 
 
 def explain_memory_miss(plan: Plan, result: CompileResult) -> CompileResult:

@@ -11,13 +11,15 @@ from math import ceil, inf
 from typing import NamedTuple
 
 from tinymlaas.contract.codes import Code, with_text
-from tinymlaas.contract.device import MemoryKind
+from tinymlaas.contract.device import Core, MemoryKind
 from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.module.compressed_modules import (
     describe_student,
     loss_text,
     suggest_compressing,
 )
+from tinymlaas.contract.module.planned_sizes import max_flash_bytes, stack_reserve
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import (
     CandidateReport,
@@ -50,7 +52,7 @@ def fails_only_on_limits(report: CandidateReport, limits: Limits) -> bool:
     return report.cause is ReasonCode.TOO_LARGE
 
 
-def _excess_ratios(report: CandidateReport, limits: Limits) -> dict[str, float]:
+def measure_excess(report: CandidateReport, limits: Limits) -> dict[str, float]:
     """Return use divided by limit, for each limit on size or time that a candidate exceeds."""
     pairs = {name: (getattr(report, name), getattr(limits, name)) for name in _FLAG_OF_SIZE}
     ratios = {
@@ -110,7 +112,7 @@ def _measure_distance(row: CandidateRow, limits: Limits) -> _Distance:
         return _Distance(_Miss.BOARD_MEMORY, flash * ram, loss)
     cpu_load = report.real_time and report.real_time.load  # above 1, a stream falls behind
     # All candidates within these limits tie at 1, so that their loss decides.
-    excess = max(1.0, cpu_load or 0.0, *_excess_ratios(report, limits).values())
+    excess = max(1.0, cpu_load or 0.0, *measure_excess(report, limits).values())
     lacks_details = not _is_evaluated_compression(report)
     return _Distance(_Miss.JOB_LIMITS, excess, loss, lacks_details)
 
@@ -194,12 +196,7 @@ def _describe_miss(report: CandidateReport, limits: Limits) -> Iterator[str]:
         return
     lost = f"; its loss: {loss_text(report.loss)}" if report.loss else ""
     yield f"it takes {_format_sizes(report)}{lost}"
-    excess = _excess_ratios(report, limits)
-    flags = [
-        f"{flag} {getattr(report, name)}" for name, flag in _FLAG_OF_SIZE.items() if name in excess
-    ]
-    if _TIME in excess:
-        flags.append(f"--max-time {ceil(1e3 * (report.worst_milliseconds or 0.0))}us")
+    flags = _write_met_limits(report, limits)
     if report.loss is not None and report.loss.value > (limits.loss or 0.0):
         # The loss in percent, rounded up to two decimals.
         flags.append(f"--max-loss {ceil(1e4 * report.loss.value) / 100:g}%")
@@ -207,6 +204,51 @@ def _describe_miss(report: CandidateReport, limits: Limits) -> Iterator[str]:
     lifts_all_limits = len(flags) == len(broken)
     if report.loss is not None and lifts_all_limits:
         yield f"it would meet {' '.join(flags)}"
+
+
+def _write_met_limits(report: CandidateReport, limits: Limits) -> list[str]:
+    """Return an option for each exceeded limit on size or time, with the candidate's own figure."""
+    excess = measure_excess(report, limits)
+    flags = [
+        f"{flag} {getattr(report, name)}" for name, flag in _FLAG_OF_SIZE.items() if name in excess
+    ]
+    if _TIME in excess:
+        flags.append(f"--max-time {ceil(1e3 * (report.worst_milliseconds or 0.0))}us")
+    return flags
+
+
+def suggest_higher_limits(plan: Plan) -> tuple[str, ...]:
+    """Return a note with the limits on size and time that the nearest candidate would meet."""
+    limits = plan.order.race.limits
+    too_large = [miss.report for miss in list_memory_misses(plan, Limits())]
+    choices = []
+    for row in plan.table:
+        report = row.report
+        if report is None or report in too_large:
+            continue
+        if report.status in _USABLE_STATUSES:
+            flags = _write_met_limits(report, limits)
+            if len(flags) < len(broken_limits(report, limits)):  # others would still be broken
+                continue
+        elif report.cause is ReasonCode.OVER_LIMIT and row.board and row.summary:
+            report = _with_highest_sizes(report, row.board.core, row.summary.weight_bytes)
+            flags = _write_met_limits(report, limits)
+        else:
+            continue
+        if flags:
+            choices.append((len(flags), max(measure_excess(report, limits).values()), flags))
+    return (Code.RAISE_LIMITS(options=" ".join(min(choices)[2])),) if choices else ()
+
+
+def _with_highest_sizes(report: CandidateReport, core: Core, weight_bytes: int) -> CandidateReport:
+    """Return the report of a candidate that was not linked, with the most that it may then take."""
+    flash_bytes = report.flash_bytes
+    if flash_bytes is not None:
+        constant_bytes = min(weight_bytes, flash_bytes)
+        estimate = Estimate(flash_bytes=flash_bytes, ram_bytes=0, flash_at_least=constant_bytes)
+        flash_bytes = max_flash_bytes(estimate)
+    ram_bytes = report.ram_bytes and report.ram_bytes + stack_reserve(core)
+    return report.model_copy(update={"flash_bytes": flash_bytes, "ram_bytes": ram_bytes})
 
 
 def _baseline_lines(plan: Plan, near: CandidateRow) -> Iterator[str]:
@@ -264,7 +306,7 @@ def suggest_int8_weights(plan: Plan, result: CompileResult) -> tuple[str, ...]:
 
 def needs_smaller_model(result: CompileResult, limits: Limits) -> bool:
     """Return whether a job has no module, and one of its candidates was too large or too slow."""
-    large = (_lacks_memory(r) or _excess_ratios(r, limits) for r in result.candidates)
+    large = (_lacks_memory(r) or measure_excess(r, limits) for r in result.candidates)
     return result.chosen is None and any(large)
 
 

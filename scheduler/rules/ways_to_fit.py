@@ -26,7 +26,8 @@ from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results import ways
 from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.scheduler.rules.board_options import board_options
-from tinymlaas.scheduler.rules.memory_misses import MemoryMiss, find_room, list_memory_misses
+from tinymlaas.scheduler.rules.memory_misses import MemoryMiss, find_room, list_memory_needs
+from tinymlaas.scheduler.rules.nearest_miss import measure_excess
 from tinymlaas.scheduler.rules.plan import Plan
 from tinymlaas.scheduler.work_items import candidate_of
 from tinymlaas.targets import external_memory
@@ -37,8 +38,11 @@ _EXTERNAL_MEGABYTES = 8  # a usual size of an external memory; it is doubled unt
 
 
 def find_own_miss(plan: Plan) -> MemoryMiss | None:
-    """Return the candidate of our own compiler that comes nearest to the board and the limits."""
-    for miss in list_memory_misses(plan, plan.order.race.limits):
+    """Return our own compiler's candidate that is nearest, among the too large and too slow."""
+    limits = plan.order.race.limits
+    for miss in list_memory_needs(plan, limits):
+        if miss.excess <= 1 and not measure_excess(miss.report, limits):
+            continue
         build = miss.row.build
         # The compiler whose sizes the pool `prepare` can predict is the one that it plans with.
         is_plannable = build and build.abilities.sizes_compression and build.abilities.ram_limit

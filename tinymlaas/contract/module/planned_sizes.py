@@ -34,7 +34,11 @@ def max_flash_bytes(estimate: Estimate) -> int:
     return estimate.flash_at_least + round(code_bytes * _CODE_FACTOR) + _UNCOUNTED_CODE_BYTES
 
 
+def max_stack_bytes(estimate: Estimate) -> int:
+    """Return the most stack that a planned module is expected to take."""
+    return round((estimate.ram_bytes - estimate.ram_at_least) * _STACK_FACTOR)
+
+
 def max_ram_bytes(estimate: Estimate, core: Core) -> int:
     """Return the most RAM that a planned module is expected to take, with its stack."""
-    stack_bytes = estimate.ram_bytes - estimate.ram_at_least
-    return estimate.ram_at_least + max(stack_reserve(core), round(stack_bytes * _STACK_FACTOR))
+    return estimate.ram_at_least + max(stack_reserve(core), max_stack_bytes(estimate))

@@ -18,7 +18,12 @@ from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.job.way_plans import PlanWaysTask, WayTrial
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import ESTIMATE_ERROR, Estimate
-from tinymlaas.contract.module.planned_sizes import max_flash_bytes, max_ram_bytes, stack_reserve
+from tinymlaas.contract.module.planned_sizes import (
+    max_flash_bytes,
+    max_ram_bytes,
+    max_stack_bytes,
+    stack_reserve,
+)
 from tinymlaas.contract.results.ways import WayToFit
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets.cores import record_of
@@ -160,8 +165,9 @@ def _has_flash(module: _PlannedModule, trial: WayTrial) -> bool:
 
 
 def _has_ram(module: _PlannedModule, trial: WayTrial) -> bool:
-    ram_bytes = max_ram_bytes(module.estimate, trial.target.core)
-    arena_bytes = ram_bytes - len(module.built.layout.fast)
+    arena_bytes = max_ram_bytes(module.estimate, trial.target.core) - len(module.built.layout.fast)
+    # A job's limit counts the stack that the module takes, and not the board's reserve for it.
+    ram_bytes = module.estimate.ram_at_least + max_stack_bytes(module.estimate)
     return ram_bytes <= trial.room.ram_bytes and arena_bytes <= trial.room.arena_bytes
 
 
