@@ -121,9 +121,10 @@ def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Ite
     possible_matches = (
         j for j in jobs if j.state in states and all(map(j.order.__contains__, encoded_texts))
     )
-    if job_filter.search:
+    if job_filter.search and not job_filter.titled_boards:
         # Neither the name nor the board can match a search without words.
-        word = max(split_into_words(job_filter.search), key=len, default=job_filter.search)
+        words = split_into_words(job_filter.searched_names[0])
+        word = max(words, key=len, default=job_filter.search)
         encoded_word = word.encode(errors="replace")
         possible_matches = (
             job

@@ -206,7 +206,14 @@ def test_running_jobs_are_counted_beyond_those_that_are_listed() -> None:
 
 @pytest.mark.parametrize(
     ("search", "ids"),
-    [("Door-Bell", ["j5"]), ("J4", ["j4"]), ("bell door", []), ("-", []), ("模型", [])],
+    [
+        ("Door-Bell", ["j5"]),
+        ("J4", ["j4"]),
+        ("bell door", []),
+        ("-", []),
+        ("模型", []),
+        ("door_bell.onnx", ["j5"]),
+    ],
 )
 def test_a_search_finds_waiting_jobs_even_if_the_scheduler_skips_it(search, ids) -> None:
     world = World(policy=Policy(lookahead=2), pools={"cc": 1})
@@ -219,6 +226,30 @@ def test_a_search_finds_waiting_jobs_even_if_the_scheduler_skips_it(search, ids)
     farm = SimpleNamespace(tenant="a", store=None)
     job_list = list_jobs(farm, lambda *_: asked_for(world, 9, "a"), job_filter, None, 9)
     assert [line.job_id for line in job_list.jobs] == ids
+
+
+@pytest.mark.parametrize(
+    ("search", "ids"),
+    [
+        ("Raspberry Pi Pico", "ac"),
+        ("digits on rpi-pico", "a"),
+        ("Test of digits.tflite on Raspberry", "a"),
+        ("digits.onnx", "ab"),
+        ("数字.onnx on pico", "c"),
+        ("switch on", "d"),
+        ("on", "d"),
+    ],
+)
+def test_a_search_takes_a_jobs_title_its_file_and_its_boards_title(search: str, ids: str) -> None:
+    jobs = {
+        "a": ("digits", "rpi-pico"),
+        "b": ("digits", "teensy41"),
+        "c": ("u6570_u5b57", "rpi-pico"),
+        "d": ("switch_on", "teensy41"),
+    }
+    titles = {"rpi-pico": "Raspberry Pi Pico", "teensy41": "Teensy 4.1"}
+    job_filter = JobFilter(search=search).with_titles(titles)
+    assert "".join(x for x in jobs if job_filter.matches(x, JobState.DONE, *jobs[x], {})) == ids
 
 
 @pytest.mark.parametrize("search", ["my_board", "My Board", "my-board.v2"])

@@ -410,7 +410,8 @@ class Client(JobClient):
 
         Only those are listed that are in a `state`, for `board`, have all `labels`, and ended from
         `since` to before `until`: a time with its zone, a day, or an age such as ``"12h"``.
-        `search` is the beginning of an id, or a part of a module's or a board's name.
+        `search` is the beginning of an id, or a part of a module's name or of a board's name or
+        title, or both, as in ``"digits on Raspberry Pi Pico"``.
         For earlier jobs, call it again with the answer's `next` as `cursor`.
 
         Raises:
@@ -418,6 +419,10 @@ class Client(JobClient):
             NoScheduler: none answers within `timeout` seconds.
         """
         job_filter = parse_job_filter(datetime.now(UTC), state, board, labels, since, until, search)
+        if job_filter.search:
+            from tinymlaas.targets.known_boards import all_boards
+
+            job_filter = job_filter.with_titles({x.name: x.title for x in all_boards()})
 
         def view(count: int, only: JobFilter) -> FarmView:
             farm_view = self._query_farm_view(timeout, jobs=count, job_filter=only)

@@ -13,6 +13,7 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import Labels
+from tinymlaas.contract.names import module_name
 from tinymlaas.contract.quantities import parse, parse_age
 from tinymlaas.contract.requests.option_parsers import read_labels
 from tinymlaas.contract.wire import format_error
@@ -23,13 +24,18 @@ _YEARS = range(1970, 3000)
 
 
 MAX_SEARCH_CHARS = 64
+# A list calls a job "digits on rpi-pico" or "Test of digits on rpi-pico", after its "digits.onnx".
+_ON = re.compile(" on ", re.IGNORECASE)
+_TEST_OF = re.compile("^test of ", re.IGNORECASE)
+_FILE_SUFFIX = re.compile(r"(?<=.)\.[a-z][a-z0-9]{0,5}$", re.IGNORECASE)
 
 
 class JobFilter(Model):
     """A filter for listing jobs by `states`, `board`, `labels` and the time when they ended.
 
     A job must have all `labels`, and have ended from `since` to before `until`. `search` is the
-    beginning of its id, or a part of its module's or board's name, in any case. A field that is not
+    beginning of its id, a part of its module's or board's name, or both as in "digits on pico", in
+    any case. It also finds the `titled_boards`, whose titles have its words. A field that is not
     given excludes no job.
     """
 
@@ -39,6 +45,7 @@ class JobFilter(Model):
     since: AwareDatetime | None = None
     until: AwareDatetime | None = None
     search: Annotated[str, Field(max_length=MAX_SEARCH_CHARS)] = omittable("")
+    titled_boards: tuple[str, ...] = omittable(())
 
     def matches(
         self, job_id: str, state: JobState, name: str, board: str | None, labels: Mapping[str, str]
@@ -51,11 +58,28 @@ class JobFilter(Model):
         )
 
     def _is_found(self, job_id: str, name: str, board: str) -> bool:
-        # Signs between words do not count: a module's name has underscores for those of its file.
-        text = " ".join(split_into_words(self.search))
-        names = (" ".join(split_into_words(name)), " ".join(split_into_words(board)))
-        is_in_name = bool(text) and any(text in words for words in names)
-        return is_in_name or job_id.lower().startswith(self.search.lower())
+        name_text, board_text = self.searched_names
+        has_name = _has_words(name, name_text)
+        has_board = board in self.titled_boards or _has_words(board, board_text)
+        is_found = has_name and has_board if _ON.search(self.search) else has_name or has_board
+        is_named_so = _has_words(name, self.search)  # as in "switch on"
+        return is_found or is_named_so or job_id.lower().startswith(self.search.lower())
+
+    @property
+    def searched_names(self) -> tuple[str, str]:
+        """What the search says of a module's name and of a board; without "on", all of it."""
+        parts = _ON.split(_TEST_OF.sub("", self.search))
+        stem = _FILE_SUFFIX.sub("", " on ".join(parts[:-1]) or parts[0])
+        has_other_letters = not stem.isascii() and not re.search("[A-Za-z]", stem)
+        # A name must begin with a letter, so `module_name` may put a word before it.
+        return module_name(stem).removeprefix("m_") if has_other_letters else stem, parts[-1]
+
+    def with_titles(self, titles: Mapping[str, str]) -> JobFilter:
+        """Return a filter whose search also finds boards by their `titles`, given by name."""
+        _, text = self.searched_names
+        names = (x for x, title in titles.items() if _has_words(title, text))
+        boards = tuple(name for name in names if not _has_words(name, text))
+        return self.model_copy(update={"titled_boards": boards})
 
     def has_time(self, time: datetime) -> bool:
         """Return whether a job that ended at `time` is within the filter's time range."""
@@ -70,6 +94,12 @@ class JobFilter(Model):
 def split_into_words(text: str) -> list[str]:
     """Return the runs of letters from a to z and digits in `text`, as a search compares them."""
     return re.findall("[a-z0-9]+", text.lower())
+
+
+def _has_words(name: str, text: str) -> bool:
+    # Signs between words do not count: a module's name has underscores for those of its file.
+    words = " ".join(split_into_words(text))
+    return bool(words) and words in " ".join(split_into_words(name))
 
 
 def parse_job_filter(
