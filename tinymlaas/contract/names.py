@@ -21,6 +21,9 @@ MAX_SYMBOL_CHARS = 2 * MAX_NAME_CHARS
 _MAX_STEM_CHARS = MAX_NAME_CHARS - 8
 # A transliterated name that is too long is cut to this, and gets _ and six digits of its digest.
 _MAX_PREFIX_CHARS = _MAX_STEM_CHARS - 7
+_CUT_NAME = re.compile(rf".{{{_MAX_PREFIX_CHARS - 1},}}_[0-9a-f]{{6}}")
+# Code points and numbers. One short code point alone is more likely a name such as u250.
+_SPELLED_NAME = re.compile(r"(?=.*u(?:[0-9a-f]{4}|.*u))(?:u[0-9a-f]{3,5}_|[0-9]+_)+")
 _IDENTIFIER = re.compile(rf"[a-z_][a-z0-9_]{{0,{MAX_NAME_CHARS - 1}}}")
 
 # Headers of the C library: ISO C, POSIX, glibc, newlib, picolibc, avr-libc, and gcc's own.
@@ -83,6 +86,19 @@ def module_name(stem: str) -> str:
         name = _spell_in_ascii(stem)
     name = name[:_MAX_STEM_CHARS] or "model"
     return name if name[0].isalpha() else f"m_{name}"
+
+
+def display_name(name: str) -> str:
+    """Return a module's name for people: with its letters, if `module_name` wrote code points.
+
+    The page's ``names.js`` does the same.
+    """
+    is_cut = _CUT_NAME.fullmatch(name) is not None
+    parts = name.removeprefix("m_").split("_")[: -2 if is_cut else None]
+    if not _SPELLED_NAME.fullmatch("".join(f"{part}_" for part in parts)):
+        return name
+    letters = [chr(int(part[1:], 16)) if part[0] == "u" else part for part in parts]
+    return "".join(letters) + "…" * is_cut if all(map(str.isalnum, letters)) else name
 
 
 def to_identifier(text: str) -> str:

@@ -18,6 +18,11 @@ def click(page: Any, selector: str) -> None:
     page.find_element(By.CSS_SELECTOR, selector).click()
 
 
+def follow_link(page: Any, id: str, label: str) -> None:
+    """Click the first link to the field `label` in the messages under the element `id`."""
+    until(lambda: page.find_element(By.XPATH, f"//*[@id='{id}']//button[.='{label}']")).click()
+
+
 def fill_in(page: Any, **texts: str) -> None:
     """Type each of the `texts` into the field with that id, after opening its section."""
     for id, keys in texts.items():

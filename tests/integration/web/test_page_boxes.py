@@ -18,7 +18,6 @@ from tests.integration.web.keyboard import (
     own_browser,  # noqa: F401 - two fixtures
     page,  # noqa: F401 - two fixtures
     shown,
-    tab_to,
     type_into,
 )
 from tests.support.detectors import colour_detector
@@ -37,10 +36,8 @@ def test_the_page_draws_the_boxes_of_the_sample_with_most_objects(page, tmp_path
     (tmp_path / "colours.onnx").write_bytes(colour_detector())
 
     choose(page, "Choose files", tmp_path / "colours.onnx")
-    type_into(page, "board-search", "nucleo-f446re")
-    activate(page, "summary Samples")
-    tab_to(page, "button Choose files")  # of the calibration samples
     choose(page, "Choose files", tmp_path / "squares.npz")
+    type_into(page, "board-search", "nucleo-f446re")
     activate(page, "button Compile")
     await_result(page)
 

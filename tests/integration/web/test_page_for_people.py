@@ -357,6 +357,7 @@ HINTS = {
     "(use --meaning logits or --meaning values)": "(set Output meaning to “logits” or “values”)",
     "--labels has 3 names": "Class names has 3 names",
     "'tinymlaas verify MODULE --ssh HOST' checks": "'tinymlaas verify MODULE --ssh HOST' checks",
+    "set TINYMLAAS_TFLM_ROOT": "ask this farm's operator to set TINYMLAAS_TFLM_ROOT",
     "data: the state of the model": "data: the state of the model",
 }
 

@@ -106,7 +106,9 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     activate(page, "button Train")
     await_result(page)
 
-    library = read_members(downloaded(page, "Download the export", tmp_path))
+    export = downloaded(page, "Download the export", tmp_path)
+    assert export.name == "exercises-arduino-nano33ble-sense.zip"
+    library = read_members(export)
     assert {"library.properties", "examples/Golden/Golden.ino", "src/exercises.h"} <= set(library)
     module = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
     report = read_record(module).training
@@ -206,7 +208,7 @@ def test_an_index_gives_the_classes_and_new_recordings_test_the_module(page, tmp
     activate(page, "button Test the module")
     figures = until(lambda: shown(page, "test-figures"), seconds=COMPILE_SECONDS)
     assert "100.0%\naccuracy, as stated by the training" in figures
-    assert "30.0%\naccuracy on 20 samples of tuesday.zip" in figures
+    assert "30.0%\naccuracy on 20 samples of tuesday" in figures
     assert "left out: 1 file, the class “fsat”" in figures
     assert "worse than stated" in figures
     assert_presentable(page)
@@ -226,14 +228,12 @@ def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):
     np.savez(tmp_path / "sixty.npz", **samples)
 
     choose(page, "Choose files", *files)
+    choose(page, "Choose files", tmp_path / "sixty.npz")
     type_into(page, "board-search", boards[0])
     for board in boards[1:]:
         activate(page, "button Compare with another board")
         until(lambda: focused(page) == "input")
         press(page, board)
-    activate(page, "summary Samples")
-    tab_to(page, "button Choose files")  # of the calibration samples
-    choose(page, "Choose files", tmp_path / "sixty.npz")
     activate(page, "button Compile")
     compared = await_comparison(page, 3)
 

@@ -20,6 +20,7 @@ from tests.integration.web.steps import (
     click,
     drop_on,
     fill_in,
+    follow_link,
     offline,
     open_job,
     open_status_page,
@@ -32,6 +33,7 @@ from tests.support.relay import Relay
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
 from tinymlaas.data.samples import encode_npz
+from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 from tinymlaas.workers.compilers.tvm import plugin as tvm
 
@@ -44,6 +46,23 @@ window.fetch = async (url, options) => {
   if (options?.method !== "POST") return answer;
   window.fetch = original;
   throw new TypeError("Failed to fetch");
+};
+"""
+# A proxy fails for the boards until the test says so, and then once for the compilers.
+BAD_GATEWAY = """
+const original = fetch;
+window.isDown = true;
+let compilerRequests = 0;
+window.fetch = async (url, options) =>
+  (isDown && url.endsWith("/boards")) || (url.endsWith("/compilers") && !compilerRequests++)
+    ? new Response("Bad Gateway", {status: 502}) : original(url, options);
+"""
+HOLD_LOOK_UPS = """
+const original = fetch;
+const isAllowed = new Promise((resolve) => (window.answerLookUps = resolve));
+window.fetch = async (url, options) => {
+  if (url.includes("/boards?")) await isAllowed;
+  return original(url, options);
 };
 """
 ANSWER_WITH_COMPILERS = """
@@ -93,6 +112,7 @@ def test_a_file_that_is_no_model_is_told_what_it_is_and_what_to_give(page):
         "notes.txt": (b"train the model\n", "a text file: give the binary"),
     }
     for name, (content, advice) in cases.items():
+        click(page, "#clear")  # beside a model, samples would go to their own field
         give_model(page, content, name)
         send_job(page)
         assert advice in shown(page, "reasons"), name
@@ -107,13 +127,16 @@ def test_an_empty_or_cut_zip_file_is_not_told_to_be_smaller(page):
         assert "zip your files again" in shown(page, "reasons")
 
 
-def test_samples_that_are_dropped_with_the_model_are_told_where_they_go(page, tmp_path):
+def test_samples_that_are_dropped_with_the_model_go_to_their_field(page, client: Client, tmp_path):
     (tmp_path / "net.onnx").write_bytes(model())
-    np.savez(tmp_path / "test.npz", x=np.zeros((2, 4), "f4"))
-    pick(page, "model", tmp_path / "net.onnx", tmp_path / "test.npz")
+    for name in ("monday.npz", "train.npz"):
+        np.savez(tmp_path / name, x=np.zeros((2, 16), "f4"))
+    pick(page, "model", *(tmp_path / name for name in ("net.onnx", "monday.npz", "train.npz")))
+    assert shown(page, "data-chosen").startswith("monday.npz")
+    assert "train.npz is no model, and is not used yet" in shown(page, "dropped")
     fill_in(page, **{"board-search": FAST})
-    send_job(page)
-    assert "were not used (test.npz): give them as Test samples" in shown(page, "notes")
+    assert client.order(send_job(page)).data.filename == "monday.npz"
+    assert "were not used (train.npz)" in shown(page, "notes")
 
 
 def test_a_job_whose_answer_is_lost_is_made_once(page, client: Client):
@@ -134,6 +157,7 @@ def test_a_folder_that_has_changed_since_a_lost_answer_gets_a_new_id(page, tmp_p
         " (sentIds.push(options.body.get('job_id')), Promise.reject(new TypeError()))"
     )
     give_model(page)
+    click(page, "#task-train")
     for count, label in enumerate(("cat", "cat", "dog"), 1):
         sample = tmp_path / str(count) / "pets" / label / "1.csv"
         sample.parent.mkdir(parents=True)
@@ -142,7 +166,7 @@ def test_a_folder_that_has_changed_since_a_lost_answer_gets_a_new_id(page, tmp_p
         pick(page, "model", sample.parents[1])
         click(page, "#send")
         until(lambda count=count: page.execute_script("return sentIds.length") == count)
-        until(lambda: shown(page, "send") == "Compile")
+        until(lambda: shown(page, "send") == "Train")
     first, again, changed = page.execute_script("return sentIds")
     assert first == again != changed
 
@@ -213,12 +237,57 @@ def test_an_unknown_job_names_no_flag(page):
 
 
 def test_dropped_files_do_not_replace_the_model_by_accident(page, tmp_path):
+    drop(page, b"x", "before.npz")
     give_model(page)
-    (tmp_path / "test.npz").write_bytes(b"x")
-    drop_on(page, "details:has(#data) summary", tmp_path / "test.npz")
-    until(lambda: "one of the fields under “Samples”" in shown(page, "problem"))
+    assert shown(page, "data-chosen").startswith("before.npz")
+    (tmp_path / "pets/cat").mkdir(parents=True)
+    (tmp_path / "pets/cat/1.png").write_bytes(b"x")
+    drop_on(page, "#model", tmp_path / "pets")
+    until(lambda: "is no model" in shown(page, "dropped"))
+    follow_link(page, "dropped", "Calibration samples")
     assert shown(page, "model-chosen").startswith("m.onnx")
-    assert shown(page, "data")
+    assert shown(page, "calibration-chosen")
+    drop(page, zip_files(), "samples.zip")
+    until(lambda: shown(page, "restore") == "Restore your form with m.onnx")
+
+
+def test_the_page_opens_after_its_first_requests_have_failed(page):
+    script = page.execute_cdp_cmd("Page.addScriptToEvaluateOnNewDocument", {"source": BAD_GATEWAY})
+    try:
+        page.refresh()
+        until(lambda: "answered 502. This page keeps trying" in shown(page, "problem"))
+        assert (shown(page, "sign-out"), shown(page, "desk")) == ("Sign out", "")
+        page.execute_script("isDown = false")
+        until(lambda: page.find_elements(By.CSS_SELECTOR, "#compiler [value=all] + option"))
+        assert ("New job" in text(page), shown(page, "problem")) == (True, "")
+    finally:
+        page.execute_cdp_cmd("Page.removeScriptToEvaluateOnNewDocument", script)
+
+
+def test_a_board_is_kept_for_a_comparison_while_the_farm_still_looks_it_up(page):
+    page.execute_script(HOLD_LOOK_UPS)
+    for query in ("xiao_ble", "STM32G474RET6", "no such board"):
+        page.find_element(By.ID, "board-search").send_keys(query)
+        click(page, "#add-board")
+    press(page, "rpi-pico")
+    page.execute_script("answerLookUps()")
+    assert "“no such board” is not one board" in until(lambda: shown(page, "problem"))
+    titles = [catalog.get("xiao_ble").title, "STM32G474RET6"]
+    until(lambda: shown(page, "added-boards").split("\n")[::2] == titles)
+    assert read_value(page, "board-search") == "rpi-pico"
+
+
+def test_a_download_that_is_cut_off_and_going_back_after_signing_out(page, client: Client):
+    open_job(page, client.submit(model(), board=FAST, name="secret").id)
+    page.execute_script("Response.prototype.blob = () => Promise.reject(new TypeError())")
+    click(page, "#module")
+    until(lambda: "The download was cut off" in shown(page, "problem"))
+    click(page, "#to-examples a")
+    click(page, "#sign-out")
+    until(lambda: "Your token" in text(page))
+    page.back()
+    until(lambda: "Your token" in text(page))
+    assert ("secret" in text(page), shown(page, "problem")) == (False, "")
 
 
 def test_a_boards_overrides_show_in_a_comparison_and_in_a_repetition(page):
@@ -241,14 +310,15 @@ def test_a_boards_overrides_show_in_a_comparison_and_in_a_repetition(page):
 def test_jobs_are_found_by_a_part_of_their_model_board_or_id(page, client: Client):
     job = client.submit(model(), board="nucleo-f401re", name="door_bell")
     job.result()
-    for query in ("F401", "door-bell", f"{job.id[:12]}…"):
+    title = catalog.get("nucleo-f401re").title
+    for query in ("F401", f"door_bell.onnx on {title}", f"{job.id[:12]}…"):
         page.refresh()
         until(lambda: shown(page, "filter"))
         fill_in(page, **{"filter-search": query + Keys.ENTER})
         until(lambda: [x["name"] for x in rows(page, "jobs")] == ["door_bell on nucleo-f401re"])
 
 
-def test_the_list_keeps_the_focus_and_a_cancelled_job_says_so_once(page, client: Client):
+def test_the_list_keeps_the_focus_and_a_cancelled_job_says_so_once(page, place, client: Client):
     job = client.submit(model(), board=FAST, name="long", options=LONG)
     until(lambda: client.jobs().jobs)
     page.refresh()
@@ -261,6 +331,10 @@ def test_the_list_keeps_the_focus_and_a_cancelled_job_says_so_once(page, client:
     click(page, "#cancel")
     until(lambda: "cancelled" in shown(page, "standing"))
     assert not shown(page, "reasons")
+    open_status_page(page, place.active)
+    assert "cancelled\tcancelled" not in text(page)
+    page.get(f"{place.active}/jobs/acme/{job.id}")
+    assert shown(page, "standing").count("cancelled") == 1
 
 
 def test_a_second_tenant_sees_nothing_of_the_first(page, client: Client):

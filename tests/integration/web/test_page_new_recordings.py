@@ -14,7 +14,6 @@ import pytest
 from selenium.webdriver.common.by import By
 from selenium.webdriver.support.select import Select
 
-from tests.integration.accuracy.tasks import chain_model
 from tests.integration.web.bad_requests import find_server_errors, list_routes
 from tests.integration.web.conftest import API_TOKENS
 from tests.integration.web.keyboard import (
@@ -32,9 +31,11 @@ from tests.integration.web.steps import (
     click,
     drop_on,
     fill_in,
+    follow_link,
     open_job,
     open_status_page,
     pick,
+    read_value,
     send_job,
 )
 from tests.support.browser import emulate
@@ -136,7 +137,7 @@ def test_a_test_reads_the_columns_as_the_training_did(page, classifier, real_far
     button = page.find_element(By.ID, "test-send")
     page.execute_script("arguments[0].click(); setTimeout(() => arguments[0].click(), 300)", button)
     figures = until(lambda: shown(page, "test-figures"), seconds=COMPILE_SECONDS)
-    assert "100.0%\naccuracy on 12 samples of tuesday.zip" in figures
+    assert "100.0%\naccuracy on 12 samples of tuesday" in figures
     tests = farm.jobs(labels={"tests": classifier})
     assert (len(tests.jobs), len(tests.ended)) == (0, earlier_count + 1)
     until(lambda: rows(page, "jobs")[0]["name"].startswith("Test of monday"))
@@ -149,6 +150,93 @@ def test_a_test_reads_the_columns_as_the_training_did(page, classifier, real_far
 
     open_status_page(page, real_farm)
     assert "test of monday" in text(page)
+    page.get(f"{real_farm}/jobs/acme/{classifier}")
+    assert re.search(r"Accuracy\n100.0%.*Classes\nidle, run, ", shown(page, "training"), re.DOTALL)
+
+
+def test_a_test_has_its_own_page_and_outlasts_a_rejected_one(page, classifier, tmp_path):
+    swapped = write_logs(tmp_path / "swapped", ("run", "idle", LONG_NAME), 10)
+    assert "33.3%\naccuracy on 12 samples of swapped" in run_test(page, swapped)
+    stray = write_logs(tmp_path / "stray", ("idle", "run", "jump"), 11)
+    assert "no class 'jump'" in run_test(page, stray)
+    page.refresh()
+    until(lambda: "swapped: The test gave 33.3% accuracy" in shown(page, "earlier-tests"))
+    page.find_element(By.LINK_TEXT, "swapped").click()
+    until(lambda: shown(page, "job-title") == "Test of monday on nucleo-f446re")
+    assert "33.3% accuracy, which is worse than" in shown(page, "standing")
+    assert not any(words in shown(page, "job") for words in ("fits", "Download", "The race"))
+    click(page, "#to-training")
+    until(lambda: shown(page, "job-id") == classifier)
+
+    # The advice on the rejected test leads back here, and the farm still has its recordings.
+    click(page, "#jobs a")
+    follow_link(page, "reasons", "Leave out classes")
+    until(lambda: page.find_element(By.ID, "test-leave-out-classes").is_selected())
+    assert shown(page, "test-data-chosen") == "stray, from the earlier job"
+    click(page, "#test-send")
+    figures = until(lambda: shown(page, "test-figures"), seconds=COMPILE_SECONDS)
+    assert "100.0%\naccuracy on 8 samples of stray" in figures
+    assert "the class “jump”" in figures
+    assert "the test has no sample of “walking_upstairs" in figures
+
+
+def test_a_detector_is_tested_with_the_users_own_classes(page, logs, tmp_path):
+    fill_in_training(page, logs, group_column="activity", **{"training-normal": "run"})
+    send_job(page)
+    result = run_test(page, write_logs(tmp_path / "tuesday", CLASSES, 12, takes=8))
+    assert float(re.findall(r"([\d.]+)%\nfalse alarms on 8 samples", result)[0]) < 50
+    assert "100.0%\nanomalies found on 16 samples" in result
+    misspelt = run_test(page, write_logs(tmp_path / "wednesday", ("idle", "rnu"), 13))
+    assert "no sample has the detector's normal class, 'run'" in misspelt
+    until(lambda: rows(page, "jobs")[0]["state"] == "rejected")
+
+
+def write_species(path: Path, seed: int) -> Path:
+    """Write a table in which three classes take turns."""
+    labels = np.arange(150) % 3
+    values = np.random.default_rng(seed).normal(6 * np.eye(3)[labels])
+    names = np.array(("setosa", "versicolor", "virginica"))[labels]
+    lines = (f"{a:.3f},{b:.3f},{c:.3f},{x}" for (a, b, c), x in zip(values, names, strict=True))
+    path.write_text("\n".join(("length,width,height,species", *lines)))
+    return path
+
+
+def test_a_table_whose_classes_take_turns_is_told_to_be_one(page, tmp_path):
+    table = write_species(tmp_path / "flowers.csv", 0)
+    click(page, "#task-train")
+    pick(page, "model", table)
+    fill_in(page, **{"board-search": "nucleo-f446re", "training-effort": "0.05"})
+    page.execute_script("first.checked = true")
+    send_job(page)
+    assert "trained as a signal" in shown(page, "reasons")
+    page.refresh()
+    follow_link(page, "reasons", "Table")
+    until(lambda: page.find_element(By.ID, "training-table").is_selected())
+    fill_in(page, label_column="species")
+    send_job(page)
+    assert shown(page, "standing").startswith("done"), text(page)
+    copied = tmp_path / "copied.csv"
+    copied.write_text("\n".join(table.read_text().splitlines()[:141]))
+    result = run_test(page, copied)
+    assert ("has learnt from" in result, "%" in result) == (True, False)
+
+
+def test_roles_that_fail_can_be_chosen_again_and_text_is_no_input(page, logs):
+    def find_role(column: str) -> Select:
+        return Select(page.find_element(By.CSS_SELECTOR, f"[aria-label='Role of {column}']"))
+
+    fill_in_training(page, logs, group_column="activity")
+    click(page, "#send")
+    until(lambda: shown(page, "column-roles"), seconds=COMPILE_SECONDS)
+    assert [option.text for option in find_role("activity").options] == ["label", "group", "unused"]
+    find_role("ay").select_by_value("label")
+    send_job(page, "#train-again")
+    assert shown(page, "standing").startswith("rejected")
+    page.refresh()
+    until(lambda: shown(page, "roles"))
+    find_role("ay").select_by_value("unused")
+    send_job(page, "#train-again")
+    assert (shown(page, "standing")[:4], read_value(page, "columns")) == ("done", "ax")
 
 
 def test_the_files_of_the_training_are_no_test(page, classifier, logs, tmp_path):
@@ -233,8 +321,13 @@ def test_an_anomaly_detector_says_so_and_is_tested_by_its_false_alarms(page, tmp
     assert "no usable recording or sample of 'broken'" in shown(page, "reasons")
     shutil.rmtree(monday / "broken")
     pick(page, "model", monday)
-    send_job(page)
+    click(page, "#send")
+    until(lambda: "add a folder with a second class" in shown(page, "reasons"))
+    assert not shown(page, "figures")
+    until(lambda: shown(page, "new-test"), seconds=COMPILE_SECONDS)
     assert shown(page, "standing").startswith("done\nThis is an anomaly detector")
+    own_names = write_logs(tmp_path / "friday", ("pump", "broken"), 14, takes=8)
+    assert "100.0%\nanomalies found on 8 samples" in run_test(page, own_names)
 
     result = run_test(page, write_logs(tmp_path / "tuesday", ("normal", "anomaly"), 6, takes=8))
     assert "false alarms, as stated by the training" in result
@@ -282,16 +375,6 @@ def test_a_model_that_has_learnt_nothing_is_not_shown_as_a_success(page, real_fa
     ran = cli("train", monday, *options, *reading, "--farm", real_farm, **variables)
     open_status_page(page, real_farm)
     assert "done, but not accurate enough" in text(page), ran.err
-
-
-def test_a_model_that_is_too_large_is_shown_the_boards_that_fit(page):
-    weights = np.random.default_rng(0).normal(size=(200, 100))
-    drop(page, chain_model([("Gemm", weights, np.zeros(100))], 200, 100), "large.onnx")
-    fill_in(page, **{"board-search": "arduino-uno"})
-    send_job(page)
-    assert "The model does not fit the board." in shown(page, "standing")
-    assert "It fits if you set Board to “" in shown(page, "ways"), text(page)
-    assert not page.find_elements(By.ID, "layers")
 
 
 def test_a_checkpoints_long_name_gives_a_module(page):

@@ -12,6 +12,7 @@ from markupsafe import Markup
 from tinymlaas.client.reports import report_text
 from tinymlaas.client.reports.report_text import sanitise
 from tinymlaas.contract.models.left_out import format_left_out
+from tinymlaas.contract.names import display_name
 from tinymlaas.contract.results.report import NOT_APPLICABLE, name_of
 from tinymlaas.data.evaluate.text import describe_gaps
 from tinymlaas.system.template_cache import TemplateCache
@@ -65,6 +66,7 @@ class Templates:
         self._known.filters |= {
             "clock": format_clock_time,
             "digits": report_text.format_3_digits,
+            "display_name": display_name,
             "duration": report_text.format_duration,
             "iso": format_iso_time,
             "left_out": format_left_out,

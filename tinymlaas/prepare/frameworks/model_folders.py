@@ -24,7 +24,7 @@ _LISTED_MODELS = 4
 # The folder of such a file is one model, with all that is in it.
 MODEL_MEMBERS = ("MLmodel", "saved_model.pb", "saved_model.pbtxt", "model.weights.h5")
 # Files that come with a model, and are no samples although they have such a suffix.
-_BESIDE_MODEL = re.compile(
+PART_OF_MODEL = re.compile(
     r"(onnx|model|weights)\.data$|(label|class|readme|licen[cs]e|requirements).*\.txt$",
     re.IGNORECASE,
 )
@@ -75,7 +75,7 @@ def list_sample_files(paths: Sequence[tuple[str, ...]]) -> list[str]:
         "/".join(parts)
         for parts in paths
         if parts[-1].lower().endswith(SAMPLE_SUFFIXES)
-        and not _BESIDE_MODEL.search(parts[-1])
+        and not PART_OF_MODEL.search(parts[-1])
         and not any(parts[:depth] in model_folders for depth in range(len(parts)))
     ]
 

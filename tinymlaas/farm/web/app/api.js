@@ -29,7 +29,8 @@ function proxyReason({ status }) {
 
 // Returns the answer, or its body as "json" or "text" if that is given as `format`.
 export async function call(path, options = {}, format = undefined) {
-  if (!/^[!-~]+$/.test(token.get() ?? "")) throw new ApiError(401, ["that is not a token"], false);
+  if (token.get() === null) throw new ApiError(401, ["Sign in first."], false);
+  if (!/^[!-~]+$/.test(token.get())) throw new ApiError(401, ["that is not a token"], false);
   // hints.js turns the flags in messages into links to the form's fields.
   const headers = { Authorization: `Bearer ${token.get()}`, "Tinymlaas-Spelling": "flags" };
   let answer;
@@ -47,12 +48,13 @@ export async function call(path, options = {}, format = undefined) {
 
 export const get = (path, format = "json") => call(path, { signal: AbortSignal.timeout(ANSWER_MS) }, format);
 
-// A link cannot carry the token, so the file is fetched first.
-export async function download(path, name = "") {
+// A link cannot carry the token, so the file is fetched first. `rename` gets the farm's name for it.
+export async function download(path, rename = (name) => name) {
   const answer = await call(path);
+  const content = await answer.blob().catch(() => Promise.reject(new Error("The download was cut off. Press its button again.")));
   const link = document.createElement("a");
-  link.download = /filename="([^"]+)"/.exec(answer.headers.get("Content-Disposition"))?.[1] ?? name;
-  link.href = URL.createObjectURL(await answer.blob());
+  link.download = rename(/filename="([^"]+)"/.exec(answer.headers.get("Content-Disposition"))?.[1] ?? "");
+  link.href = URL.createObjectURL(content);
   link.click();
   setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
 }

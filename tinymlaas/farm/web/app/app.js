@@ -1,19 +1,21 @@
 // Signs in, and follows the jobs that the address names.
 
 import { addressOf, MAX_COMPARED, readAddress } from "./address.js";
+import "./advice.js";
 import { call, download, get, jobPath, token } from "./api.js";
 import { addBoard, listBoards } from "./boards.js";
 import { drawCharts } from "./charts.js";
 import { drawComparison } from "./comparison.js";
-import { readRoles } from "./data_set.js";
-import { $, fill } from "./dom.js";
+import { readRoles, shownDataSet } from "./data_set.js";
+import { $, fill, text } from "./dom.js";
+import "./dropped_samples.js";
 import { runExample } from "./examples.js";
 import { hint } from "./hints.js";
 import { boardOf, draw, isFinal } from "./job.js";
 import { compareMarkedJobs, listJobs, listLatestJobs } from "./job_list.js";
-import { offerTest } from "./new_test.js";
-import { clearForm, fillInJob, isSending, readForm, send } from "./order.js";
-import { guarded, say } from "./problems.js";
+import { fillInTest, offerTest } from "./new_test.js";
+import { clearForm, fillInJob, isSending, readForm, restoreForm, send } from "./order.js";
+import { guarded, keepTrying, pause, say } from "./problems.js";
 
 const POLL_MS = 700;
 const MAX_POLL_MS = 4000; // a training takes minutes, so the pauses grow
@@ -23,11 +25,12 @@ const EXPORT_TITLES = {
   platformio: "PlatformIO library", cmake: "CMake library", stm32cubeide: "STM32CubeIDE sources",
   micropython: "MicroPython package", tflm: "TFLite Micro replacement",
 };
+const TESTED_MODEL = "trained"; // the name of its file, as testing_routes.py sends it
 let formats = [];
+let shownBoard; // of the job whose exports are offered
 let turn = 0; // rises when other jobs are to be shown, which ends the loop of the former
 
 const shown = () => jobPath(readAddress().selected);
-const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 // Only the answer to a new job has the warnings about its options. They are kept by its id.
 const warnings = new Map();
 
@@ -39,11 +42,22 @@ function signOut() {
   $("token").focus();
 }
 
+// While the farm does not answer, the user can still sign out, or try another token.
+async function loadCatalogues() {
+  try {
+    return await Promise.all([get("boards"), get("exports"), get("token")]);
+  } catch (error) {
+    $("who").hidden = !error.retryable;
+    $("sign-in").hidden = error.retryable;
+    throw error;
+  }
+}
+
 async function signIn() {
-  const [catalogue, exported, who] = await Promise.all([get("boards"), get("exports"), get("token")]);
+  const [catalogue, exported, who] = await keepTrying(loadCatalogues);
   formats = exported.exports;
   listBoards(catalogue.boards);
-  $("tenant").textContent = who.tenant;
+  fill($("tenant"), "tenant ", text(who.tenant));
   $("desk").hidden = $("who").hidden = false;
   $("sign-in").hidden = true;
   $("order-title").focus({ preventScroll: true });
@@ -51,7 +65,7 @@ async function signIn() {
 }
 
 async function listCompilers() {
-  const { compilers, missing_extras: missing = [] } = await get("compilers");
+  const { compilers, missing_extras: missing = [] } = await keepTrying(() => get("compilers"));
   for (const note of document.querySelectorAll("[data-missing]")) note.hidden = !missing.includes(note.dataset.missing);
   const names = compilers.flatMap(({ pool, description }) => {
     const isInstalled = (kernels) => !description.unavailable?.[kernels];
@@ -65,15 +79,33 @@ async function listCompilers() {
 }
 
 // A repeated job is shown beside the `earlier` one, and those that this was being compared with.
-function showNewJobs(accepted, earlier) {
+// `rolesOf` is the training whose roles of columns were changed for the new one.
+function showNewJobs(accepted, earlier, rolesOf = undefined) {
   for (const job of accepted) warnings.set(job.job_id, job.notes ?? []);
   const { ids } = readAddress();
   const before = ids.includes(earlier) ? ids : [earlier].filter(Boolean);
   const added = accepted.map((job) => job.job_id);
   // Unlike a change of `location`, this fires no event that would later erase an error of the form.
-  history.pushState(null, "", addressOf([...before, ...added].slice(-MAX_COMPARED), added[0]));
+  history.pushState({ rolesOf, changedIn: added[0] }, "", addressOf([...before, ...added].slice(-MAX_COMPARED), added[0]));
   guarded(follow)();
   listLatestJobs();
+}
+
+// Returns undefined for a job that the farm no longer has.
+const findJob = (id) => get(jobPath(id)).catch((error) => ([400, 404].includes(error.status) ? undefined : Promise.reject(error)));
+
+// Returns what the page shows of a trained module's test, or undefined for any other job.
+async function loadTest({ job_id: id, labels }, race) {
+  if (!labels?.tests || !race.name) return undefined;
+  const { files } = await readForm(id);
+  if (files.model !== TESTED_MODEL) return undefined;
+  return { trainingId: labels.tests, trained: await findJob(labels.tests), fileName: files.data };
+}
+
+// If changed roles have left a training without data, the earlier table lets the user choose again.
+async function loadRolesJob(job) {
+  const { rolesOf, changedIn } = history.state ?? {};
+  return rolesOf && changedIn === job.job_id && job.status === "rejected" && !job.data_set ? findJob(rolesOf) : undefined;
 }
 
 async function loadView(id, known, withForm) {
@@ -81,7 +113,8 @@ async function loadView(id, known, withForm) {
   const job = await get(jobPath(id)).catch((error) => Promise.reject(Object.assign(error, { jobId: id })));
   const race = await get(`${jobPath(id)}/candidates`);
   job.notes = [...(warnings.get(id) ?? []), ...(job.notes ?? [])];
-  return { job, race, form: known?.form ?? (withForm && race.name ? await readForm(id) : undefined) };
+  const form = known?.form ?? (withForm && race.name ? await readForm(id) : undefined);
+  return { job, race, form, test: known?.test ?? (await loadTest(job, race)), rolesJob: await loadRolesJob(job) };
 }
 
 // A job whose report is gone is shown without charts.
@@ -120,8 +153,9 @@ async function follow() {
       if (mine !== turn) return;
       if (interrupted) say(""); // any other message is about the form, and stays
       interrupted = false;
-      const { job, race } = views[ids.indexOf(selected)];
-      draw(job, race);
+      const view = views[ids.indexOf(selected)];
+      const { job, race } = view;
+      draw(view);
       drawComparison(views, selected);
       const isNew = $("job").hidden;
       $("job").hidden = false;
@@ -132,7 +166,7 @@ async function follow() {
         offerTest(job).catch((error) => say(error.message));
         const report = job.candidates.length ? await loadReport() : "";
         if (mine !== turn) return;
-        drawCharts(report);
+        drawCharts(report, Boolean(view.test));
         hasResult = true;
       }
       if (views.every((each) => isFinal(each.job))) return await listJobs();
@@ -154,12 +188,16 @@ async function follow() {
 }
 
 function offerExports(race) {
+  shownBoard = race.board;
   const core = boardOf(race)?.core;
   const before = $("system").value;
   const systems = formats.filter((each) => !core || each.cores.includes(core)).map((each) => each.system);
   $("system").replaceChildren(...systems.map((each) => new Option(EXPORT_TITLES[each] ?? each, each, false, each === before)));
   $("export").hidden = !systems.length;
 }
+
+// Exports for several boards land in one folder. The name of a CMSIS pack has a fixed form.
+const addBoardToName = (name) => (shownBoard ? name.replace(/\.zip$/, () => `-${shownBoard}.zip`) : name);
 
 // The section `id` has a line for errors and then its content, which is loaded each time it opens.
 function whenOpened(id, show) {
@@ -191,20 +229,27 @@ $("sign-out").onclick = () => {
 };
 for (const button of $("examples").querySelectorAll("button")) button.onclick = guarded(() => runExample(button.value, showNewJobs));
 $("clear").onclick = guarded(clearForm);
-$("add-board").onclick = guarded(async () => {
-  await addBoard();
+$("restore").onclick = guarded(restoreForm);
+$("add-board").onclick = guarded(() => {
   $("board-search").focus();
+  return addBoard();
 });
 $("order").onsubmit = guarded(() => send(showNewJobs));
-$("repeat").onclick = guarded(() => fillInJob(readAddress().selected));
+$("repeat").onclick = guarded(async () => {
+  const { job, test } = $("job").dataset;
+  if (!test) return fillInJob(job);
+  await fillInTest(job, test);
+  $("test-send").focus();
+});
 $("roles").onsubmit = guarded(async () => {
   const { selected } = readAddress();
   const isRunning = !$("cancel").hidden;
   if (isSending()) return;
-  await fillInJob(selected, readRoles());
+  const rolesOf = shownDataSet();
+  await fillInJob(rolesOf, readRoles());
   await send((accepted, earlier) => {
     if (isRunning) guarded(() => call(jobPath(selected), { method: "DELETE" }))();
-    showNewJobs(accepted, isRunning ? undefined : earlier);
+    showNewJobs(accepted, isRunning || rolesOf !== selected ? undefined : earlier, rolesOf);
   });
 });
 $("compare").onclick = guarded(compareMarkedJobs);
@@ -214,12 +259,15 @@ $("cancel").onclick = guarded(async () => {
 });
 $("module").onclick = guarded(() => download(`${shown()}/module`));
 $("provenance").onclick = guarded(() => download(`${shown()}/provenance`));
-$("keyring").onclick = guarded(() => download("keyring", "keyring.json"));
-$("export").onsubmit = guarded(() => download(`${shown()}/exports/${$("system").value}`));
+$("keyring").onclick = guarded(() => download("keyring", () => "keyring.json"));
+$("export").onsubmit = guarded(() => download(`${shown()}/exports/${$("system").value}`, addBoardToName));
 whenOpened("report", (frame, page) => (frame.srcdoc = page));
 whenOpened("log", (block, lines) => (block.textContent = lines));
-addEventListener("hashchange", guarded(follow));
+addEventListener("hashchange", guarded(() => $("desk").hidden || follow()));
+// Going back after signing out must not bring back the tenant's page from the browser's memory.
+addEventListener("pageshow", (event) => event.persisted && !token.get() && location.reload());
 addEventListener("unauthorised", signOut);
 
+$("loading").remove();
 if (token.get()) guarded(signIn)();
 else signOut();

@@ -18,6 +18,7 @@ let added = []; // the boards to compare, besides the one that is chosen in the 
 let picked = false; // the user has chosen from the list since the search changed
 let turn = 0; // rises with each change, so that a late answer of the farm is dropped
 let updated = Promise.resolve();
+let lookUpState = "ended"; // or "running", or "failed"
 
 export const boardNamed = (name) => boards.find((each) => each.name === name);
 
@@ -116,9 +117,17 @@ function update() {
   const [profile] = $("device").files;
   $("board").disabled = Boolean(profile);
   if (!picked) list(query);
+  lookUpState = profile ? "ended" : "running";
   if (profile) return say(`The board is that of ${profile.name}. Search to choose another.`);
   describe();
-  updated = askFarm(query, mine).catch((error) => mine === turn && say(hint(error.message, { isRefusal: true })));
+  updated = askFarm(query, mine).then(
+    () => mine === turn && (lookUpState = "ended"),
+    (error) => {
+      if (mine !== turn) return;
+      lookUpState = error.retryable ? "failed" : "ended";
+      say(hint(error.message, { isRefusal: true }));
+    },
+  );
 }
 
 function search(profile) {
@@ -134,6 +143,8 @@ function pick() {
 
 // Resolves when the list shows what the farm makes of the search.
 export async function awaitBoard() {
+  if (lookUpState === "failed") update();
+  await Promise.all(added.map((board) => board.lookUp));
   for (let awaited; awaited !== updated; ) await (awaited = updated);
 }
 
@@ -147,6 +158,20 @@ export function chooseBoard(name, profile) {
   $("board-search").value = name;
   $("board").replaceChildren();
   search(profile);
+}
+
+// A clock and sizes describe the former board, and stay only if `name` adds memory to that.
+export function suggestBoard(name) {
+  if (!name.includes("+")) for (const id of OVERRIDES) $(id).value = "";
+  chooseBoard(name);
+}
+
+// What `restoreBoards` needs, besides the values of the form's controls.
+export const saveBoards = () => ({ added, query: picked ? checkedName() : $("board-search").value, profile: $("device").files[0] });
+
+export function restoreBoards(saved) {
+  setAdded(saved.added);
+  chooseBoard(saved.query, saved.profile);
 }
 
 // Returns the clock and sizes with which the farm makes a job's `device` of its name, or null.
@@ -169,13 +194,14 @@ export function chooseDevice(device, overrides) {
   $("board-facts").prepend(element("p", "", factsOf(device)));
 }
 
+const withTitle = (fields) => ({ title: fields.map(([, value]) => value.name ?? boardNamed(value)?.title ?? value).join(" "), fields });
+const withoutRepeats = (all) => all.filter((board, index) => all.findLastIndex((each) => each.title === board.title) === index);
+
 // Returns a title and the API's fields for each board that gets a job.
 export function chosenBoards() {
   const [profile] = $("device").files;
   if (!profile && !checkedName()) return added;
-  const fields = [profile ? ["device", profile] : ["board", checkedName()], ...readOverrides()];
-  const title = fields.map(([, value]) => value.name ?? boardNamed(value)?.title ?? value).join(" ");
-  return [...added.filter((each) => each.title !== title), { title, fields }];
+  return withoutRepeats([...added, withTitle([profile ? ["device", profile] : ["board", checkedName()], ...readOverrides()])]);
 }
 
 function setAdded(all) {
@@ -195,13 +221,36 @@ export function clearBoards() {
   chooseBoard("");
 }
 
-// Keeps the chosen board with its clock and memory, and empties the fields for the next one.
+// Adds the board that is still being looked up, under the words of the search until the farm answers.
+// If the farm does not answer, these words stay: a job takes them too.
+function addSearchedBoard(query) {
+  const overrides = readOverrides();
+  const match = checkedName();
+  const board = withTitle([["board", query], ...overrides]);
+  const settle = ({ boards: [meant] }) => {
+    const isListed = meant && boardNamed(meant.name)?.mcu === meant.mcu;
+    const name = isListed ? meant.name : meant ? query : match;
+    const settled = name ? [withTitle([["board", name], ...overrides])] : [];
+    setAdded(withoutRepeats(added.flatMap((each) => (each === board ? settled : [each]))));
+    return Boolean(name);
+  };
+  board.lookUp = get(`boards?${new URLSearchParams(board.fields)}`).then(settle, () => true);
+  setAdded([...added, board]);
+  return board.lookUp;
+}
+
+// Keeps the chosen board with its clock and memory, and at once empties the fields for the next one.
 export async function addBoard() {
-  await awaitBoard();
   if (chosenBoards().length >= MAX_COMPARED) throw new Error(`board: at most ${MAX_COMPARED} can be compared at a time`);
-  setAdded(chosenBoards());
+  const query = $("board-search").value.trim();
+  const isOpen = query && !picked && !boardNamed(query) && lookUpState !== "ended";
+  const unclear = new Error(`board: “${query}” is not one board, so choose it from the list`);
+  if (query && !isOpen && !checkedName() && !$("device").files.length) throw unclear;
+  if (!isOpen) setAdded(chosenBoards());
+  const isAdded = !isOpen || addSearchedBoard(query);
   for (const id of OVERRIDES) $(id).value = "";
   chooseBoard("");
+  if (!(await isAdded)) throw unclear;
 }
 
 $("board").onchange = pick;

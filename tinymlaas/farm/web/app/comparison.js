@@ -5,7 +5,8 @@ import { factsOf } from "./boards.js";
 import { $, badge, cell, element, fillRows, text } from "./dom.js";
 import { costCells, percent } from "./figures.js";
 import { hint, labelOf } from "./hints.js";
-import { accuracyOf, boardOf, reasonsOf, stateOf, title } from "./job.js";
+import { accuracyOf, boardOf, reasonsOf, stateOf } from "./job.js";
+import { title } from "./names.js";
 
 const IN_TITLE = ["name", "board", "device"];
 const MAX_VALUE_CHARS = 40;
@@ -29,13 +30,17 @@ export function drawComparison(views, selected) {
   const ids = views.map(({ job }) => job.job_id);
   const winners = views.map(({ job }) => job.candidates[job.chosen]);
   fillRows($("compared"), views.map((view, index) => {
-    const { job, race } = view;
+    const { job, race, test } = view;
     const board = boardOf(race);
-    const link = element("a", "", ...(race.name ? title(race.name, race.board) : [job.job_id]));
+    const link = element("a", "", ...(race.name ? title(race.name, race.board, Boolean(test)) : [job.job_id]));
     link.href = addressOf(ids, job.job_id);
     if (job.job_id === selected) link.ariaCurrent = "true";
     const lines = [board && factsOf(board), ...differences(view, views)].filter(Boolean).map((line) => text(line));
-    lines.push(...reasonsOf(job).slice(0, 1).map((line) => hint(line)));
+    for (const line of reasonsOf(job).slice(0, 1)) {
+      const reason = hint(line, test && { form: $("test-form") });
+      Object.assign(reason.dataset, { job: test?.trainingId ?? job.job_id, test: test ? job.job_id : "" });
+      lines.push(reason);
+    }
     const head = element("th", "", link, ...lines.map((line) => element("small", "", line)));
     head.scope = "row";
     const accuracy = cell("accuracy", "number", percent(accuracyOf(job)));

@@ -37,11 +37,11 @@ function drawClass({ name, recordings, sketches }, unit) {
   return element("li", "", element("b", "", text(title)), " ", element("span", "quiet", count(recordings, unit)), drawn);
 }
 
-function drawColumn({ name, role, reason }) {
+function drawColumn({ name, role, reason, has_text: hasText }) {
   const head = element("th", "", text(name));
   head.scope = "row";
   // Clocks and takes are found among the columns that have no other role.
-  const roles = CHOICES.map((each) => (each === "unused" && !CHOICES.includes(role) ? role : each));
+  const roles = CHOICES.filter((each) => each !== "input" || !hasText).map((each) => (each === "unused" && !CHOICES.includes(role) ? role : each));
   const choice = element("select", "", ...roles.map((each) => new Option(each, each, each === role, each === role)));
   choice.ariaLabel = `Role of ${name}`;
   return element("tr", "", head, cell("role", "", choice), cell("rule", "quiet", hint(reason)));
@@ -53,8 +53,13 @@ function describe({ files, recordings, rate, lengths: [least, , most] }) {
   return `${count(recordings, "take")} of ${length} in ${count(files, "file")}, at ${rate ? `${rate} Hz` : "an unknown rate"}.`;
 }
 
-export function drawDataSet({ job_id: id, data_set: data, training }) {
+export const shownDataSet = () => shown.id;
+
+// With `isEarlier`, it is not the job on the screen, which has failed to read its data with other roles.
+export function drawDataSet({ job_id: id, data_set: data, training }, isEarlier) {
   $("data-set").hidden = !data;
+  $("data-set").dataset.job = id;
+  $("data-set-earlier").hidden = !isEarlier;
   $("data-set-signals").hidden = Boolean(training); // the report then draws them, beside its mistakes
   if (!data || shown?.id === id) return; // drawing again would undo the user's choices
   shown = { id, columns: data.columns ?? [] };

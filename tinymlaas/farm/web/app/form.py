@@ -19,20 +19,21 @@ from jinja2 import Environment
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.requests import options
 from tinymlaas.contract.requests.options import OPTIONS, Option, flag
+from tinymlaas.data.samples import SAMPLE_SUFFIXES
 from tinymlaas.data.user_files.unzipping import FARM_LIMITS
+from tinymlaas.prepare.frameworks.model_folders import PART_OF_MODEL
 
 # The title of the page's section for each group of options in ``--help``.
 _SECTION_OF_GROUP: dict[str | None, str] = {
     options.BOARD: "Board",
-    # These options are about quantising, which takes samples to calibrate with.
-    options.INTEGERS: "Samples",
+    options.INTEGERS: "Quantisation",
     options.SAMPLE_FILES: "Layout of the data",
     options.CHOICE: "Limits",
     options.JOB: "The job",
 }
 # The options that are shown in another section than that of their group.
 _SECTION_OF_OPTION = {
-    **{"data": "Samples", "sequence": "Samples", "accept_loss": "Limits"},
+    **{"data": "Beside the model", "sequence": "Layout of the data", "accept_loss": "Limits"},
     **dict.fromkeys(("fastest", "student"), "Limits"),
     **dict.fromkeys(("options", "first", "budget"), "Compiler"),
     # The section "" is not shown. The page has hand-written lists for the compiler and the
@@ -93,7 +94,7 @@ def _training_field(key: str, control: str, label: str, text: str) -> FormField:
 
 
 _TRAINING_FIELDS = {
-    "Recordings": (
+    "Beside the model": (
         _training_field(
             "rate", "text", "Rate", "Readings per second. Give it if the files have no time column."
         ),
@@ -175,7 +176,11 @@ def render_page() -> bytes:
     source = Path(__file__).with_name("index.html").read_text("utf-8")
     template = Environment(autoescape=True, trim_blocks=True).from_string(source)
     return template.render(
-        sections=sections, max_file_bytes=MAX_FILE_BYTES, zip_limits=FARM_LIMITS
+        sections=sections,
+        max_file_bytes=MAX_FILE_BYTES,
+        zip_limits=FARM_LIMITS,
+        sample_suffixes=SAMPLE_SUFFIXES,
+        part_of_model=PART_OF_MODEL.pattern,
     ).encode()
 
 

@@ -1,10 +1,13 @@
 // Draws a job.
 
+import { addressOf } from "./address.js";
 import { boardNamed, factsOf } from "./boards.js";
 import { drawDataSet } from "./data_set.js";
 import { $, badge, cell, element, fill, text } from "./dom.js";
 import { bytes, costCells, gapLines, leftOutLines, percent, shareOfBoard, time } from "./figures.js";
 import { hint } from "./hints.js";
+import { title } from "./names.js";
+import { describeTest, isAnomalyDetector } from "./test_result.js";
 
 const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
 const WORKING = "which is working on it";
@@ -19,10 +22,13 @@ export const isFinal = (job) => !["queued", "planning", "compiling"].includes(jo
 export const stateOf = (state, isTraining) => (isTraining && state === "planning" ? "training" : state);
 export const boardOf = (race) => race.device ?? boardNamed(race.board);
 export const accuracyOf = (job) => job.training?.accuracy?.value ?? job.candidates[job.chosen]?.accuracy;
-export const isAnomalyDetector = (training) => training?.design.outputs === 1 && !training.regression && !training.stream;
-// A cancelled job's only reason repeats its state.
-export const reasonsOf = (job) => job.reasons.filter((line) => line !== job.status);
-export const title = (name, board) => [text(name), " on ", text(board ?? "its own board")];
+const textsOf = (coded, code) => (coded?.codes ?? []).filter((each) => each.code === code).map((each) => each.text);
+
+// A cancelled job's only reason repeats its state, and an estimate in kB repeats the bytes that a board lacks.
+export function reasonsOf(job) {
+  const repeats = [job.status, ...(textsOf(job, "misses-board").length ? textsOf(job, "estimated-too-large") : [])];
+  return job.reasons.filter((line) => !repeats.includes(line));
+}
 
 function verdict(report) {
   if (NOT_APPLICABLE.includes(report.reason_code)) return "n/a";
@@ -93,7 +99,7 @@ function figures(report, board, training, doubts) {
 function describeWay({ board, options = {}, int8, flash_bytes: flash, ram_bytes: ram, milliseconds }) {
   const changes = [
     board && `set --board to “${board}”`,
-    ...Object.entries(options).map(([name, value]) => `write ${name}=${value} into --option`),
+    ...Object.entries(options).map(([name, value]) => `set --option to “${name}=${value}”`),
     int8 && "give --calibration for int8",
   ];
   const costs = [`${bytes(flash)} of flash`, `${bytes(ram)} of RAM`, milliseconds != null && time(milliseconds)];
@@ -103,6 +109,7 @@ function describeWay({ board, options = {}, int8, flash_bytes: flash, ram_bytes:
 function progress(job, race) {
   if (job.chosen != null) return `${isAnomalyDetector(job.training) ? DETECTOR : ""}${race.headline ?? "The model was compiled."}`;
   if (job.codes?.some((each) => TOO_LARGE.includes(each.code))) return "The model does not fit the board.";
+  if (job.status === "rejected" && textsOf(job, "over-limit").length) return "The model misses a limit that you have set.";
   if (isFinal(job)) return "There is no module.";
   const causes = job.waits_for.filter((each) => !each.endsWith(WORKING));
   const parts = causes.map((each) => `waiting for ${each}`);
@@ -112,30 +119,32 @@ function progress(job, race) {
   return parts.join("; ");
 }
 
-// `race` is the answer of /candidates.
-export function draw(job, race) {
+// A test's page has only its figures. The module and its costs are those of the training.
+function drawTest(job, race, { trainingId, trained, fileName }) {
+  const { summary, tiles, notes } = isFinal(job) ? describeTest(job, trained, fileName) : { tiles: [], notes: [] };
+  const advise = (line) => hint(line, { form: $("test-form"), isRefusal: true });
+  fill($("standing"), badge(job.status), " ", text(summary ?? progress(job, race)));
+  fill($("figures"), ...tiles);
+  fill($("reasons"), ...reasonsOf(job).map((line) => element("p", "", advise(line))));
+  fill($("ways"));
+  fill($("notes"), ...notes.map((line) => element("li", "", advise(line))));
+  $("to-training").href = addressOf([trainingId]);
+  $("race").hidden = $("downloads").hidden = $("verify").hidden = true;
+}
+
+function drawModule(job, race) {
   const chosen = job.candidates[job.chosen];
   const board = boardOf(race);
   const standings = race.candidates;
-  fill($("job-title"), ...(race.name ? title(race.name, race.board) : ["Job"]));
-  const state = stateOf(job.status, race.is_training);
-  document.title = `${$("job-title").textContent}: ${state} · tinymlaas`;
-  fill($("job-id"), job.job_id);
-  fill($("job-board"), race.device ? `, for ${factsOf(race.device)}` : "");
-  fill($("standing"), badge(state), " ", text(progress(job, race)));
-  $("standing").classList.toggle("headline", isFinal(job));
-  $("progress").hidden = $("cancel").hidden = isFinal(job);
-  const percentDone = job.percent ?? /^(\d+)%/.exec(job.stage)?.[1]; // a training has it in its stage
-  if (job.candidates_total) Object.assign($("progress"), { max: job.candidates_total, value: job.candidates_done });
-  else if (percentDone != null) Object.assign($("progress"), { max: 100, value: percentDone });
-  else $("progress").removeAttribute("value");
+  fill($("standing"), badge(stateOf(job.status, race.is_training)), " ", text(progress(job, race)));
   const doubts = race.doubts ?? [race.doubt ?? job.training?.doubt].filter(Boolean);
   fill($("figures"), ...(chosen ? figures(chosen, board, job.training, doubts) : []));
-  fill($("reasons"), ...reasonsOf(job).map((line) => element("p", "", hint(line))));
-  fill($("ways"), ...(job.ways ?? []).map((way) => element("li", "", hint(describeWay(way)))));
-  const skipped = job.codes?.find((each) => each.code === "did-not-race")?.text;
+  // It is not too late to cancel a training that gives another kind of model than was meant.
+  const warnings = isFinal(job) ? [] : textsOf(job.data_set, "one-class");
+  fill($("reasons"), ...[...warnings, ...reasonsOf(job)].map((line) => element("p", "", hint(line))));
+  fill($("ways"), ...(job.ways ?? []).map((way) => element("li", "", hint(describeWay(way), { isOneStep: true }))));
+  const [skipped] = textsOf(job, "did-not-race");
   const notes = job.notes.filter((line) => (line !== skipped || !chosen) && !job.data_set?.notes.includes(line));
-  drawDataSet(job);
   fill($("notes"), ...notes.map((line) => element("li", "", hint(line))));
   fill($("skipped"), chosen && skipped ? hint(skipped) : "");
   const reports = standings.map((each) => each.report);
@@ -144,9 +153,29 @@ export function draw(job, race) {
   if (chosen) rows.unshift(...rows.splice(job.chosen, 1));
   fill($("candidates"), ...rows);
   $("accuracy-column").hidden = !withAccuracy;
-  $("repeat").hidden = !isFinal(job) || !race.name;
   $("race").hidden = !standings.length;
   $("downloads").hidden = $("verify").hidden = !job.module;
+}
+
+// `race` is the answer of /candidates. `test` is set if the job tests a trained module.
+// `rolesJob` is the training whose roles of columns were changed for this one.
+export function draw({ job, race, test, rolesJob }) {
+  Object.assign($("job").dataset, { job: test?.trainingId ?? job.job_id, test: test ? job.job_id : "" });
+  fill($("job-title"), ...(race.name ? title(race.name, race.board, Boolean(test)) : ["Job"]));
+  document.title = `${$("job-title").textContent}: ${stateOf(job.status, race.is_training)} · tinymlaas`;
+  fill($("job-id"), job.job_id);
+  fill($("job-board"), race.device ? `, for ${factsOf(race.device)}` : "");
+  $("job-training").hidden = !test?.trained;
+  if (test) drawTest(job, race, test);
+  else drawModule(job, race);
+  drawDataSet(rolesJob ?? job, Boolean(rolesJob));
+  $("standing").classList.toggle("headline", isFinal(job));
+  $("progress").hidden = $("cancel").hidden = isFinal(job);
+  const percentDone = job.percent ?? /^(\d+)%/.exec(job.stage)?.[1]; // a training has it in its stage
+  if (job.candidates_total) Object.assign($("progress"), { max: job.candidates_total, value: job.candidates_done });
+  else if (percentDone != null) Object.assign($("progress"), { max: 100, value: percentDone });
+  else $("progress").removeAttribute("value");
+  $("repeat").hidden = !isFinal(job) || !race.name || Boolean(test && !test.trained);
   $("report").hidden = !job.candidates.length;
   $("log").hidden = !job.log;
   $("reading").hidden = $("report").hidden && $("log").hidden;

@@ -5,7 +5,8 @@ import { get } from "./api.js";
 import { $, badge, cell, element, fill, fillRows, text } from "./dom.js";
 import { costCells, percent } from "./figures.js";
 import { hint } from "./hints.js";
-import { stateOf, title } from "./job.js";
+import { stateOf } from "./job.js";
+import { displayName, title } from "./names.js";
 
 const PAGE = 10;
 const UNFINISHED = "queued,planning,compiling";
@@ -28,7 +29,7 @@ function duration(seconds) {
 
 function markBox(job) {
   const box = Object.assign(element("input"), { type: "checkbox", value: job.job_id, checked: marked.has(job.job_id) });
-  box.ariaLabel = `Compare ${job.name} on ${job.board}`;
+  box.ariaLabel = `Compare ${displayName(job.name)} on ${job.board}`;
   return box;
 }
 
@@ -40,12 +41,16 @@ export function compareMarkedJobs() {
 }
 
 function row(job) {
-  const link = element("a", "", job.labels?.tests ? "Test of " : "", ...title(job.name, job.board));
+  const link = element("a", "", ...title(job.name, job.board, Boolean(job.labels?.tests)));
   link.href = addressOf([job.job_id]);
   const labels = Object.entries(job.labels ?? {}).map((pair) => pair.join("="));
   const head = element("th", "", markBox(job), link);
   if (labels.length) head.append(element("small", "", text(labels.join(", "))));
-  if (job.state === "done" && job.reason) head.append(element("small", "over", hint(job.reason)));
+  if (job.state === "done" && job.reason) {
+    const reason = element("small", "over", hint(job.reason));
+    reason.dataset.job = job.job_id;
+    head.append(reason);
+  }
   head.scope = "row";
   const time = job.time && new Date(job.time).toLocaleString(undefined, { dateStyle: "short", timeStyle: "short" });
   const ended = time ? Object.assign(element("time", "", time), { dateTime: job.time }) : "–";

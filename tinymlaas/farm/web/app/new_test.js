@@ -1,126 +1,146 @@
-// Tests a trained module on new recordings, and shows that figure beside the stated one.
+// Tests a trained module on new recordings, and shows its latest test and a line for each earlier one.
 
+import { addressOf } from "./address.js";
 import { get, jobPath } from "./api.js";
 import { $, element, fill, text } from "./dom.js";
-import { gapLines, percent } from "./figures.js";
 import { hint } from "./hints.js";
-import { isAnomalyDetector, isFinal } from "./job.js";
+import { isFinal, reasonsOf } from "./job.js";
 import { listLatestJobs } from "./job_list.js";
-import { readForm } from "./order.js";
+import { asFile, readForm } from "./order.js";
 import { choiceOf, packChoice, setChoice } from "./pickers.js";
-import { guarded } from "./problems.js";
+import { guarded, keepTrying, pause } from "./problems.js";
 import { makeSender } from "./sender.js";
+import { describeTest, isAnomalyDetector, normalClassOf } from "./test_result.js";
 
 const POLL_MS = 1000;
-// For each kind of model: the field of its training, the metric of an evaluation, and their name.
-const REGRESSION = ["r2", "r2", "R²"];
-const CLASSIFIER = ["accuracy", "accuracy", "accuracy"];
-const DETECTOR = ["false_alarms", "false-alarms", "false alarms"];
+const MAX_EARLIER = 10;
+const PICKERS = { data: "test-data", index: "test-index" }; // by the API's field
 const form = $("test-form");
 const sender = makeSender($("test-send"), $("test-stop"));
 let trained; // the job that is shown
 let turn = 0; // rises with each job and test, which ends the loop of the former
+let tests = []; // of `trained`, the latest first: each ended `job` with its `fileName`
+let heldTest; // the id of the test whose values the form has
+let awaited; // the `id` of a training that is about to be shown, and what to `resolve` then
 
 const controls = () => [...form.querySelectorAll("input[name]")];
-const findFigure = (training) => (training.regression ? REGRESSION : isAnomalyDetector(training) ? DETECTOR : CLASSIFIER);
 
-function tile({ value, low, high }, ...words) {
-  const interval = element("small", "", `${percent(low)} to ${percent(high)}, with 95% confidence`);
-  return element("li", "", element("span", "figure", percent(value)), " ", ...words, interval);
+function drawEarlierTest({ job, fileName }) {
+  const link = Object.assign(element("a", "", text(fileName)), { href: addressOf([job.job_id]) });
+  return element("li", "", link, ": ", text(describeTest(job, trained, fileName).summary));
 }
 
-function show(standing = "", tiles = [], lines = []) {
+// `id` is that of the test that the `lines` are about.
+function show({ standing = "", tiles = [], lines = [], id } = {}) {
   fill($("test-standing"), text(standing));
   fill($("test-figures"), ...tiles);
   fill($("test-notes"), ...lines.map((line) => element("li", "", hint(line, { form, isRefusal: true }))));
+  Object.assign($("test-notes").dataset, { job: id ? trained.job_id : "", test: id ?? "" });
+  const earlier = tests.filter(({ job }) => job.job_id !== id).slice(0, MAX_EARLIER);
+  fill($("earlier-tests"), ...earlier.map(drawEarlierTest));
+  $("test-history").hidden = !earlier.length;
 }
 
-// Ends the loop of the former test, and takes its result from the screen.
+// Ends the loop of the former test, and moves its result to the earlier ones.
 function forgetTest() {
   show();
   return ++turn;
 }
 
-function drawFigures(evaluation, fileName) {
-  const [field, metricName, title] = findFigure(trained.training);
-  const metrics = evaluation?.labelled ? [...(evaluation.task_metrics ?? []), ...evaluation.metrics] : [];
-  const measure = (metric, what) => tile(metric.module, `${what} on ${metric.samples.toLocaleString("en")} samples of `, text(fileName));
-  const metric = metrics.find((each) => each.name === metricName && each.part == null);
-  const anomalies = isAnomalyDetector(trained.training) && metrics.find((each) => each.name === "recall" && each.number === 1 && each.samples);
-  const stated = trained.training[field];
-  const tiles = [metric && measure(metric, title), anomalies && measure(anomalies, "anomalies found")].filter(Boolean);
-  tiles[0]?.append(...gapLines(evaluation));
-  if (!metric || !stated) return tiles;
-  const isWorse = field === "false_alarms" ? metric.module.low > stated.high : metric.module.high < stated.low;
-  if (isWorse) tiles[0].append(element("small", "doubt", "worse than stated: add such recordings to the training"));
-  return [tile(stated, `${title}, as stated by the training`), ...tiles];
-}
-
-function explainMissingFigure({ regression, classes }) {
-  if (regression) return `There is no figure: the module needs differing values in the column “${regression}”.`;
-  return `There is no figure: the module needs recordings that are labelled ${classes.map((name) => `“${name}”`).join(", ")}.`;
-}
-
-function drawTest(test, fileName) {
-  const tiles = drawFigures(test.candidates?.[test.chosen]?.evaluation, fileName);
-  let standing = "";
-  if (!isFinal(test)) standing = "The test is running.";
-  else if (test.chosen == null) standing = `The test was ${test.status === "failed" ? "broken off" : test.status}.`;
-  else if (!tiles.length) standing = explainMissingFigure(trained.training);
-  const notes = (test.notes ?? []).filter((line) => !trained.notes.includes(line));
-  show(standing, tiles, [...test.reasons, ...notes]);
+async function loadTest(id) {
+  const job = await get(jobPath(id));
+  return { job, fileName: isFinal(job) ? (await readForm(id)).files.data : undefined };
 }
 
 async function followTest(id, mine) {
   while (mine === turn) {
-    try {
-      const test = await get(jobPath(id));
-      const fileName = test.chosen != null && (await readForm(id)).files.data;
-      if (mine !== turn) return;
-      drawTest(test, fileName);
-      if (isFinal(test)) return listLatestJobs();
-    } catch (error) {
-      if (!error.retryable) throw error;
-      if (mine === turn) show(`${error.message}. The test is not lost; this page keeps trying.`);
+    const { job, fileName } = await keepTrying(() => loadTest(id));
+    if (mine !== turn) return;
+    if (isFinal(job)) {
+      tests = [{ job, fileName }, ...tests.filter((each) => each.job.job_id !== id)];
+      const { summary, tiles, notes } = describeTest(job, trained, fileName);
+      show({ standing: tiles.length ? "" : summary, tiles, lines: [...reasonsOf(job), ...notes], id });
+      return listLatestJobs();
     }
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    show({ standing: "The test is running." });
+    await pause(POLL_MS);
   }
 }
 
 // Without a `job` that has trained a module, the section is hidden. A stream needs `detect`.
 export async function offerTest(job) {
+  tests = [];
   const mine = forgetTest();
   trained = job?.module && job.training && !job.training.stream ? job : undefined;
   $("new-test").hidden = !trained;
   if (!trained) return;
   form.reset();
-  setChoice("test-data");
+  heldTest = undefined;
+  for (const picker of Object.values(PICKERS)) setChoice(picker);
   $("test-classes").hidden = !isAnomalyDetector(job.training);
-  const [{ values }, tests] = await Promise.all([readForm(job.job_id), get(`jobs?limit=1&label=tests=${job.job_id}`)]);
+  fill($("test-normal"), normalClassOf(job.training));
+  const query = `jobs?limit=${MAX_EARLIER + 1}&label=tests=${job.job_id}`;
+  const [{ values }, list] = await keepTrying(() => Promise.all([readForm(job.job_id), get(query)]));
+  const loadEnded = ({ job_id: id }) => keepTrying(() => loadTest(id)).catch(() => null); // `store gc` may have removed it
+  const ended = (await Promise.all(list.ended.map(loadEnded))).filter(Boolean);
   if (job !== trained) return;
+  tests = [...tests, ...ended.filter((each) => !tests.some((known) => known.job.job_id === each.job.job_id))];
   $("test-pattern").value ||= values.file_pattern ?? "";
-  const [latest] = [...tests.jobs, ...tests.ended];
+  if (awaited?.id === job.job_id) awaited.resolve();
+  const latest = list.jobs[0] ?? ended[0]?.job;
   if (latest) await followTest(latest.job_id, mine);
 }
 
-async function collectFields() {
-  if (!choiceOf("test-data")) throw new Error("Choose the new recordings first.");
-  const valueOf = ({ type, checked, files, value }) => ({ checkbox: checked && "true", file: files?.[0] })[type] ?? value.trim();
-  const fields = controls().map((control) => [control.name, valueOf(control)]);
-  return [["data", await packChoice("test-data")], ...fields.filter(([, value]) => value)];
+// Shows a training, with the recordings and the values of one of its tests in the form.
+export async function fillInTest(trainingId, testId) {
+  if (trained?.job_id !== trainingId) {
+    await new Promise((resolve) => {
+      awaited = { id: trainingId, resolve };
+      location.hash = addressOf([trainingId]);
+    });
+  }
+  if (heldTest === testId) return;
+  const { files, fields, values } = await readForm(testId);
+  for (const control of controls()) {
+    if (control.type === "checkbox") control.checked = control.name in values;
+    else control.value = values[control.name] ?? "";
+  }
+  for (const [field, picker] of Object.entries(PICKERS)) setChoice(picker, files[field] && { name: files[field], job: testId, fields });
+  heldTest = testId;
+}
+
+// Returns the path and the fields of the request. A test of recordings on the farm repeats their job.
+async function collectRequest() {
+  const recordings = choiceOf("test-data");
+  if (!recordings) throw new Error("Choose the new recordings first.");
+  const valueOf = ({ type, checked, value }) => (type === "checkbox" ? checked && "true" : value.trim());
+  const fields = controls().map((control) => [control.name, valueOf(control)]).filter(([, value]) => value);
+  for (const [field, picker] of Object.entries(PICKERS)) {
+    if (choiceOf(picker)) fields.push(choiceOf(picker).job ? ["keep", field] : [field, await packChoice(picker)]);
+  }
+  if (!recordings.job) return [`${jobPath(trained.job_id)}/test`, fields];
+  for (const [name, texts] of Object.entries(recordings.fields)) {
+    const isFile = $("order").elements[name]?.type === "file";
+    if (!controls().some((control) => control.name === name)) fields.push(...texts.map((each) => [name, isFile ? asFile(name, each) : each]));
+  }
+  return [`${jobPath(recordings.job)}/repeat`, [["keep", "model"], ...fields]];
 }
 
 form.onsubmit = guarded(async () => {
   if (sender.isBusy()) return;
   const mine = forgetTest();
-  const path = `${jobPath(trained.job_id)}/test`;
   let accepted;
   try {
-    await sender.run(async (post) => (accepted = await post(path, await collectFields())));
+    await sender.run(async (post) => (accepted = await post(...(await collectRequest()))));
+    if (mine === turn) heldTest = accepted.job_id;
     await followTest(accepted.job_id, mine);
   } catch (error) {
     if (error.status === 401) throw error;
-    if (mine === turn) show("There is no figure.", [], [error.message]);
+    if (mine === turn) show({ standing: "There is no figure.", lines: [error.message] });
   }
 });
-$("test-data").addEventListener("choice", forgetTest);
+$("test-data").addEventListener("choice", () => {
+  if (choiceOf("test-index")?.job) setChoice("test-index"); // it describes the former recordings
+  heldTest = undefined;
+  forgetTest();
+});

@@ -11,6 +11,9 @@ const MODEL_FILE = /\.(onnx|tflite|keras|h5|cc|cpp|c)$/i;
 // By the field's name: { name, entries, emptyFolders } of the user's files, or { name, job } of a file on the farm.
 const choices = new Map();
 
+// By the field's name, a function that takes the user's choice in place of `choose`.
+const sorters = new Map();
+
 const pickers = [...document.querySelectorAll(".picker")];
 export const choiceOf = (field) => choices.get(field);
 
@@ -39,15 +42,29 @@ function nameOf(field, entries) {
   return [...tops].find((each) => MODEL_FILE.test(each))?.replace(MODEL_FILE, "") ?? field;
 }
 
-function choose(field, found) {
+export function makeChoice(field, found) {
   const visible = found.filter((each) => !each.path.includes("/.")); // such as .git and .DS_Store
   const isFolder = (each) => each.path.endsWith("/");
   const entries = visible.filter((each) => !isFolder(each));
   if (!entries.length) throw new Error(`${field}: the folder has no files`);
   if (visible.length > MAX_FILES) throw new Error(`${field}: choose at most ${MAX_FILES.toLocaleString("en")} files`);
   if (entries.length > 1 && totalBytes(entries) > MAX_FOLDER_BYTES) throw new Error(`${field}: choose at most ${MAX_FOLDER_BYTES >> 20} MiB of files`);
-  setChoice(field, { name: nameOf(field, entries), entries, emptyFolders: visible.filter(isFolder) });
-  $(field).dispatchEvent(new Event("choice"));
+  return { name: nameOf(field, entries), entries, emptyFolders: visible.filter(isFolder) };
+}
+
+// As `setChoice`, for a choice of the user.
+export function choose(field, choice) {
+  setChoice(field, choice);
+  $(field).dispatchEvent(new Event("choice", { bubbles: true }));
+}
+
+// `sort` gets each choice for `field`, and whether the user has aimed at that field.
+export const sortChoices = (field, sort) => sorters.set(field, sort);
+
+function receive(field, found, isAimed = true) {
+  const choice = makeChoice(field, found);
+  if (sorters.has(field)) sorters.get(field)(choice, isAimed);
+  else choose(field, choice);
 }
 
 // Returns the field's one file, or a ZIP archive of its files.
@@ -71,7 +88,9 @@ export async function packChoice(field) {
   }
   // The `members` tell a changed folder from the same one: moving a file keeps all sizes and dates.
   const members = Object.fromEntries(contents.map((each) => [each.path, each.file]).sort(([a], [b]) => (a < b ? -1 : 1)));
-  return isSingle ? file : Object.assign(new File([content], `${name}.zip`), { members });
+  // Messages quote this name, so it gets the suffix only where the farm would misread it otherwise.
+  const needsSuffix = name.includes(".") || entries.every((each) => each.path.endsWith(".npy"));
+  return isSingle ? file : Object.assign(new File([content], needsSuffix ? `${name}.zip` : name), { members });
 }
 
 async function collect(entry, found) {
@@ -109,11 +128,12 @@ for (const { name } of pickers) {
     input.onchange = guarded(() => {
       const found = [...input.files].map((file) => ({ path: file.webkitRelativePath || file.name, file }));
       input.value = ""; // so that the same files can be chosen again
-      choose(name, found);
+      receive(name, found);
     });
   }
   $(`${name}-remove`).onclick = () => {
     setChoice(name);
+    $(name).dispatchEvent(new Event("input", { bubbles: true }));
     $(`${name}-choose-files`).focus();
   };
 }
@@ -142,6 +162,6 @@ addEventListener("drop", guarded(async (event) => {
     target.open = true;
     throw new Error(`Drop the files on one of the fields under “${target.firstElementChild.textContent}”.`);
   }
-  choose(target.name, await readDropped(event.dataTransfer));
+  receive(target.name, await readDropped(event.dataTransfer), target.contains(event.target));
   if (target === $("model")) $("board-search").focus();
 }));

@@ -7,11 +7,13 @@ from typing import Any
 from tinymlaas.client.reports import report_text
 from tinymlaas.client.reports.result_views import candidate_table_values
 from tinymlaas.client.reports.templating import format_clock_time
+from tinymlaas.client.reports.training import hide_detail_lines, list_training_facts
 from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.contract.job.client_messages import JobChanged, JobEnded, JobState
 from tinymlaas.contract.job.job_status import finished_job_status
 from tinymlaas.contract.job.pool_messages import describe_missing_kernels
 from tinymlaas.contract.job.queue_messages import FarmView
+from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 
 _LOG_LINES = 200
@@ -109,6 +111,7 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
         "board": end.board,
         "reasons": status.reasons,
         "notes": [note for note in status.notes if note not in explanation_notes],
+        "training": _list_training_facts(status.training) if status.training else (),
         **table,
         "why": [*table["why"], *explanation_notes],
         "downloads": end.state is JobState.DONE and status.module is not None,
@@ -116,6 +119,13 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
         "trace": _trace_id(record.traceparent),
         "action": status.action_digest,
     }
+
+
+def _list_training_facts(report: TrainingReport) -> list[tuple[str, str]]:
+    """Return a training's figures and classes, without the names of people or files."""
+    facts = hide_detail_lines(list_training_facts(report.without_user_data()), report)
+    has_classes = report.classes and not (report.is_regression or report.is_anomaly_detector)
+    return [*facts, ("classes", ", ".join(report.classes))] if has_classes else facts
 
 
 def _empty_job_values() -> dict[str, Any]:
@@ -128,7 +138,7 @@ def _empty_job_values() -> dict[str, Any]:
     """
     names = ("standing", "known_for", "action", "ended_at", "downloads", "judged", "changes")
     return dict.fromkeys((*names, "evaluation")) | dict.fromkeys(
-        ("rows", "why", "fits", "log", "build_logs", "notes"), ()
+        ("rows", "why", "fits", "log", "build_logs", "notes", "training"), ()
     )
 
 
