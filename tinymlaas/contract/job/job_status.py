@@ -92,7 +92,7 @@ class JobStatus(CodedModel):
     training: TrainingReport | None = omittable(None)
     # How a worker has read the recordings of a training.
     data_set: DataSetSummary | None = omittable(None)
-    # The ways in which the model would fit, if it was rejected for lack of memory; the best first.
+    # The ways in which the model would fit, if it was too large or too slow; the best first.
     ways: tuple[WayToFit, ...] = omittable(())
 
     @property

@@ -494,7 +494,7 @@ class CompileResult(CodedModel):
     model: str | None = omittable(None)
     # The path of an image of its weights.
     image: str | None = omittable(None)
-    # The ways in which the model would fit, if it was rejected for lack of memory; the best first.
+    # The ways in which the model would fit, if it was too large or too slow; the best first.
     ways: tuple[WayToFit, ...] = omittable(())
 
     @property

@@ -1,4 +1,4 @@
-"""Defines the ways in which a model would fit, after its job was rejected for lack of memory."""
+"""Defines the ways in which a model would fit, after its job was rejected for its size or time."""
 
 from __future__ import annotations
 

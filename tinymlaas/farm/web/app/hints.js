@@ -10,14 +10,14 @@ const NAME = /\b([a-z]+(?:_[a-z]+)+)\b/;
 // The API begins a refusal with the field that it is about.
 const SUBJECT = /^((?:training\.|test-)?[a-z]+(?=: )|classes\b)/;
 // Advice to take one of some compilers, with the word before it.
-const COMPILERS = /\b(use|with|needs) --compiler ([a-z][a-z0-9/-]*(?: or (?!use\b)[a-z][a-z0-9/-]*)*)/g;
+const COMPILERS = /\b([Uu]se|[Ww]ith|needs) --compiler ([a-z][a-z0-9/-]*(?: or (?!use\b)[a-z][a-z0-9/-]*)*)/g;
 // What lies between flags in a row, as in `--max-loss 1% --data FILE`: at most a value.
 const IN_A_ROW = /^( \S*[\d=][\w%]*)? $/;
 // What may follow a flag as its value: “a”, 'a' as a shell takes it, or a word.
 const VALUE = /^ (?:to “(?<named>[^”]*)”(?! or “)|(?<quoted>(?:'[^']*'|"[^"]*")+)|(?<word>[^\s;()'"“]*[^\s;()'"“.,:]))/;
 const PLACEHOLDER = /\b[A-Z]{2,}\b|…|^--/;
 // After one of these verbs, a plain word behind the flag is its value, unless it carries on the sentence.
-const ADVICE = /\b(?:[Gg]ive|[Aa]dd|[Uu]se|[Tt]ry|with|or) $/;
+const ADVICE = /\b(?:[Gg]ive|[Aa]dd|[Uu]se|[Tt]ry|[Ww]ith|[Oo]r) $/;
 const SENTENCE_WORD = /^(?:a|an|and|are|as|at|by|can|cannot|does|for|from|has|if|in|instead|is|its|of|on|or|so|that|the|their|to|too|when|which|with)$/;
 // An example shows only how to write a value. A made-up size of memory would give a wrong "fits".
 const EXAMPLE = /\b(?:as in|such as|for example,?) $/i;
@@ -41,7 +41,8 @@ function adviseCompilers(verb, names) {
   const listed = [...$("compiler").options].map((each) => each.value);
   const offered = names.filter((name) => listed.includes(name)).map((name) => `“${name}”`).join(" or ");
   if (!offered) return `${verb} another compiler, which this farm's operator must install first`;
-  return verb === "use" ? `set --compiler to ${offered}` : `${verb} --compiler set to ${offered}`;
+  const setVerb = { use: "set", Use: "Set" }[verb];
+  return setVerb ? `${setVerb} --compiler to ${offered}` : `${verb} --compiler set to ${offered}`;
 }
 
 export const flagOf = (field) => field.dataset.flags ?? field.name.replaceAll("_", "-");
