@@ -19,6 +19,7 @@ from tinymlaas.contract.module.compressed_modules import (
     loss_text,
     suggest_compressing,
 )
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.planned_sizes import max_flash_bytes, stack_reserve
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import (
@@ -231,7 +232,8 @@ def suggest_higher_limits(plan: Plan) -> tuple[str, ...]:
             if len(flags) < len(broken_limits(report, limits)):  # others would still be broken
                 continue
         elif report.cause is ReasonCode.OVER_LIMIT and row.board and row.summary:
-            report = _with_highest_sizes(report, row.board.core, row.summary.weight_bytes)
+            if report.size_level is Level.ESTIMATED:
+                report = _with_highest_sizes(report, row.board.core, row.summary.weight_bytes)
             flags = _write_met_limits(report, limits)
         else:
             continue

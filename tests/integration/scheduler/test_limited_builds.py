@@ -8,7 +8,7 @@ import pytest
 
 import tinymlaas
 from tinymlaas.client.workflows.compilation import compile_here
-from tinymlaas.contract.codes import code_of
+from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.targets import catalog
@@ -52,6 +52,11 @@ def test_a_module_over_a_limit_is_not_simulated_and_others_are_shared(compile_di
     flash_bytes = linked.candidates[0].flash_bytes
     assert linked.reasons == (f"{flash_bytes:,} bytes of flash, more than the {limit:,} allowed",)
     assert (LIBRARY in stages, SIMULATOR in stages) == (True, False)
+    first_advice, second_advice = (
+        int(next(filter(Code.RAISE_LIMITS.matches, result.notes)).split("--max-flash ")[1])
+        for result in (planned, linked)
+    )
+    assert flash_bytes == second_advice <= first_advice < 1.5 * flash_bytes
     repeated, stages = compile_digits(max_flash=limit)
     assert (repeated.reasons, "compiling" in stages) == (linked.reasons, False)
 

@@ -296,13 +296,14 @@ def test_tflm_source_is_generated_for_a_model_that_native_refuses(first):
     assert raced(world, "last", first=first)[-1] == "tflm/source"
 
 
-def test_compilers_that_are_not_installed_are_named_only_without_a_module():
+@pytest.mark.parametrize(("facts", "is_named"), [({}, True), ({"flash_bytes": 1 << 30}, False)])
+def test_compilers_that_are_not_installed_are_named_only_where_they_may_help(facts, is_named):
     world = farm(pools=("native",))
     world.core.known.not_installed = ("tvm",)
     raced(world)
     assert notes(world) == []
-    refuse_all(world, flash_bytes=1 << 30)
-    raced(world, "second")
-    assert notes(world, "second")[-1:] == [
-        "did not race: tvm (not installed: see 'tinymlaas doctor')"
-    ]
+    for job_id in ("second", "third"):  # the spare kernels are tried in between
+        refuse_all(world, **facts)
+        raced(world, job_id)
+    note = "did not race: tvm (not installed: see 'tinymlaas doctor')"
+    assert (note in notes(world, "third")) == is_named
