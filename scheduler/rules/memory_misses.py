@@ -73,7 +73,8 @@ def list_memory_needs(plan: Plan, limits: Limits) -> list[MemoryMiss]:
         # For a core with 16-bit pointers, a compiler refuses such weights before it has any size.
         if not flash_bytes and row.build and row.summary and report.cause is ReasonCode.TOO_LARGE:
             stated_sizes = (fields_of(reason).get("weight_bytes") for reason in report.reasons)
-            flash_bytes = int(next(filter(None, stated_sizes), row.summary.weight_bytes))
+            whole_sizes = (size for size in stated_sizes if isinstance(size, int))
+            flash_bytes = next(whole_sizes, row.summary.weight_bytes)
         ram_bytes = report.ram_bytes or report.estimated_ram_bytes or 0
         misses.append(MemoryMiss(row, report, row.board, room, flash_bytes, ram_bytes))
     return sorted(misses, key=lambda miss: miss.excess)
