@@ -48,9 +48,11 @@ export function describeTest(test, trained, fileName) {
   const { figures, stated, isWorse } = findFigures(evaluation, trained?.training);
   if (!figures.length) return { summary: explainMissingFigure(trained?.training), tiles: [], notes };
   const tiles = figures.map(([metric, name]) => tile(metric.module, `${name} on ${metric.samples.toLocaleString("en")} samples of `, text(fileName)));
-  tiles[0].append(...gapLines(evaluation));
+  const gaps = gapLines(evaluation);
+  tiles[0].append(...gaps);
   if (isWorse) tiles[0].append(element("small", "doubt", "worse than stated: add such recordings to the training"));
   if (stated) tiles.unshift(tile(stated, `${figures[0][1]}, as stated by the training`));
   const list = figures.map(([metric, name]) => `${percent(metric.module.value)} ${name}`).join(" and ");
-  return { summary: `The test gave ${list}${isWorse ? ", which is worse than the training has stated" : ""}.`, tiles, notes };
+  const coverage = gaps.length ? ` (${gaps.map((line) => line.textContent).join("; ")})` : "";
+  return { summary: `The test gave ${list}${coverage}${isWorse ? ", which is worse than the training has stated" : ""}.`, tiles, notes };
 }
