@@ -10,8 +10,10 @@ import re
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import PurePath
+from typing import Protocol
 
 SIGNATURE_BYTES = 64
+_ID3_HEADER_BYTES = 10
 
 
 @dataclass(frozen=True)
@@ -108,6 +110,33 @@ _BINARY = (
         advice=_advise_saving('numpy.loadtxt("{}", delimiter=",")'),
     ),
 )
+
+
+class SeekableFile(Protocol):
+    """An open file, or an excerpt of one."""
+
+    def read(self, size: int, /) -> bytes:
+        """Return the next `size` bytes, fewer only at the file's end."""
+
+    def seek(self, offset: int, /) -> int:
+        """Move to a position."""
+
+
+def read_start(file: SeekableFile) -> bytes:
+    """Return the bytes that identify a `file`, and go back to its beginning.
+
+    Music players put an ID3 tag before FLAC as before MP3, so FLAC is also looked for behind it.
+    """
+    file.seek(0)
+    start = file.read(SIGNATURE_BYTES)
+    if start.startswith(b"ID3"):
+        # The tag's header ends with the size of the rest, in four bytes of seven bits each.
+        size = sum(byte << shift for byte, shift in zip(start[6:], (21, 14, 7, 0), strict=False))
+        file.seek(_ID3_HEADER_BYTES + size)
+        behind_tag = file.read(SIGNATURE_BYTES)
+        start = behind_tag if behind_tag.startswith(b"fLaC") else start
+    file.seek(0)
+    return start
 
 
 def identify(start: bytes) -> FileType | None:

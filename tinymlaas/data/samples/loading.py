@@ -21,7 +21,7 @@ from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec, format_shape
 from tinymlaas.contract.text import join_names
 from tinymlaas.data.evaluate.truth import Truth, take_truth
-from tinymlaas.data.samples import naming, numbers
+from tinymlaas.data.samples import file_types, naming, numbers
 from tinymlaas.data.samples.array_layout import ArrayLayout, LayoutMismatch, layout_of, reorder_code
 from tinymlaas.data.samples.folders.omissions import refuse_empty_classes
 from tinymlaas.data.samples.formats.clips import Clips, CutSettings
@@ -430,7 +430,13 @@ def _cut_recordings(
     empty = LoadResult([], None, [], left_out=left_out)
     if isinstance(arrays, Clips):
         check_channels(name, arrays.channels, may_average=tensors.averages_channels)
-        arrays.fit_to_input(tensors.inputs, tensors.front_end, tensors.audio_rate(cut), cut)
+        arrays.fit_to_input(
+            tensors.inputs,
+            tensors.front_end,
+            tensors.audio_rate(cut),
+            cut,
+            is_raw_window=tensors.is_raw_window,
+        )
         return arrays, replace(empty, starts=arrays.starts, total=arrays.total)
     if naming.LOGS not in arrays.names:
         return arrays, empty
@@ -506,9 +512,8 @@ def prefetch_sampled_rows(file: ExcerptReader, name: str, rows: int) -> None:
     Raises:
         UsageError: see `check_file`.
     """
-    if file.size <= READ_WHOLE or is_sound(
-        file.read(12)
-    ):  # the model decides how a sound file is cut
+    # The model decides how a sound file is cut.
+    if file.size <= READ_WHOLE or is_sound(file_types.read_start(file)):
         file.read_at_offsets([0], min(file.size, _MAX_BYTES // 2))
     file.seek(0)
     arrays = open_arrays(file, name, _line_limit(file, rows))

@@ -11,7 +11,7 @@ import soundfile
 
 from tinymlaas import Failure, UsageError, inspect_data, read_wav, sandbox
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.data.samples import IndexFile, ModelTensors
+from tinymlaas.data.samples import IndexFile, ModelTensors, load
 from tinymlaas.data.samples.folder_samples import open_samples
 from tinymlaas.data.samples.formats import compressed_sound
 from tinymlaas.data.samples.formats import sound as sound_module
@@ -19,6 +19,7 @@ from tinymlaas.data.samples.formats.clips import CutSettings
 from tinymlaas.data.samples.formats.sound import open_sound
 from tinymlaas.data.samples.module_samples import load_in_parts
 from tinymlaas.data.samples.sandboxed import read_samples
+from tinymlaas.data.user_files.excerpts import ExcerptReader
 from tinymlaas.system.sandbox_choice import use_sandbox
 
 RATE = 8000
@@ -169,3 +170,34 @@ def test_samples_that_look_like_a_file_reach_no_parser_outside_the_sandbox(suffi
     steps = np.frombuffer(content, "<i2", len(content) // 2)
     soundfile.write(tmp_path / "a.wav", steps, RATE)
     np.testing.assert_array_equal(read_wav(tmp_path / "a.wav")[0] * 32768, steps)
+
+
+@pytest.mark.parametrize("channels", [1, 2])
+@pytest.mark.parametrize(("is_piped", "tag_bytes"), [(True, 0), (False, 70_000), (True, 300)])
+def test_flac_is_read_from_a_pipe_and_behind_a_tag(
+    is_piped, tag_bytes, channels, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(compressed_sound, "_MAX_PAGE_FRAMES", 7000)
+    plain = tmp_path / "plain.flac"
+    soundfile.write(plain, np.tile(make_tone(311, 3 * RATE)[:, None], channels), RATE)
+    content = bytearray(plain.read_bytes())
+    if is_piped:  # STREAMINFO then has zeros for the 36 bits of the length, and for the checksum
+        content[21] &= 0xF0
+        content[22:42] = bytes(20)
+    if tag_bytes:
+        size = bytes(tag_bytes >> shift & 127 for shift in (21, 14, 7, 0))
+        content[:0] = b"ID3\4\0\0" + size + bytes(tag_bytes)
+    path = tmp_path / "data"  # a worker gets no suffix
+    path.write_bytes(content)
+    tensors = ModelTensors([TensorSpec(name="x", shape=(1, RATE), dtype="float32")])
+    with use_sandbox(False):
+        expected, _ = read_wav(plain)
+        np.testing.assert_array_equal(read_wav(path)[0], expected)
+        with open_sound(path) as sound:
+            np.testing.assert_array_equal(sound.read_mono(6500, 9000), expected[6500:15_500])
+        file = open_samples(path, "data")
+        clips = load(ExcerptReader(file.whole()), file.name, tensors).inputs[0]
+        np.testing.assert_allclose(clips.ravel(), expected, atol=1e-4)
+        path.write_bytes(content[:-900])
+        with pytest.raises(UsageError, match="is damaged"):
+            read_wav(path)

@@ -27,7 +27,7 @@ from tinymlaas.data.samples.events.sources import RecordingSource
 from tinymlaas.data.samples.folder_samples import open_samples, open_sound_part
 from tinymlaas.data.samples.folders.event_files import MarkedEvent
 from tinymlaas.data.samples.folders.index_files import IndexRow
-from tinymlaas.data.samples.formats.clips import check_one_rate, needs_no_resampling
+from tinymlaas.data.samples.formats.clips import check_one_rate, needs_no_resampling, refuse_audio
 from tinymlaas.data.samples.formats.sound import SoundFiles, check_channels, resampled_note
 from tinymlaas.data.samples.loading import MAX_OUT_BYTES, Samples
 from tinymlaas.data.samples.model_tensors import ModelTensors
@@ -126,10 +126,8 @@ class Player:
         one_channel = spec.size == (window.hop if window else max(spec.shape, default=1))
         motion = front_end is not None and front_end.features.kind == "motion"
         if len(self._tensors.inputs) > 1 or not one_channel or motion:
-            raise UsageError(
-                f"{self._sources[min(self._wavs)].path}: is audio, but the model does not take one "
-                "channel of audio. If the model's input is features, compile it with --features"
-            )
+            name = str(self._sources[min(self._wavs)].path)
+            raise refuse_audio(name, front_end, is_raw_window=self._tensors.is_raw_window)
 
     def estimate_hop_count(self, lead: int, tail: int) -> int | None:
         """Estimate how many hops `calls` yields; return None unless all sources are sound files.

@@ -91,8 +91,12 @@ class Clips(ABC):
         front_end: FrontEnd | None,
         target_rate: float | None,
         cut: CutSettings | None,
+        *,
+        is_raw_window: bool = False,
     ) -> None:
         """Resample and cut the audio to fit a model's input, and record notes for the user.
+
+        `is_raw_window` is as in `ModelTensors`.
 
         Raises:
             UsageError: the model takes no audio, or there are several rates and it has none.
@@ -100,10 +104,7 @@ class Clips(ABC):
         spec = inputs[0] if len(inputs) == 1 else None
         is_waveform = spec is not None and spec.size and spec.size == max(spec.shape, default=1)
         if spec is None or not is_waveform or (front_end and front_end.features.kind == "motion"):
-            raise UsageError(
-                f"{self._name}: is audio, but the model does not take one channel of audio. If its "
-                "input is features, compile it with --features FILE.toml"
-            )
+            raise refuse_audio(self._name, front_end, is_raw_window=is_raw_window)
         rates = list(self._resamplers)
         cut = cut or CutSettings()
         if (target_rate := cut.rate or target_rate) is None:
@@ -354,3 +355,16 @@ def check_one_rate(name: str, rates: Sequence[int]) -> None:
 def audio_to_int16(audio: Array) -> Array:
     """Return audio from −1 to 1 as int16."""
     return np.asarray(np.round(audio.clip(-1, 32767 / 32768) * 32768), np.int16)
+
+
+def refuse_audio(name: str, front_end: FrontEnd | None, *, is_raw_window: bool) -> UsageError:
+    """Return the error for the sound `name`, if the model does not take one channel of audio."""
+    if is_raw_window or (front_end is not None and front_end.features.kind == "motion"):
+        return UsageError(
+            f"{name}: is audio, but the model takes a sensor's readings. Give logs of that sensor, "
+            "such as CSV files"
+        )
+    return UsageError(
+        f"{name}: is audio, but the model does not take one channel of audio. If its input is "
+        "features, compile it with --features FILE.toml"
+    )

@@ -21,6 +21,8 @@ MAX_SAMPLES = 1 << 28
 """The limit of one file in all its channels, since a few bytes can stand for hours of silence."""
 _MAX_BATCH_FRAMES = 1 << 24
 _MAX_PAGE_FRAMES = 1 << 20  # 255 packets of 4,096 frames
+_UNKNOWN_LENGTH = (1 << 63) - 1  # libsndfile's count of frames for a file that states none
+_TOO_LONG = f"has more than {MAX_SAMPLES:,} samples: cut it into parts, or convert it to WAV"
 
 
 @dataclass(frozen=True)
@@ -84,12 +86,10 @@ def _decode_file(content: bytes, start: int, count: int) -> Decoded:
     with soundfile.SoundFile(io.BytesIO(content)) as sound:
         if not sound.frames:
             return _refuse("holds no samples")
-        # The library gives the largest length to a file that does not state its own.
+        if sound.frames == _UNKNOWN_LENGTH:
+            return _decode_stream(content, start, count)
         if sound.frames * sound.channels > MAX_SAMPLES:
-            return _refuse(
-                f"has more than {MAX_SAMPLES:,} samples, or does not say how many: cut it into "
-                "parts, or convert it to WAV"
-            )
+            return _refuse(_TOO_LONG)
         # libsndfile 1.2 seeks to a wrong place in the last page of Vorbis, so that is read through.
         position = min(start, max(sound.frames - _MAX_PAGE_FRAMES, 0))
         if position:
@@ -101,6 +101,30 @@ def _decode_file(content: bytes, start: int, count: int) -> Decoded:
         if len(mono) < count or not np.isfinite(mono).all():
             return _refuse("is damaged or cut short")
         return Decoded(mono, sound.samplerate, sound.channels, sound.frames)
+
+
+def _decode_stream(content: bytes, start: int, count: int) -> Decoded:
+    """Decode a file that does not state its length, as FLAC from a pipe. It is read to its end."""
+    import soundfile
+
+    class Stream(soundfile.SoundFile):  # type: ignore[misc]
+        def seekable(self) -> bool:
+            """Keep soundfile from seeking after each read, which fails at an unknown end."""
+            return False
+
+    blocks = [np.empty(0, np.float32)]
+    frames = 0
+    with Stream(io.BytesIO(content)) as sound:
+        while len(block := read_mean(sound, _MAX_PAGE_FRAMES)):
+            # A part would keep its whole block in memory.
+            blocks.append(block[max(start - frames, 0) : max(start + count - frames, 0)].copy())
+            frames += len(block)
+            if frames * sound.channels > MAX_SAMPLES:
+                return _refuse(_TOO_LONG)
+        mono = np.concatenate(blocks)
+        if not frames or not np.isfinite(mono).all():
+            return _refuse("is damaged or cut short")
+        return Decoded(mono, sound.samplerate, sound.channels, frames)
 
 
 def _refuse(problem: str) -> Decoded:

@@ -284,8 +284,7 @@ def open_arrays(
     Raises:
         UsageError: the format is not supported; says how to convert it.
     """
-    start = file.read(file_types.SIGNATURE_BYTES)
-    file.seek(0)
+    start = file_types.read_start(file)
     if (kind := file_types.identify(start)) is not None:
         if kind not in _OPENERS:
             raise _unreadable_error(name, f"it is {kind.name}; {kind.advice.format(name)}")
@@ -305,8 +304,7 @@ def open_arrays(
 
 def is_cut_by_reader(file: ExcerptReader, name: str) -> bool:
     """Return whether `file` is a sound file or a packed folder of recordings, which `load` cuts."""
-    start = file.read(12)
-    file.seek(0)
+    start = file_types.read_start(file)
     packed = open_arrays(file, name) if file_types.NPZ.matches(start) else None
     file.seek(0)
     if packed is None:

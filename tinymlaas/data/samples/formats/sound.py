@@ -14,9 +14,10 @@ import numpy as np
 from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.data.samples import file_types
+from tinymlaas.data.samples.file_types import SeekableFile
 from tinymlaas.data.samples.formats import compressed_sound
 from tinymlaas.data.samples.formats.compressed_sound import Decoded
-from tinymlaas.data.samples.formats.wav import SeekableFile, open_uncompressed
+from tinymlaas.data.samples.formats.wav import open_uncompressed
 from tinymlaas.data.samples.resampling import Resampler
 from tinymlaas.models.arrays import Array
 
@@ -38,7 +39,7 @@ def is_sound_file(path: Path) -> bool:
     """Return whether there is such a recording at `path`."""
     try:
         with path.open("rb") as file:
-            return is_sound(file.read(12))
+            return is_sound(file_types.read_start(file))
     except OSError:
         return False
 
@@ -115,8 +116,7 @@ def read_sound(
     Raises:
         UsageError: it is no recording, is damaged, or is too long.
     """
-    file.seek(0)
-    start = file.read(12)
+    start = file_types.read_start(file)
     if not is_sound(start):
         raise UsageError(f"{name}: is not {file_types.SOUND.name}")
     if file_types.WAV.matches(start) and (wav := open_uncompressed(file, size, name)):

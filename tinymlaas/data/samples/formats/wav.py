@@ -11,11 +11,12 @@ import io
 import re
 import struct
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.data.samples.file_types import SeekableFile
 from tinymlaas.models.arrays import Array
 
 if TYPE_CHECKING:
@@ -40,16 +41,6 @@ _MAX_CHUNKS = 1000  # before the samples
 _CHUNK_NAME = re.compile(rb"[A-Za-z_][A-Za-z0-9 ]{3}")
 _AT_ONCE = 1 << 18  # samples of all channels
 _MAX_CHANNELS = 1024  # as in libsndfile
-
-
-class SeekableFile(Protocol):
-    """An open file, or an excerpt of one."""
-
-    def read(self, size: int, /) -> bytes:
-        """Return the next `size` bytes, fewer only at the file's end."""
-
-    def seek(self, offset: int, /) -> int:
-        """Move to a position."""
 
 
 @dataclass(frozen=True)
