@@ -35,6 +35,7 @@ def check_domains(model: Any, limits: ModelLimits) -> None:
     """
     functions = _functions_by_key(model)
     _check_opset_imports(model.opset_import)
+    _check_old_operators(model)
     for function in functions.values():
         _check_opset_imports(function.opset_import, versions=False)
     for nodes in (model.graph.node, *(definition.node for definition in functions.values())):
@@ -87,7 +88,7 @@ def _functions_by_key(model: Any) -> dict[Function, Any]:
 def _check_opset_imports(imports: Iterable[Any], versions: bool = True) -> None:
     """Refuse a domain that is imported in two versions, and unsupported versions of ONNX's own.
 
-    `versions` is false for a function, whose imports may be empty or older than `OLDEST_OPSET`.
+    `versions` is false for a function, whose imports may be empty.
     """
     import onnx
 
@@ -106,16 +107,39 @@ def _check_opset_imports(imports: Iterable[Any], versions: bool = True) -> None:
         version = opset_import.version
         if opset_import.domain not in DEFAULT_DOMAINS:
             continue
-        if 0 < version < OLDEST_OPSET and versions:
-            raise InvalidModel(
-                f"ONNX opset {version} is older than {OLDEST_OPSET}, the oldest that onnxruntime "
-                "supports: export the model again"
-            )
         if not 0 < version <= newest:
             raise InvalidModel(
                 f"ONNX opset {version} is not supported yet (up to {newest}): export with a lower "
                 "opset"
             )
+
+
+def _check_old_operators(model: Any) -> None:
+    """Refuse an opset before `OLDEST_OPSET`, unless the model's operators are the same in both.
+
+    skl2onnx names the oldest opset that has its operators, which is 1 for Identity.
+    """
+    opset = default_opset(model)
+    if opset is None or opset >= OLDEST_OPSET:
+        return
+    bodies = (model.graph.node, *(function.node for function in model.functions))
+    nodes = (node for body in bodies for node in walk_nodes(body))
+    operators = {node.op_type for node in nodes if node.domain in DEFAULT_DOMAINS}
+    if changed := sorted(name for name in operators if _has_changed_since(name, opset)):
+        raise InvalidModel(
+            f"ONNX opset {opset} is older than {OLDEST_OPSET}, and onnxruntime does not support "
+            f"its {changed[0][:80]}. Export the model again with opset {OPSET} or later"
+        )
+
+
+def _has_changed_since(operator: str, opset: int) -> bool:
+    """Return whether `operator` is another in `OLDEST_OPSET` than in `opset`, or is not in it."""
+    from onnx import defs
+
+    try:
+        return bool(defs.get_schema(operator, OLDEST_OPSET).since_version > opset)
+    except defs.SchemaError:
+        return True
 
 
 def _check_known_operator(node: Any, functions: Mapping[Function, Any]) -> None:

@@ -149,9 +149,15 @@ def test_upgraded_results_are_compared_with_the_original_file():
         check_same_outputs(one, other, summarise(one, ModelFormat.ONNX))
 
 
+@pytest.mark.parametrize(("operator", "opset"), [("Identity", 1), ("Softmax", 1), ("Relu", 6)])
+def test_an_old_opset_is_taken_if_its_operators_have_not_changed(operator, opset):
+    summary = inspect(model(node(operator), (1, 2), opset).SerializeToString(), "old.onnx").summary
+    assert any(f"opset {opset}: converted to 13" in note for note in summary.notes)
+
+
 def test_opsets_that_onnxruntime_does_not_compute_are_refused():
-    with pytest.raises(InvalidModel, match="opset 6 is older than 7"):
-        inspect(model(node("Relu"), (2,), 6).SerializeToString(), "old.onnx")
+    with pytest.raises(InvalidModel, match=r"opset 5 is older than 7.* Relu"):
+        inspect(model(node("Relu"), (2,), 5).SerializeToString(), "old.onnx")
 
 
 def dense(ir_version: int = 7) -> onnx.ModelProto:
