@@ -132,7 +132,7 @@ def test_thorough_run_reports_the_deepest_stack_of_all_samples(run):
     assert thorough.stack_bytes < 900 <= thorough.stack.deepest
 
 
-def test_state_persists_across_sample_batches_on_avr(cache):
+def test_state_and_the_count_of_inputs_go_on_across_batches_on_avr(cache, monkeypatch):
     """60 samples of 1 kB each; the flash has 32 kB."""
     source = summing("memset(arena + 1028, 0, 4);").source
     module = Handmade(
@@ -147,7 +147,13 @@ def test_state_persists_across_sample_batches_on_avr(cache):
     )
     target, samples = TARGETS["avr5"], [[np.full(256, n, np.int32)] for n in range(60)]
     library = module.build(target)
-    result = run_module(library, NAME, target, module.compiled, samples, cache=cache, thorough=True)
+    monkeypatch.setattr(run_progress, "_REPORT_EVERY_SECONDS", 0)
+    counts = []
+    with report_inputs_to(lambda *count: counts.append(count)):
+        result = run_module(
+            library, NAME, target, module.compiled, samples, cache=cache, thorough=True
+        )
+    assert any(30 <= done < total for done, total in counts)
     assert result.machine == "simavr-atmega328p"
     assert numbers(result) == [n * (n + 1) // 2 for n in range(60)]
 

@@ -233,14 +233,18 @@ class RunFolder:
         is_finished: Callable[[], bool] | None = None,
         *,
         simulated: bool = False,
+        progress: Callable[[], int] | None = None,
     ) -> tools.CompletedTool:
         """Run `command` to its end: the module itself, or a simulator that runs it.
+
+        A simulator that writes no file of outputs needs a `progress`; see `run_progress`.
 
         Raises:
             RunFailed: it did not end in time, or a signal ended it.
         """
         timeout = self.job.timeout
-        progress = make_size_printer(self.folder / OUTPUTS) if simulated else None
+        if simulated and progress is None:
+            progress = make_size_printer(self.folder / OUTPUTS)
         try:
             done = tools.run(
                 command,

@@ -21,6 +21,7 @@ from tinymlaas.module.verify import harness_streams
 from tinymlaas.module.verify.cycles import msp430
 from tinymlaas.module.verify.machines import CannotSimulate
 from tinymlaas.module.verify.run_job import HarnessRun, JobResult, RunFailed, RunFolder, RunJob
+from tinymlaas.module.verify.run_progress import make_text_size_printer
 from tinymlaas.system import tools
 from tinymlaas.targets.msp430_multiplier import CLASSIC_ADDRESS, multiplier_address
 
@@ -43,6 +44,7 @@ _START = (
 )
 _CLOCK = "simio info clock"
 _CALL = ("run", _CLOCK) * 2  # one measured call, with the counter read before and after it
+_DATA_LINE = re.compile(r"^data: ((?:[0-9a-f]{2})*)$", re.MULTILINE)
 _FIRST_INFERENCE = 3  # among the calls: after two empty ones, and init
 _SAMPLED_INSTRUCTIONS = 4096  # this many give the mean cycles of an instruction to about 1%
 # After a step, mspdebug prints the registers, a label, and the next instructions.
@@ -62,7 +64,8 @@ def check_duration(summary: ModelSummary) -> None:
     integer = any(use.dtype in ("int8", "uint8") for use in summary.operators)
     if summary.macs > (max_macs := _MAX_INT8_MACS if integer else _MAX_FLOAT_MACS):
         raise CannotSimulate(
-            f"{SIMULATOR} is too slow for {summary.macs:,} MACs; the limit is {max_macs:,}"
+            f"{SIMULATOR} is too slow for {summary.macs:,} MACs; the limit is {max_macs:,}. To "
+            "have it run here, make the model smaller"
         )
 
 
@@ -92,7 +95,7 @@ def run_in_mspdebug(job: RunJob) -> JobResult:
         )
     if end[1]:
         raise RunFailed(f"the module failed on {MACHINE}: {end[1]}")
-    stream = bytes.fromhex("".join(re.findall(r"^data: ((?:[0-9a-f]{2})*)$", text, re.MULTILINE)))
+    stream = bytes.fromhex("".join(_DATA_LINE.findall(text)))
     marks = [int(count) for count in re.findall(r"^Instruction count: (\d+)", text, re.MULTILINE)]
     calls = [after - before for before, after in zip(marks[::2], marks[1::2], strict=False)]
     # The second call is an empty one, and its count is the overhead.
@@ -107,7 +110,8 @@ def _simulate(bench: RunFolder, commands: Iterable[str]) -> str:
     printed = bench.folder / "mspdebug.txt"
     printed.unlink(missing_ok=True)
     command = [tools.require(SIMULATOR, SIMULATOR), "-q", "-n", "sim", "read commands"]
-    bench.run_command(command, MACHINE, output=printed, simulated=True)
+    progress = make_text_size_printer(printed, _DATA_LINE)
+    bench.run_command(command, MACHINE, output=printed, simulated=True, progress=progress)
     return printed.read_text(encoding="utf-8", errors="replace")
 
 

@@ -29,6 +29,7 @@ from tinymlaas.module.verify.run_job import (
     RunJob,
     StackTooDeep,
 )
+from tinymlaas.module.verify.run_progress import make_text_size_printer
 from tinymlaas.system import tools
 
 SOURCES = ("harness_streams.c", "measure.c", "port_simavr.c", "ticks_simavr.c")
@@ -49,6 +50,7 @@ _DATA_SPACE = 0x80_0000  # where the linker puts address 0 of the RAM
 _CRASHED = "avr_gdb_init"  # printed after a crash, before it waits for a debugger forever
 # A line of the harness: D has data in hexadecimal, and E ends the run, with any error message.
 _LINE = re.compile(r"O:([DE])([^\x1b\n]*)")
+_DATA_LINE = re.compile(r"O:D([0-9a-f]*)")
 
 
 def run_in_simavr(job: RunJob) -> JobResult:
@@ -105,7 +107,7 @@ def _run_in_batches(bench: RunFolder, chip: Chip) -> Iterator[HarnessRun]:
                 raise
             count = (end - begin + 1) // 2
             continue
-        stream = _run(bench, chip, program)
+        stream = _run(bench, chip, program, earlier_inputs=begin)
         cut = len(stream) - saved
         yield HarnessRun(end - begin, stream[:cut])
         if end == total:
@@ -157,7 +159,7 @@ def _link(bench: RunFolder, chip: Chip, samples: Sequence[Sample], script: Comma
     return bench.link(extra=extra, objects=[inputs])
 
 
-def _run(bench: RunFolder, chip: Chip, program: Path) -> bytes:
+def _run(bench: RunFolder, chip: Chip, program: Path, *, earlier_inputs: int) -> bytes:
     """Run `program` in simavr, and return the bytes that the harness has printed as data."""
     printed = bench.folder / "simavr.txt"
 
@@ -167,7 +169,12 @@ def _run(bench: RunFolder, chip: Chip, program: Path) -> bytes:
     # Without stdbuf its messages would stay in a buffer while it waits.
     stdbuf = tools.require("stdbuf", "coreutils")
     command = [stdbuf, "-oL", simavr_path(), "-m", chip.cpu, "-f", _FREQUENCY, program.name]
-    bench.run_command(command, chip.name, output=printed, is_finished=crashed, simulated=True)
+    progress = make_text_size_printer(printed, _DATA_LINE, earlier_inputs)
+    printed.write_text("", encoding="utf-8")
+    progress()  # a short batch may end before it is first looked at
+    bench.run_command(
+        command, chip.name, output=printed, is_finished=crashed, simulated=True, progress=progress
+    )
     text = printed.read_text(encoding="utf-8", errors="replace")
     lines = _LINE.findall(text)
     if not lines or lines[-1][0] != "E":
