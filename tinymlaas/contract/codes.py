@@ -242,12 +242,14 @@ class Code(Enum):
     NO_SANDBOX = _Warns(
         "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
     )
+    NO_ACCURACY = "no accuracy: {why}"
     NOT_TIMED = "the candidates could not be timed: {why}"
     NOT_TIMED_ON_BOARD = _Warns("the time was not measured on a board: {why}")
     NO_DEVICE_IMAGE = "the module has no image for updates over the air: {why}"
     CANDIDATE_NOT_TIMED = "{candidate} was not timed on the board: {why}"
     OTHER_CLOCK = _Warns(
-        "the board ran at {actual_mhz:g} MHz; its profile says {profile_mhz:g} MHz"
+        "the board ran at {actual_mhz:g} MHz; its profile says {profile_mhz:g} MHz. To make them "
+        "agree, give --clock"
     )
     SLOW_FETCH_FROM_RAM = (
         "the cycles were measured from RAM, where a {core} fetches code over its data bus, so it "
@@ -295,7 +297,8 @@ class Code(Enum):
         "gave, without figures, add --untested"
     )
     BELOW_MIN_ACCURACY = _Stops(
-        "the accuracy is {accuracy:.1%}, and --min-accuracy asks for {least:.1%}"
+        "the accuracy is {accuracy:.1%}, and --min-accuracy asks for {least:.1%}. Improve the "
+        "model with more data, or lower that limit"
     )
     # Notes on a model
     COMPUTED_IN_FLOAT32 = "the model uses {types}: the module takes, computes and returns float32"
@@ -363,7 +366,10 @@ class Code(Enum):
         "{limit} cannot be checked with these weights: {why}. To go without that limit, give "
         "--drop-limit {name}"
     )
-    LIMIT_DROPPED = _Warns("these weights were not held to the module's limit on {name}")
+    LIMIT_DROPPED = _Warns(
+        "these weights were not held to the module's limit on {name}. Check that the firmware does "
+        "not rely on that limit"
+    )
     LIMIT_NOT_CHECKED_AGAIN = "{limit} was not checked again for this ready image: {why}"
     COMPARED_WITH_FORMER = "on {basis}: {figures}"
     WORSE_THAN_FORMER = _Stops(
@@ -377,7 +383,8 @@ class Code(Enum):
     NOT_COMPARED = _Warns("the new module was not compared with the former one here: {why}")
     LIMITS_NOT_RECORDED = _Warns(
         "this module is of an earlier version, which did not record --min-accuracy, --limit, "
-        "--max-error, --max-ram or --max-instructions. They are checked only if you give them again"
+        "--max-error, --max-ram or --max-instructions. To have these limits checked, give them "
+        "again"
     )
     MORE_STACK = _Warns(
         "these weights take {needed_bytes:,} B of stack, where the module's original weights take "
@@ -490,7 +497,8 @@ class Code(Enum):
     )
     UNCHECKED_SAMPLES = _Warns(
         "the model may have learnt from these samples, which would make their figure too good. "
-        "That was not checked, since `train` cannot read the model's inputs from them"
+        "That was not checked, since `train` cannot read the model's inputs from them. Test only "
+        "on samples that were not in its training"
     )
     CLASS_WITHOUT_FILES = _Stops(
         "there is no usable recording or sample of {classes}, but only of {others}. Add some, or "
@@ -499,6 +507,11 @@ class Code(Enum):
     MANY_CHANNELS = _Stops(
         "has {channels:,} channels. If they are microphones, add --average-channels. If they are a "
         "sensor's axes, save them as the columns of a CSV or NumPy file"
+    )
+    SENSORS_DO_NOT_OVERLAP = _Stops(
+        "{file} and {other} cannot be joined, since they have no time in common. Their time stamps "
+        "run from {times} and from {other_times}. Give both sensors one clock, or remove this "
+        "recording"
     )
     # Notes on training
     MODULE_HOLDS_DATA = _Warns(
@@ -546,7 +559,10 @@ class Code(Enum):
         "the readings of {axes} are {factor:.3g} times as large as in the module's training, so "
         "its answers may be wrong. Give them in the units of that training"
     )
-    CLASS_NOT_TRAINED = _Warns("left out {classes}, of which there is nothing to train on")
+    CLASS_NOT_TRAINED = _Warns(
+        "left out {classes}, of which there is nothing to train on. To include such a class, "
+        "record more of it"
+    )
     CLASS_NOT_TESTED = _Warns("there is nothing to test {classes} with: record more")
     DUPLICATES_ACROSS_SPLITS = (
         "{count:,} recordings or windows for training are in the test split too, and were left "

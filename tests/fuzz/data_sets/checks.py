@@ -71,7 +71,8 @@ def _follow_advice(case: Case) -> ReadOptions:
         rate=1000 / case.session.period_ms if _has_way_on(case, "--rate") else None,
         leaves_out_classes=_has_way_on(case, "--leave-out-classes"),
         averages_channels=_has_way_on(case, "--average-channels"),
-        label_column=case.advice.removeprefix("--label-column ") or None,
+        label_column=case.advice.partition("--label-column ")[2] or None,
+        file_pattern=case.pattern,
         index=IndexFile("takes.csv", case.index.encode()) if case.index else None,
     )
 
@@ -110,7 +111,7 @@ def check_case(case: Case, folder: Path) -> tuple[str, str]:
 def _list_index_faults(case: Case, data: DataSet, folder: Path) -> Iterator[tuple[str, str]]:
     index = IndexFile("index.csv", write_index(data))
     try:
-        options = replace(_follow_advice(case), index=index)
+        options = replace(_follow_advice(case), index=index, file_pattern=None)
         again = _read(case, folder, options)
     except UsageError as error:
         yield "its index is refused", str(error)

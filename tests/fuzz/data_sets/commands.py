@@ -82,7 +82,9 @@ def _list_runs(data: DataSet) -> Iterator[tuple[str, str, np.ndarray]]:
 def _compare_run(
     case: Case, folder: Path, options: ReadOptions, data: DataSet
 ) -> tuple[Takes, Takes]:
-    packed = open_samples(folder, "data", classes=data.classes, index=options.index)
+    packed = open_samples(
+        folder, "data", classes=data.classes, pattern=options.file_pattern, index=options.index
+    )
     if data.is_audio:
         arrays = np.load(io.BytesIO(packed.data or b""))
         lengths = arrays.get("wav_lengths", [None] * len(arrays["x"]))
@@ -107,7 +109,9 @@ def _compare_detect(
     case: Case, folder: Path, options: ReadOptions, data: DataSet
 ) -> tuple[Takes, Takes]:
     """Compare the events: by their readings if the reader of logs finds them, or else by file."""
-    sources = find_recordings([folder], None, [], data.classes, index=options.index)
+    sources = find_recordings(
+        [folder], None, [], data.classes, pattern=options.file_pattern, index=options.index
+    )
     runs = list(_list_runs(data))
     if data.is_audio or all(source.marks for source in sources):
         seen = Counter(

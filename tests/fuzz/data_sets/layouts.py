@@ -71,7 +71,8 @@ class Layout:
             "marks", "list of labels", "label tracks", "long names", "joined takes", "bursts",
             "class of 0 or 1", "file for each channel", "late packets", "list with times",
             "two accents", "arrays", "unused rows", "other headings", "FLAC", "tagged windows",
-            "flicker", "spaced thousands", "a reading y", or a style of `PRINTED`.
+            "flicker", "spaced thousands", "a reading y", "file for each sensor", or a style
+            of `PRINTED`.
     """
 
     file_per: str
@@ -98,6 +99,7 @@ class Case:
         advice: The option that a message must suggest, and with which the set is read rightly.
         index: The user's index, if the set needs one.
         columns: The user's ``--columns``.
+        pattern: The user's ``--file-pattern``.
     """
 
     session: Session
@@ -113,6 +115,7 @@ class Case:
     advice: str = ""
     index: str = ""
     columns: tuple[str, ...] | None = None
+    pattern: str | None = None
 
 
 def draw_layout(random: Random, session: Session) -> Layout:

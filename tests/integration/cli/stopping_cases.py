@@ -259,6 +259,18 @@ def record_three_channels(cli: Cli) -> Case:
     return Case(TRAIN_ON_LOGS)
 
 
+@provokes(Code.SENSORS_DO_NOT_OVERLAP)
+def give_each_sensor_its_own_clock(cli: Cli) -> Case:
+    generator = np.random.default_rng(0)
+    for name in ("a/1_acc", "a/1_gyr", "b/1_acc", "b/1_gyr"):
+        path = cli.home / "logs" / f"{name}.csv"
+        path.parent.mkdir(parents=True, exist_ok=True)
+        seconds = np.arange(128) / 50 + 60 * name.endswith("gyr")
+        rows = np.c_[seconds, generator.normal(size=(128, 3))]
+        np.savetxt(path, rows, "%.3f", ",", header="time,x,y,z", comments="")
+    return Case((*TRAIN_ON_LOGS, "--file-pattern", "*_{sensor:acc,gyr}"))
+
+
 @provokes(Code.MOSTLY_FALSE_ALARMS)
 def run_the_machine_faster_in_the_test(cli: Cli) -> Case:
     generator = np.random.default_rng(0)

@@ -80,7 +80,7 @@ def find_reconstruction_output(summary: ModelSummary) -> int:
     if summary.stream is not None or summary.front_end is not None:
         raise UsageError(
             "--anomaly-score cannot be combined with --stream, --state or --features: the score "
-            "compares the model's whole input with its output"
+            "compares the model's whole input with its output. Leave out one of them"
         )
     if len(summary.inputs) != 1 or not _holds_real_values(summary.inputs[0]):
         kinds = ", ".join(spec.dtype.value for spec in summary.inputs[:4]) or "none"

@@ -1,10 +1,12 @@
-"""Reads ``--file-pattern``, which says where a file's path has its class and its group."""
+"""Reads ``--file-pattern``, which says where a file's path has its class, group and sensor."""
 
 from __future__ import annotations
 
 import re
 
+MAX_SENSORS = 64
 _PARTS = {"{label}": "(?P<label>[^/]+?)", "{group}": "(?P<group>[^/]+?)", "*": "[^/]*?"}
+_SENSORS = re.compile(r"\{sensor:([^{}/*]*)\}")
 _MAX_CHARS = 200
 _MAX_WILDCARDS = 6
 
@@ -15,7 +17,10 @@ def parse_file_pattern(value: object) -> str:
     Raises ValueError if it is empty, too long or ambiguous.
     """
     text = value.strip().replace("\\", "/") if isinstance(value, str) else ""
-    parts = _split(text)
+    if "{sensor" in text:
+        _check_sensors(text)
+    # The sensors' names are fixed texts, so they may stand next to a wildcard.
+    parts = _split(_SENSORS.sub("sensor", text))
     wildcards = parts[1::2]
     literals = parts[::2]
     # Wildcards need text between them, and no other braces may occur.
@@ -35,10 +40,31 @@ def parse_file_pattern(value: object) -> str:
     return text
 
 
+def _check_sensors(pattern: str) -> None:
+    sensors = [name.casefold() for name in list_sensors(pattern)]
+    are_distinct = all(sensors) and len(set(sensors)) == len(sensors)
+    if pattern.count("{sensor") > 1 or not are_distinct or not 1 < len(sensors) <= MAX_SENSORS:
+        raise ValueError(
+            f"name 2 to {MAX_SENSORS} different sensors in one place, as in "
+            "*_{sensor:acc,gyr}.csv"
+        )
+
+
+def list_sensors(pattern: str | None) -> tuple[str, ...]:
+    """Return the names in a pattern's ``{sensor:acc,gyr}``, whose files are to be joined."""
+    match = _SENSORS.search(pattern or "")
+    return tuple(name.strip() for name in match[1].split(",")) if match else ()
+
+
 def compile_file_pattern(pattern: str) -> re.Pattern[str]:
     """Convert a ``--file-pattern`` into a regular expression for paths that end with it."""
-    parts = (_PARTS.get(part) or re.escape(part) for part in _split(pattern))
-    return re.compile("(?:.*/)?" + "".join(parts), re.IGNORECASE)
+    # The longest name comes first, so that ch10 is not taken for ch1.
+    sensors = "|".join(map(re.escape, sorted(list_sensors(pattern), key=len, reverse=True)))
+    sides = (
+        "".join(_PARTS.get(part) or re.escape(part) for part in _split(side))
+        for side in _SENSORS.split(pattern)[::2]
+    )
+    return re.compile("(?:.*/)?" + f"(?P<sensor>{sensors})".join(sides), re.IGNORECASE)
 
 
 def _split(pattern: str) -> list[str]:

@@ -409,7 +409,7 @@ class Options:
         "COLUMN", SAMPLE_FILES, parse_column, affects="build", wire_type=str,
     )
     file_pattern: str | None = _option(
-        None, "The files of a folder to read, and where their paths have the class and the group.",
+        None, "The files of a folder to read, and where their paths have class, group and sensor.",
         "{group}/{label}_*", SAMPLE_FILES, parse_file_pattern, affects="choice", wire_type=str,
     )
     updatable: bool = _option(

@@ -50,6 +50,7 @@ from tinymlaas.data.samples.tables.table_text import MAX_TEXT_BYTES
 from tinymlaas.data.samples.training_sets.data_set_files import DataFile, FileList
 from tinymlaas.data.samples.training_sets.indexed_takes import select_pieces
 from tinymlaas.data.samples.training_sets.packed_logs import unpack_logs
+from tinymlaas.data.samples.training_sets.path_doubts import is_sensor_doubt
 from tinymlaas.data.samples.training_sets.recording_reader import (
     ModelInput,
     ReadOptions,
@@ -102,6 +103,14 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
     Raises:
         UsageError: a log cannot be read or does not suit the model, or all are too short.
     """
+    try:
+        return _cut_logs(packed, tensors, cut, name)
+    except UnfitLog as error:
+        # The model may take the sensors of several files together.
+        raise UnfitLog(*error.reasons, *filter(is_sensor_doubt, packed.remarks)) from None
+
+
+def _cut_logs(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name: str) -> LogFiles:
     if len(tensors.inputs) != 1:
         raise UsageError(
             f"{name}: has logs for one input, but the model has {len(tensors.inputs)}: "

@@ -142,7 +142,8 @@ def _cut_recording(
     recording = pieces.reshape(-1, *pieces.shape[2:])
     if (last_start := len(recording) - length) < 0:
         raise UsageError(
-            f"{name}: has {len(recording):,} steps of time, and a window takes {length:,}"
+            f"{name}: has {len(recording):,} steps of time, and a window takes {length:,}. Give a "
+            "longer recording"
         )
     starts = np.arange(0, last_start + 1, max(hop, last_start // max_windows + 1))
     # With too many windows, choose by class, so that a short event does not fall between them.

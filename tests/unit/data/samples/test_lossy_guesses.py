@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import re
+
 import numpy as np
 import pytest
 
 from tests.support.samples.logs import list_lengths, noise, read, to_lines, write
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.data.samples.folders.file_labels import label_loose_files, match_pattern
 from tinymlaas.data.samples.folders.index_files import IndexFile
 from tinymlaas.data.samples.folders.sample_folders import FolderChoice
 from tinymlaas.data.samples.recordings import read_log
@@ -180,7 +183,7 @@ def test_a_file_for_each_sensor_stops_until_the_index_chooses(form, pattern, tmp
     names = [form.format(x, y, z) for x in ("run", "walk") for y in "12" for z in ("acc", "gyro")]
     for seed, name in enumerate(names):
         write(tmp_path / name, "x,y,z", *to_lines(noise(seed)))
-    with pytest.raises(UsageError, match=r"different sensors.*--index"):
+    with pytest.raises(UsageError, match=r"different sensors.*no time stamps"):
         read(tmp_path, file_pattern=pattern)
     assert len(read(tmp_path, file_pattern=pattern, drafts_index=True).index) == 8
     index = IndexFile("index.csv", "\n".join(["file", *names]).encode())
@@ -277,3 +280,29 @@ def test_an_unbroken_signal_is_not_divided(kind, tmp_path):
     }[kind]
     headings = {"slow sensor": "x,y,z,magx,magy,magz", "timed": "time_ms,x,y,z"}.get(kind, "x,y,z")
     assert list_lengths(read(write(tmp_path / "log.csv", headings, *to_lines(*columns)))) == [1000]
+
+
+@pytest.mark.parametrize(
+    ("stems", "labels"),
+    [
+        ("0_001 0_002 1_001 1_002", ["0", "0", "1", "1"]),
+        ("1_digit6 1_digit7 2-a 2-b NaN_a NaN_b", ["1", "1", "2", "2", "NaN", "NaN"]),
+        ("0_a 0_b 1_a 1_b 12_a", ["0", "0", "1", "1", "12"]),
+        ("0 1 2", None),
+        ("1_a 1_b 2_a 2_b 3_a 3_b 4_a 4_b 5_a 5_b", None),
+    ],
+)
+def test_numbers_in_names_are_classes_if_the_model_has_them_and_they_recur(stems, labels, tmp_path):
+    files = [tmp_path / f"{stem}.png" for stem in stems.split()]
+    classes = label_loose_files(tmp_path, files, ("0", "1", "2", "NaN"), [])
+    assert ([*classes.values()] or None) == labels
+
+
+@pytest.mark.parametrize("form", ["{}_{}_{}", "{}-{}-{}", "{} {}{}"])
+def test_the_pattern_for_names_with_two_fields_matches_them(form, tmp_path):
+    stems = [form.format(x, y, z) for x in ("run", "walk") for y in ("al", "bo") for z in "12"]
+    files = [tmp_path / f"{stem}.wav" for stem in stems]
+    notes = list[str]()
+    label_loose_files(tmp_path, files, None, notes)
+    matches = match_pattern(tmp_path, files, re.search("'(.*)'", notes[0])[1])
+    assert [parts["label"] for parts in matches.values()] == ["run"] * 4 + ["walk"] * 4

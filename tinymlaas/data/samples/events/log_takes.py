@@ -10,6 +10,7 @@ import numpy as np
 
 from tinymlaas.data.samples.events.sources import RecordingSource
 from tinymlaas.data.samples.folder_samples import pack_folder
+from tinymlaas.data.samples.folders.sensor_files import list_paths
 from tinymlaas.data.samples.formats.clips import CutSettings
 from tinymlaas.data.samples.loading import Samples
 from tinymlaas.data.samples.model_tensors import ModelTensors
@@ -48,11 +49,13 @@ def split_into_batches(sources: Sequence[RecordingSource]) -> Iterator[list[Reco
         batch = list[RecordingSource]()
         size = 0
         for log in logs:
-            size += log.path.stat().st_size
+            paths = list_paths(log.file.sensor_files if log.file else ()) or [log.path]
+            log_bytes = sum(path.stat().st_size for path in paths)
+            size += log_bytes
             if batch and size > _BATCH_BYTES:
                 yield batch
                 batch = []
-                size = log.path.stat().st_size
+                size = log_bytes
             batch.append(log)
         yield batch
 

@@ -162,7 +162,10 @@ def _find_recordings(
     with suppress(HasPictures):
         data_set = list_data_set(path, choice, []) if paths else None
     if not isinstance(data_set, FileList):
-        raise UsageError(f"the folder {path} has no WAV, FLAC or Ogg files, and no sensor's logs")
+        raise UsageError(
+            f"the folder {path} has no WAV, FLAC or Ogg files, and no sensor's logs. Give a folder "
+            "of such recordings"
+        )
     files = {file.name: file for file in data_set.files}
     is_chosen = choice.index is not None or choice.pattern is not None
     if not is_chosen:

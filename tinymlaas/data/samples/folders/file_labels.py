@@ -11,6 +11,7 @@ import unicodedata
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import takewhile
 from pathlib import Path
 
 import numpy as np
@@ -32,6 +33,7 @@ _PEOPLE = f"{PERSON_WORDS}|session|sub|[psu]"
 _PERSON = re.compile(rf"(?:^|(?<=[ _-]))(?:{_PEOPLE})[ _-]?\d+(?=$|[ _-])", re.IGNORECASE)
 # Generic words in file names, as in data_part1.csv. They do not name a class.
 _OF_ANY_FILE = {"combined", "data", "dataset", "export", "log", "merged", "output", "part", "raw"}
+_MIN_FILES_OF_NUMBERED_CLASS = 2  # on average
 
 
 @dataclass(frozen=True)
@@ -43,12 +45,23 @@ class FileLabels:
         labels: The class of each file that has one.
         groups: The group of each file that has one.
         name_notes: Notes for the user on whether file names were taken as labels.
+        sensors: The sensor of each file, if a pattern names several.
     """
 
     files: Sequence[Path]
     labels: Mapping[Path, str] = field(default_factory=dict)
     groups: Mapping[Path, str] = field(default_factory=dict)
     name_notes: tuple[str, ...] = ()
+    sensors: Mapping[Path, str] = field(default_factory=dict)
+
+    def rename(self, new_paths: Mapping[Path, Path]) -> FileLabels:
+        """Return the labels and groups of the files that have `new_paths`, under these."""
+        labels, groups = (
+            {new_paths[file]: name for file, name in names.items() if file in new_paths}
+            for names in (self.labels, self.groups)
+        )
+        files = [new_paths[file] for file in self.files if file in new_paths]
+        return FileLabels(files, labels, groups, self.name_notes)
 
 
 def to_labels(names: Sequence[str]) -> Array:
@@ -64,7 +77,7 @@ def are_class_folders(files: Iterable[Path], labels: Iterable[object]) -> bool:
 
 
 def match_pattern(folder: Path, files: Sequence[Path], pattern: str) -> dict[Path, dict[str, str]]:
-    """Return the `files` that match a `pattern`, each with the label and group that it finds."""
+    """Return the `files` that match a `pattern`, each with its label, group and sensor."""
     matcher = compile_file_pattern(pattern)
     paths = ((file, "/".join(file.parts[len(folder.parts) :])) for file in files)
     return {
@@ -94,11 +107,11 @@ def apply_pattern(
         )
     if unmatched_paths := [path for file, path in paths.items() if file not in fields_by_file]:
         notes.append(describe_left_out(unmatched_paths, "--file-pattern does not match"))
-    labels, groups = (
+    labels, groups, sensors = (
         {file: parts[key] for file, parts in fields_by_file.items() if key in parts}
-        for key in ("label", "group")
+        for key in ("label", "group", "sensor")
     )
-    return FileLabels([*fields_by_file], labels, groups)
+    return FileLabels([*fields_by_file], labels, groups, sensors=sensors)
 
 
 def label_files(
@@ -281,6 +294,8 @@ def label_loose_files(
     labels = {file: _label_by_name(file.stem, spellings) for file in files}
     if are_long:  # no model confirms a name, and a single file would make a class
         labels = {file: "" if _names_no_class(name) else name for file, name in labels.items()}
+    if numbered := _label_by_leading_numbers(labels, classes or ()):
+        labels = numbered
     class_names = set(labels.values()) - {""}
     # Without a model, a prefix must recur unless files are long. With one, it must be a class.
     is_plausible = (
@@ -289,10 +304,10 @@ def label_loose_files(
         else class_names.intersection(classes)
     )
     if (
-        # Classes need two names or more, each with a letter.
+        # Classes need two names or more, each with a letter unless the model confirms numbers.
         len(class_names) < 2
         or not is_plausible
-        or not all(re.search(r"[^\W\d_]", class_name) for class_name in class_names)
+        or not (numbered or all(re.search(r"[^\W\d_]", name) for name in class_names))
     ):
         return {}
     first = next(file for file in files if labels[file])
@@ -300,7 +315,7 @@ def label_loose_files(
         notes.append(
             path_text(
                 f"no labels were read, as a name such as {first.name} may hold both a class and a "
-                "group: give --file-pattern, as in '{label}_{group}_*'"
+                f"group: give --file-pattern, as in '{_suggest_two_fields(first.stem)}'"
             )
         )
         return {}
@@ -308,6 +323,32 @@ def label_loose_files(
         path_text(f"the files' names are their classes: {first.name} is '{labels[first]}'")
     )
     return labels
+
+
+def _label_by_leading_numbers(
+    labels: Mapping[Path, str], classes: Sequence[str]
+) -> dict[Path, str]:
+    """Return the `labels` if names such as ``7_a.png`` begin with the model's `classes`; else none.
+
+    Files are numbered too, so most must have a class, and classes must recur. Another number then
+    counts as a label, so that it is named as unknown.
+    """
+    known_labels = [label for label in labels.values() if label in classes]
+    has_numbers = any(map(str.isdecimal, known_labels))
+    if not has_numbers or 2 * len(known_labels) <= len(labels):
+        return {}
+    if len(known_labels) < _MIN_FILES_OF_NUMBERED_CLASS * len(set(known_labels)):
+        return {}
+    return {
+        file: label if label in classes else "".join(takewhile(str.isdecimal, file.stem)) or label
+        for file, label in labels.items()
+    }
+
+
+def _suggest_two_fields(stem: str) -> str:
+    """Return a pattern for names such as `stem`, with its own separators."""
+    first, *later_separators = re.findall(r"[ _-]", stem) or ["_"]
+    return f"{{label}}{first}{{group}}" + (f"{later_separators[0]}*" if later_separators else "")
 
 
 def _has_two_fields(kinds: set[str]) -> bool:

@@ -9,13 +9,15 @@ from __future__ import annotations
 import csv
 import io
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from math import isfinite
 from pathlib import Path
+from types import MappingProxyType
 from typing import NamedTuple, TypeVar
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.requests.file_pattern import MAX_SENSORS
 from tinymlaas.contract.text import ZEROS_CAUSE, decode_text, is_code_page, path_text
 from tinymlaas.data.samples.folders.data_sets import SPLIT_NAMES
 from tinymlaas.data.samples.naming import SUBJECT_HEADING
@@ -51,6 +53,8 @@ _HEADINGS = {
 }
 # Lists of labels also have these, which in other tables mean something else.
 _VAGUE_FILE_HEADINGS = ("recording|audio|wav|clip|sample", "name|id")
+# A column with the file of one sensor. The first is the same as the column "file".
+_SENSOR_HEADING = re.compile(r"sensor ?: ?(\S.{0,99})", re.IGNORECASE)
 _MISSING = ("NA", "NaN", "nan", "#N/A")  # as R, pandas and spreadsheets write an empty cell
 # Values of the column "used".
 # `_COPY` marks a take that repeats other readings. Spreadsheets translate TRUE and FALSE.
@@ -146,11 +150,15 @@ class IndexRow(NamedTuple):
 
 
 class ParsedIndex(NamedTuple):
-    """The `rows` of an index, and the headings of its columns that were `not_read`, and `notes`."""
+    """The `rows` of an index, and the headings of its columns that were `not_read`, and `notes`.
+
+    `sensor_cells` has the file of each sensor for each row, if the index has such columns.
+    """
 
     rows: list[IndexRow]
     not_read: list[str]
     notes: list[str]
+    sensor_cells: list[dict[str, str]]
 
 
 class UnknownEncoding(UsageError):
@@ -161,12 +169,22 @@ class NotAnIndex(UsageError):
     """A supposed index is no table with a column of files."""
 
 
-def format_index(rows: Sequence[IndexRow], *, in_seconds: bool) -> bytes:
-    """Return the CSV file of the `rows`, with their times if `in_seconds`, or else their lines."""
+def format_index(
+    rows: Sequence[IndexRow],
+    sensors: Mapping[str, Mapping[str, str]] = MappingProxyType({}),
+    *,
+    in_seconds: bool,
+) -> bytes:
+    """Return the CSV file of the `rows`, with their times if `in_seconds`, or else their lines.
+
+    `sensors` has the file of each sensor for the recordings that have several.
+    """
+    sensor_names = [*dict.fromkeys(name for files in sensors.values() for name in files)]
     text = io.StringIO()
     writer = csv.writer(text)
     limit_headings = ("start", "end") if in_seconds else ("first_row", "last_row")
-    writer.writerow(("file", "take", *limit_headings, "class", "group", "split", "used", "note"))
+    headings = ("file", "take", *limit_headings, "class", "group", "split", "used", "note")
+    writer.writerow((*headings, *(_protect(f"sensor:{name}") for name in sensor_names)))
     for row in rows:
         limits = (row.start, row.end) if in_seconds else (row.first_row, row.last_row)
         writer.writerow(
@@ -177,6 +195,7 @@ def format_index(rows: Sequence[IndexRow], *, in_seconds: bool) -> bytes:
                 *(_protect(name or "") for name in (row.label, row.group, row.split)),
                 _COPY if row.is_copy else "yes" if row.is_used else "no",
                 _protect(row.note),
+                *(_protect(sensors.get(row.file, {}).get(name, "")) for name in sensor_names),
             )
         )
     content = text.getvalue()
@@ -214,7 +233,9 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
         "".join(cells[columns["is_used"] :][:1]).strip().casefold() in _YES for _, cells in records
     )
     clock = find_named_clock(headings[columns[x]] for x in ("start", "end") if x in columns)
+    sensor_columns = {} if is_list else _find_sensor_columns(headings, file.name)
     rows = []
+    sensor_cells = []
     for line, cells in records:
         location = f"{file.name}, line {line:,}"
         if any(map(str.strip, cells[len(headings) :])):
@@ -222,17 +243,35 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
                 f"{location}: has {len(cells)} cells, but there are {len(headings)} headings: put "
                 "text that has a comma in quotes"
             )
-        texts = {
-            name: _unprotect(cells[column]) if column < len(cells) else ""
-            for name, column in columns.items()
-        }
+        texts = _pick_cells(cells, columns)
+        sensor_cells.append(_pick_cells(cells, sensor_columns))
         try:
             row = _parse_row(texts, units, location, is_list=is_list, says_yes=says_yes)
         except ValueError as error:
             raise UsageError(f"{location}: {error}") from None
         rows.append(row._replace(clock=clock) if clock else row)
-    not_read = [x for column, x in enumerate(headings) if x and column not in columns.values()]
-    return ParsedIndex(rows, not_read, _check_labels_encoding(file, rows))
+    read_columns = {*columns.values(), *sensor_columns.values()}
+    not_read = [x for column, x in enumerate(headings) if x and column not in read_columns]
+    return ParsedIndex(rows, not_read, _check_labels_encoding(file, rows), sensor_cells)
+
+
+def _pick_cells(cells: Sequence[str], columns: Mapping[str, int]) -> dict[str, str]:
+    return {
+        name: _unprotect(cells[column]) if column < len(cells) else ""
+        for name, column in columns.items()
+    }
+
+
+def _find_sensor_columns(headings: Sequence[str], name: str) -> dict[str, int]:
+    """Return the column of each sensor; raise UsageError if there is only one, or too many."""
+    matches = enumerate(map(_SENSOR_HEADING.fullmatch, headings))
+    columns = {match[1]: column for column, match in matches if match}
+    if len(columns) == 1 or len(columns) > MAX_SENSORS:
+        raise UsageError(
+            f"{name}: needs a column for each of 2 to {MAX_SENSORS} sensors, or for none. Head "
+            "them as in sensor:acc and sensor:gyr"
+        )
+    return columns
 
 
 def _check_labels_encoding(file: IndexFile, rows: list[IndexRow]) -> list[str]:
@@ -305,7 +344,10 @@ def _match_headings(
     headings: Iterable[str], *, is_list: bool
 ) -> tuple[dict[str, int], dict[str, str]]:
     """Return the column of each field of `IndexRow`, and the units of times that are no seconds."""
-    keys = [re.sub("[^a-z]", "", heading[:_MAX_NAME_CHARS].lower()) for heading in headings]
+    keys = [
+        "" if _SENSOR_HEADING.fullmatch(x) else re.sub("[^a-z]", "", x[:_MAX_NAME_CHARS].lower())
+        for x in headings
+    ]
     columns = dict[str, int]()
     units = dict[str, str]()
     for name, patterns in _HEADINGS.items():

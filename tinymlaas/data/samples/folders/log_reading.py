@@ -15,6 +15,12 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.data.samples import naming
 from tinymlaas.data.samples.folders.data_sets import FileNotes
 from tinymlaas.data.samples.folders.file_labels import to_labels
+from tinymlaas.data.samples.folders.sensor_files import (
+    SensorFile,
+    is_bundle,
+    read_bundle,
+    split_bundle,
+)
 from tinymlaas.data.samples.formats.array_tables import is_array_file, read_array_table
 from tinymlaas.data.samples.formats.edge_impulse import Period
 from tinymlaas.data.samples.formats.file_formats import (
@@ -30,6 +36,7 @@ from tinymlaas.data.samples.formats.file_formats import (
 )
 from tinymlaas.data.samples.tables.column_roles import MIN_ROW_WINDOW
 from tinymlaas.data.samples.tables.parsed_table import ColumnSelection, Table, UnfitLog
+from tinymlaas.data.samples.tables.sensor_join import join_by_time, sort_by_time
 from tinymlaas.data.samples.tables.table_text import NotATable
 from tinymlaas.data.samples.tables.takes import DIVIDED
 from tinymlaas.data.user_files.excerpts import Excerpt, ExcerptReader
@@ -106,25 +113,60 @@ class Log:
         )
 
 
-def read_log_bytes(path: Path) -> bytes:
+def read_log_bytes(path: Path, sensor_files: Sequence[SensorFile] = ()) -> bytes:
     """Return the content of a log; for an empty file an empty line, so that it is only left out.
+
+    A recording with `sensor_files` gives their bundle.
 
     Raises:
         UsageError: it cannot be read, or is too large.
     """
+    if sensor_files:
+        return read_bundle(sensor_files)
     return read_input(path, "log", MAX_OUT_BYTES) or b"\n"
 
 
 def peek_table(data: bytes, signal: ColumnSelection, *, gaps: bool) -> Table | None:
     """Parse a log's bytes into a table, before its input columns are chosen; None if that fails."""
     try:
-        if is_array_file(data):
-            return read_array_table(data, "", signal.width, signal)
-        return read_any_table(
-            ExcerptReader(Excerpt.whole(data)), gaps=gaps, log=True, signal=signal
-        )
+        if is_bundle(data):
+            return _join_bundle(data, "", signal, gaps=gaps)
+        return _parse_table(data, "", signal, gaps=gaps)
     except (NotATable, UsageError):
         return None
+
+
+def _parse_table(data: bytes, name: str, signal: ColumnSelection, *, gaps: bool) -> Table:
+    if is_array_file(data):
+        return read_array_table(data, name, signal.width, signal)
+    return read_any_table(ExcerptReader(Excerpt.whole(data)), gaps=gaps, log=True, signal=signal)
+
+
+def _join_bundle(data: bytes, name: str, signal: ColumnSelection, *, gaps: bool) -> Table:
+    """Return the files of a recording's sensors as one table.
+
+    Raises:
+        UsageError: one is missing or cannot be read, or their time stamps do not allow it.
+    """
+    # The inputs and the rate in `signal` describe the joined table, and not one sensor's.
+    own_signal = ColumnSelection(
+        label=signal.label,
+        group=signal.group,
+        guesses_labels=signal.guesses_labels,
+        label_is_value=signal.label_is_value,
+        finds_takes=signal.finds_takes,
+        has_class_folders=signal.has_class_folders,
+    )
+    logs = []
+    for file in split_bundle(data, name):
+        if not file.name:
+            raise UsageError(f"{name}: its recording has no file of the sensor {file.sensor}")
+        try:
+            table = _parse_table(file.data or b"\n", file.name, own_signal, gaps=gaps)
+        except NotATable as error:
+            raise UsageError(f"{file.name}: {error}") from None
+        logs.append(sort_by_time(table, file.sensor, file.name))
+    return join_by_time(logs)
 
 
 def parse_log(file: LogFile, signal: ColumnSelection, size: int | None, *, gaps: bool) -> Arrays:
@@ -139,6 +181,8 @@ def parse_log(file: LogFile, signal: ColumnSelection, size: int | None, *, gaps:
     if is_array_file(file.data):  # an array is one take
         table = read_array_table(file.data, file.name, size, signal)
         signal = replace(signal, finds_takes=False)
+    elif is_bundle(file.data):
+        table = _join_bundle(file.data, file.name, signal, gaps=gaps)
     if table is not None:
         return split_table(table, size, signal, file.name, is_complete=True)
     reader = ExcerptReader(Excerpt.whole(file.data))

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import io
 import zipfile
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import NamedTuple
@@ -16,6 +16,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.left_out import LeftOut
+from tinymlaas.contract.requests.file_pattern import list_sensors
 from tinymlaas.contract.text import path_text
 from tinymlaas.data.samples import file_types
 from tinymlaas.data.samples.folders.annotations import Annotations, find_annotations, without_masks
@@ -28,6 +29,7 @@ from tinymlaas.data.samples.folders.data_sets import (
     name_inside,
 )
 from tinymlaas.data.samples.folders.file_labels import (
+    FileLabels,
     apply_pattern,
     label_files,
     match_pattern,
@@ -36,6 +38,7 @@ from tinymlaas.data.samples.folders.file_labels import (
 )
 from tinymlaas.data.samples.folders.index_files import IndexFile, IndexRow
 from tinymlaas.data.samples.folders.merged_classes import restore_merged_classes
+from tinymlaas.data.samples.folders.sensor_files import SensorFile, group_by_recording, list_paths
 from tinymlaas.data.samples.folders.unread_kinds import describe_unreadable_files
 from tinymlaas.data.samples.formats import edge_impulse
 from tinymlaas.data.samples.formats.file_formats import MAX_OUT_BYTES
@@ -165,6 +168,7 @@ class LogFolder:
     """The sensors' logs in a folder, and their `labels` or each one's labelled `periods`.
 
     `rows` has each log's rows in a list of labels, or in the user's index if `is_exact`.
+    `sensor_files` has the files of each path that stands for a recording of several sensors.
     """
 
     path: Path
@@ -177,6 +181,7 @@ class LogFolder:
     rows: Sequence[Sequence[IndexRow]] = ()
     is_exact: bool = False
     left_out: LeftOut = field(default_factory=LeftOut)
+    sensor_files: Mapping[Path, Sequence[SensorFile]] = field(default_factory=dict)
 
     @staticmethod
     def from_files(
@@ -258,16 +263,18 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
     # Label the files by the user's pattern, or else by their folders and names.
     by_pattern = apply_pattern(path, files, choice.pattern, notes)
     label_notes = list[str]()
-    labelling = by_pattern
-    if choice.labelled and not by_pattern.labels and files:
-        are_long_logs = choice.names_are_classes and kind is LogFolder
-        labelling = label_files(
-            path, by_pattern.files, choice.classes, label_notes, are_long=are_long_logs
-        )
-        if not by_pattern.groups:
-            labelling = reconsider_folders(path, labelling, choice.classes, label_notes)
-    if choice.labelled and (choice.names_are_classes or choice.classes):
-        labelling = restore_merged_classes(labelling, choice.classes, label_notes)
+    if by_pattern.sensors and kind is not LogFolder:
+        raise UsageError(f"{path} has no logs, and only logs can be joined: leave out {{sensor:…}}")
+    recordings = group_by_recording(path, by_pattern.sensors, list_sensors(choice.pattern))
+    first_files = {name: list_paths(own_files)[0] for name, own_files in recordings.items()}
+    if recordings:
+        # A sensor's name is no class, so the rules see each recording's path without it.
+        plain_paths = by_pattern.rename({file: name for name, file in first_files.items()})
+        labelling = _label(path, plain_paths, choice, label_notes, are_logs=True)
+        labelling = labelling.rename(first_files)
+        by_pattern = plain_paths.rename(first_files)
+    else:
+        labelling = _label(path, by_pattern, choice, label_notes, are_logs=kind is LogFolder)
     # Choose the files, and attach their groups. Annotations, if there are any, replace classes.
     folder = kind.from_files(path, labelling.files, purpose, choice.most, spread=choice.spread)
     if groups := by_pattern.groups or labelling.groups:
@@ -288,8 +295,24 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
             note for note in label_notes if not (labelling.labels and note in labelling.name_notes)
         ]
     if isinstance(folder, LogFolder):
-        folder = replace(folder, name_notes=labelling.name_notes)
+        sensor_files = {first_files[name]: own_files for name, own_files in recordings.items()}
+        folder = replace(folder, name_notes=labelling.name_notes, sensor_files=sensor_files)
     return replace(folder, notes=(*folder.notes, *notes, *label_notes))
+
+
+def _label(
+    path: Path, by_pattern: FileLabels, choice: FolderChoice, notes: list[str], *, are_logs: bool
+) -> FileLabels:
+    """Return the classes of the files in `path`: the pattern's, or else by folders and names."""
+    labelling = by_pattern
+    if choice.labelled and not by_pattern.labels and by_pattern.files:
+        are_long = choice.names_are_classes and are_logs
+        labelling = label_files(path, by_pattern.files, choice.classes, notes, are_long=are_long)
+        if not by_pattern.groups:
+            labelling = reconsider_folders(path, labelling, choice.classes, notes)
+    if choice.labelled and (choice.names_are_classes or choice.classes):
+        labelling = restore_merged_classes(labelling, choice.classes, notes)
+    return labelling
 
 
 def list_split_files(

@@ -60,7 +60,7 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
     if not (are_named or (is_mixed and (keeps_order or is_announced))):
         return None
     # Shared columns, such as the time, are kept once. The others are repeated for each sensor.
-    shared = [column for column, name in enumerate(table.columns) if _is_shared(name)]
+    shared = [column for column, name in enumerate(table.columns) if is_shared_heading(name)]
     own_columns = [x for x in range(table.values.shape[1]) if x not in shared]
     if heading in table.columns:
         own_columns.remove(table.columns.index(heading))
@@ -107,7 +107,7 @@ def join_sensors(table: Table, cells: Array, heading: str) -> Table | None:
     )
 
 
-def _is_shared(heading: str) -> bool:
+def is_shared_heading(heading: str) -> bool:
     """Return whether a column says something about the whole reading, as the time does."""
     heading_tests = (
         headings.mentions_time,

@@ -10,6 +10,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 
@@ -34,6 +35,7 @@ from tinymlaas.data.samples.folders.label_lists import (
 )
 from tinymlaas.data.samples.folders.log_reading import read_log_bytes
 from tinymlaas.data.samples.folders.sample_folders import Folder, LogFolder
+from tinymlaas.data.samples.folders.sensor_files import SensorFile
 from tinymlaas.data.samples.formats.edge_impulse import Period
 from tinymlaas.models.arrays import Array
 
@@ -57,6 +59,7 @@ class DataFile:
         wav_rate: The rate of a sound file, if its header has been read.
         rows: Its rows in the user's index or in a list of labels; none if only its path counts.
         content: Its bytes, if it comes from a packed folder.
+        sensor_files: The file of each sensor, if it stands for a recording of several.
     """
 
     path: Path
@@ -68,10 +71,13 @@ class DataFile:
     wav_rate: int | None = None
     rows: Sequence[IndexRow] = ()
     content: Array | None = None
+    sensor_files: Sequence[SensorFile] = ()
 
     def read_bytes(self) -> bytes:
         """Return the content of a log; raise UsageError if it cannot be read."""
-        return read_log_bytes(self.path) if self.content is None else self.content.tobytes()
+        if self.content is not None:
+            return self.content.tobytes()
+        return read_log_bytes(self.path, self.sensor_files)
 
     def refuse(self, error: UsageError) -> UsageError:
         """Return an `error` in reading it, with the line of the index that says to use it."""
@@ -122,6 +128,12 @@ class FileList:
     is_exact: bool = False
     left_out: LeftOut = field(default_factory=LeftOut)
 
+    @property
+    def joined_names(self) -> set[str]:
+        """The names of the files that are read as further sensors of another file."""
+        names = {sensor.name for file in self.files for sensor in file.sensor_files if sensor.name}
+        return names - {file.name for file in self.files}
+
     def list_training_files(self) -> list[DataFile]:
         """Return the files from which the columns' roles and the rate are found."""
         for_training = [x for x in self.files if not all(map(is_for_testing, x.splits))]
@@ -148,13 +160,20 @@ def _iter_files(root: Path, split: Split, folder: Folder | LogFolder) -> Iterato
             file = replace(file, wav_rate=folder.files[index].rate)
         elif folder.periods:
             file = replace(file, periods=folder.periods[index])
+        else:
+            file = replace(file, sensor_files=folder.sensor_files.get(path, ()))
         yield file
 
 
-def read_index_rows(
-    index: IndexFile, finder: FileFinder, notes: list[str]
-) -> dict[str, list[IndexRow]]:
-    """Return the rows of the user's `index` for each file of the data set that it names.
+class IndexEntries(NamedTuple):
+    """What an index says about each file: its `rows`, and the file of each of its `sensors`."""
+
+    rows: dict[str, list[IndexRow]]
+    sensors: dict[str, dict[str, str]]
+
+
+def read_index(index: IndexFile, finder: FileFinder, notes: list[str]) -> IndexEntries:
+    """Return the entries of the user's `index` for each file of the data set that it names.
 
     Raises:
         UsageError: a row is wrong, or none is used.
@@ -162,23 +181,54 @@ def read_index_rows(
     parsed = parse_index(index)
     notes += parsed.notes
     rows = defaultdict[str, list[IndexRow]](list)
-    for row in parsed.rows:
-        matches = finder.find(row.file)
-        if len(matches) == 1:
-            rows[matches[0]].append(row._replace(file=matches[0]))
-        elif matches and row.is_used:
-            raise UsageError(describe_namesakes(row, matches))
-        elif row.is_used:
-            raise UsageError(
-                f"{row.location}: the data set has no recording {row.file[:80]!r}: write a path "
-                "inside it, or set used to no"
-            )
+    sensors = dict[str, dict[str, str]]()
+    for row, sensor_cells in zip(parsed.rows, parsed.sensor_cells, strict=True):
+        if not (name := _find_file(row, finder)):
+            continue
+        rows[name].append(row._replace(file=name))
+        if row.is_used and sensor_cells:
+            own_sensors = {
+                sensor: cell and _find_file(row._replace(file=cell), finder)
+                for sensor, cell in sensor_cells.items()
+            }
+            is_first = name == next(iter(own_sensors.values()))
+            if not is_first or sensors.setdefault(name, own_sensors) != own_sensors:
+                raise UsageError(
+                    f"{row.location}: its sensors' files do not belong to {name}. Give the first "
+                    "sensor that file, and write the same sensors in all its rows"
+                )
     if not any(row.is_used for row in parsed.rows):
         raise UsageError(f"{index.name}: has no row that is used: add one for each take")
     if parsed.not_read:
         headings = join_names([heading[:40] for heading in parsed.not_read])
         notes.append(f"{index.name}: these columns were not read: {headings}")
-    return dict(rows)
+    return IndexEntries(dict(rows), sensors)
+
+
+def _find_file(row: IndexRow, finder: FileFinder) -> str:
+    """Return the name of a row's file; "" if an unused row has none, or else raise UsageError."""
+    matches = finder.find(row.file)
+    if len(matches) == 1 or not row.is_used:
+        return matches[0] if len(matches) == 1 else ""
+    if matches:
+        raise UsageError(describe_namesakes(row, matches))
+    raise UsageError(
+        f"{row.location}: the data set has no recording {row.file[:80]!r}: write a path inside "
+        "it, or set used to no"
+    )
+
+
+def apply_sensors(
+    files: FileList, paths: Mapping[str, Path], sensors: Mapping[str, Mapping[str, str]]
+) -> FileList:
+    """Return the `files` with the `sensors` of an index, of all the `paths` in the data set."""
+    joined_files = []
+    for file in files.files:
+        own_files = [
+            SensorFile(x, paths.get(name), name) for x, name in sensors.get(file.name, {}).items()
+        ]
+        joined_files.append(replace(file, sensor_files=own_files) if own_files else file)
+    return replace(files, files=joined_files)
 
 
 def apply_index(
@@ -193,7 +243,7 @@ def apply_index(
     """
     files_by_name = {file.name: file for file in by_paths.files}
     names = [name for name in files_by_name if name in rows] + sorted(
-        rows.keys() - files_by_name.keys()
+        rows.keys() - files_by_name.keys() - by_paths.joined_names
     )
     files = []
     unused = list[IndexRow]()
@@ -279,6 +329,7 @@ def name_unused_files(
     Other tables and text files are named too.
     """
     read = {file.name for file in files.files} | {row.file for row in files.unused}
+    read |= files.joined_names
     unread_names = [
         name for name, path in paths.items() if name not in read and path not in used_lists
     ]

@@ -184,6 +184,7 @@ def to_log_folder(files: FileList) -> LogFolder:
         rows=[log.rows for log in logs],
         is_exact=files.is_exact,
         left_out=files.left_out,
+        sensor_files={log.path: log.sensor_files for log in logs if log.sensor_files},
     )
 
 
@@ -300,10 +301,11 @@ def _list_files(
     if choice.index is not None:
         names = [x for x in paths if x.lower().endswith(RECORDING_SUFFIXES) or not path.is_dir()]
         index_notes = list[str]()
-        rows = data_set_files.read_index_rows(choice.index, FileFinder(root, names), index_notes)
-        files = data_set_files.apply_index(files, paths, rows)
+        entries = data_set_files.read_index(choice.index, FileFinder(root, names), index_notes)
+        files = data_set_files.apply_index(files, paths, entries.rows)
+        files = data_set_files.apply_sensors(files, paths, entries.sensors)
         # The index may mean to mix sensors, but it may also have been left as it was written.
-        index_notes += find_sensor_doubts(files, has_pattern=True)
+        index_notes += find_sensor_doubts(files, choice.pattern, needs_twins=True)
         files = replace(files, notes=index_notes, is_exact=True)
         return data_set_files.name_unused_files(files, paths, used_lists, "not in the index")
     if any(isinstance(folder, PictureFolder) for _, folder in splits):
@@ -317,16 +319,18 @@ def _list_files(
         used_lists = set()
     files = listed_files or files
     if choice.names_are_classes:
-        doubts = find_sensor_doubts(files, has_pattern=has_pattern)
+        doubts = find_sensor_doubts(files, choice.pattern, needs_twins=has_pattern)
         files = replace(files, doubts=[path_text(f"{root}: {doubt}") for doubt in doubts])
     else:
         # A model may be meant for each sensor or channel, and its classes may be named like them.
-        files = replace(files, notes=[*find_sensor_doubts(files, has_pattern=True), *files.notes])
+        doubts = find_sensor_doubts(files, choice.pattern, needs_twins=True)
+        files = replace(files, notes=[*doubts, *files.notes])
     files = replace(files, notes=[*_describe_other_kinds(files, paths), *files.notes])
     reason = "no list or track gives a class" if listed_files else None
     # Where a list gives the classes, folders are none. Its unused rows are the user's choice.
     classes = {x.path: None if x.label is None or x.rows else str(x.label) for x in files.files}
     classes |= {paths[row.file]: None for row in files.unused}
+    classes |= {paths[name]: None for name in files.joined_names}
     left_out = _find_omissions([split for split, _ in splits], paths, classes, choice)
     files = replace(files, left_out=left_out)
     return data_set_files.name_unused_files(files, paths, used_lists, reason)

@@ -48,7 +48,7 @@ def pack_logs(folder: LogFolder) -> dict[str, Any]:
     content = bytearray()
     sizes = []
     for file in folder.paths:
-        data = read_log_bytes(file)
+        data = read_log_bytes(file, folder.sensor_files.get(file, ()))
         content += data
         sizes.append(len(data))
         if len(content) > MAX_OUT_BYTES:

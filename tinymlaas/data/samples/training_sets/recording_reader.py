@@ -286,6 +286,8 @@ class RecordingReader:
                 except UsageError as error:
                     if Code.MANY_CHANNELS.matches(error.reasons[0]):
                         raise
+                    if Code.SENSORS_DO_NOT_OVERLAP.matches(error.reasons[0]) and not is_draft:
+                        raise
                     remark = _describe_loss(error)
                     if self.is_exact:
                         raise file.refuse(error) from None

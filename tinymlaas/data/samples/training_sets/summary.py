@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from pathlib import PurePath
 from typing import NamedTuple
 
 import numpy as np
@@ -83,9 +85,11 @@ def _list_doubts(shares: Sequence[Share], data_set: DataSet) -> Iterator[str]:
     if not has_labels and file_types.NPZ.has_suffix(data_set.recordings[0].file):
         yield "no labels were found: save them beside the readings, as in np.savez(…, label=y)"
     elif not has_labels:
+        separator = re.search(r"[ _.-]", PurePath(data_set.recordings[0].file).stem)
+        pattern = f"{{label}}{separator[0]}*" if separator else "{label}"
         yield (
             "no labels were found: name their column with --label-column, or their place in the "
-            "files' paths with --file-pattern '{label}_*'"
+            f"files' paths with --file-pattern '{pattern}'"
         )
     pairs = {(share.group, share.split) for share in shares}
     if shared := sorted(

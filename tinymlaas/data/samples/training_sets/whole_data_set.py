@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Literal
@@ -97,6 +97,7 @@ class DataSet:
         columns: The role of each column of its tables.
         left_out: The files that gave no recording, and the classes that have only such files.
         index: The table of all takes, also those that are not used.
+        sensors: For each recording of several files, the file of each sensor.
     """
 
     recordings: Sequence[Recording]
@@ -114,6 +115,9 @@ class DataSet:
     columns: tuple[ColumnUse, ...] = ()
     left_out: LeftOut = field(default_factory=LeftOut)
     index: Sequence[IndexRow] = field(default=(), compare=False, repr=False)
+    sensors: Mapping[str, Mapping[str, str]] = field(
+        default_factory=dict, compare=False, repr=False
+    )
 
     @property
     def has_values(self) -> bool:
@@ -192,7 +196,10 @@ class DataSet:
         ]
         owners = np.arange(len(starts)).repeat(list(map(len, starts)))
         if not len(owners):
-            raise UsageError(f"no recording has the {length:,} labelled readings of a window")
+            raise UsageError(
+                f"no recording has the {length:,} labelled readings of a window. Record longer "
+                "ones, or give a shorter --window"
+            )
         x = np.zeros((len(owners), length, width), np.float32)
         labels = np.full(len(x), UNLABELLED)
         is_mixed = np.zeros(len(x), bool)
@@ -285,6 +292,11 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
         columns=reader.columns,
         left_out=_count_left_out(files, data_set, has_row_labels=reader.has_row_labels),
         index=reader.index,
+        sensors={
+            file.name: {x.sensor: x.name for x in file.sensor_files}
+            for file in files.files
+            if file.sensor_files
+        },
     )
     if options.file_pattern is None and options.index is None:
         notes += describe_outer_folder(files, data_set.classes)
@@ -396,7 +408,7 @@ def read_arrays(
     rows = dict[str, list[IndexRow]]()
     if options.index is not None:
         finder = FileFinder(Path(), (name_array_file(split, file) for split, file in files))
-        rows = data_set_files.read_index_rows(options.index, finder, notes)
+        rows = data_set_files.read_index(options.index, finder, notes).rows
     for split, file in files:
         own_rows = rows.get(name_array_file(split, file), [])
         if rows and not any(row.is_used for row in own_rows):

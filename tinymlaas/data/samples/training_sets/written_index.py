@@ -27,4 +27,5 @@ def write_index(data: DataSet) -> bytes:
             group = row.group or (None if is_own_group else recording.group)
             label = row.label if has_label else None
             rows.append(row._replace(label=label, group=group, is_copy=False))
-    return format_index(rows, in_seconds=file_types.SOUND.has_suffix(data.recordings[0].file))
+    is_audio = file_types.SOUND.has_suffix(data.recordings[0].file)
+    return format_index(rows, data.sensors, in_seconds=is_audio)

@@ -1,0 +1,137 @@
+"""Finds and reads the recordings that have a file for each sensor.
+
+Such a recording goes by the path of its first file. Its files travel as one *bundle* of bytes, so
+that they are packed and parsed wherever a single log is.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
+from itertools import accumulate, pairwise
+from pathlib import Path
+from typing import NamedTuple
+
+from pydantic import NonNegativeInt, TypeAdapter
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.requests.file_pattern import MAX_SENSORS
+from tinymlaas.contract.text import path_text
+from tinymlaas.data.samples.formats.file_formats import MAX_OUT_BYTES
+from tinymlaas.system.inputs import read_input
+
+_BUNDLE_START = b"\0tinymlaas sensors\n"
+_SEPARATORS = " _.-"
+
+
+class SensorFile(NamedTuple):
+    """The file of one `sensor` of a recording; its `path` is None if there is no such file.
+
+    `name` is its path inside the data set.
+    """
+
+    sensor: str
+    path: Path | None
+    name: str = ""
+
+
+class BundledFile(NamedTuple):
+    """The same with its bytes. A file that is missing has no `name`."""
+
+    sensor: str
+    name: str
+    data: bytes
+
+
+def remove_sensor(folder: Path, file: Path, sensor: str) -> Path:
+    """Return the path that a recording in `folder` would have without the name of its `sensor`.
+
+    So ``walk/1_acc.csv``, ``acc/walk/1.csv`` and ``walk/1/acc.csv`` all give ``walk/1.csv``.
+    """
+    parts = [*file.parts[len(folder.parts) : -1], file.stem]
+    name = re.escape(sensor)
+    # The name may be in a folder and in the file, but may also be a part of another word.
+    as_word = re.compile(rf"(^|[{_SEPARATORS}]){name}(?=$|[{_SEPARATORS}])", re.IGNORECASE)
+    if sensor[0].isalpha() and any(map(as_word.search, parts)):
+        parts = [as_word.sub("", part) for part in parts]
+    else:
+        before, _, after = _split_at_last("/".join(parts), name)
+        parts = (before + after).split("/")
+    remaining_parts = [stripped for part in parts if (stripped := part.strip(_SEPARATORS))]
+    return folder / ("/".join(remaining_parts or ["recording"]) + file.suffix)
+
+
+def _split_at_last(text: str, pattern: str) -> tuple[str, str, str]:
+    match = re.fullmatch(f"(.*)({pattern})(.*)", text, re.IGNORECASE | re.DOTALL)
+    return (match[1], match[2], match[3]) if match else (text, "", "")
+
+
+def group_by_recording(
+    folder: Path, sensor_of_file: Mapping[Path, str], sensors: Sequence[str]
+) -> dict[Path, tuple[SensorFile, ...]]:
+    """Return the file of each of the `sensors` for each recording, by its path without them.
+
+    Raises:
+        UsageError: a recording has two files of one sensor.
+    """
+    recordings = dict[Path, dict[str, Path]]()
+    for file, sensor in sensor_of_file.items():
+        files = recordings.setdefault(remove_sensor(folder, file, sensor), {})
+        if (other := files.setdefault(sensor.casefold(), file)) != file:
+            raise UsageError(
+                path_text(
+                    f"{other} and {file} are both the sensor {sensor} of one recording. Rename or "
+                    "remove one of them"
+                )
+            )
+    return {
+        recording: tuple(_describe(folder, x, files.get(x.casefold())) for x in sensors)
+        for recording, files in recordings.items()
+    }
+
+
+def _describe(folder: Path, sensor: str, path: Path | None) -> SensorFile:
+    name = path_text("/".join(path.parts[len(folder.parts) :])) if path else ""
+    return SensorFile(sensor, path, name)
+
+
+def list_paths(files: Iterable[SensorFile]) -> list[Path]:
+    """Return the paths of those `files` that exist. The first is the path of the recording."""
+    return [file.path for file in files if file.path is not None]
+
+
+def read_bundle(files: Sequence[SensorFile]) -> bytes:
+    """Return the `files` of a recording as one: a line of JSON with their sizes, and their bytes.
+
+    Raises:
+        UsageError: one cannot be read, or they are too large together.
+    """
+    contents = list[bytes]()
+    for file in files:
+        room = MAX_OUT_BYTES - sum(map(len, contents))
+        contents.append(read_input(file.path, "log", room) if file.path else b"")
+    entries = [(x.sensor, x.name, len(data)) for x, data in zip(files, contents, strict=True)]
+    return b"".join((_BUNDLE_START, json.dumps(entries).encode(), b"\n", *contents))
+
+
+def is_bundle(data: bytes) -> bool:
+    """Return whether `data` comes from `read_bundle`."""
+    return data.startswith(_BUNDLE_START)
+
+
+def split_bundle(data: bytes, name: str) -> list[BundledFile]:
+    """Return the files in the bundle `name`; raise UsageError if it is malformed."""
+    line, _, content = data.removeprefix(_BUNDLE_START).partition(b"\n")
+    with suppress(ValueError):
+        entries = TypeAdapter(list[tuple[str, str, NonNegativeInt]]).validate_json(line)
+        ends = [0, *accumulate(size for _, _, size in entries)]
+        if 1 < len(entries) <= MAX_SENSORS and ends[-1] == len(content):
+            return [
+                BundledFile(sensor, file_name, content[start:end])
+                for (sensor, file_name, _), (start, end) in zip(
+                    entries, pairwise(ends), strict=True
+                )
+            ]
+    raise UsageError(f"{name}: its sensors' files are damaged: pack the folder again")

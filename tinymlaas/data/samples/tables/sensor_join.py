@@ -1,0 +1,279 @@
+"""Joins the tables of sensors that were logged into files of their own, by their time stamps.
+
+The fastest sensor keeps its readings, so nothing has to be filtered out. The others are computed
+at its time stamps. A reading is left out unless all sensors were recording at that time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
+from tinymlaas.contract.text import join_names
+from tinymlaas.data.samples.resampling import resample
+from tinymlaas.data.samples.tables import column_patterns, headings
+from tinymlaas.data.samples.tables.column_roles import find_reading_columns
+from tinymlaas.data.samples.tables.parsed_table import Table
+from tinymlaas.data.samples.tables.sensor_turns import is_shared_heading
+from tinymlaas.data.samples.tables.time_columns import find_unusual_times
+from tinymlaas.data.samples.tables.time_stamps import measure_rate, runs_backwards
+from tinymlaas.models.arrays import Array, take_rows
+
+_TIME_HEADING = "time (s)"
+# A step of more periods is a gap. Across a shorter one, up to two lost readings are interpolated.
+_MAX_STEP_PERIODS = 3.5
+# A step of more periods has lost a reading, and a shorter one is jitter.
+_MAX_JITTER_PERIODS = 1.75
+_AVERAGED_STAMPS = 31
+# Packets that overtake each other go back less far. A longer jump is a clock that starts anew.
+_MAX_DISORDER_SECONDS = 0.5
+# At this many times its rate, a straight line between a signal's readings is off by under 2%.
+_OVERSAMPLING = 8
+_MAX_VALUES = 1 << 26  # of the joined table, and of one oversampled sensor
+# A note is added if a sensor loses more than this share of its readings.
+_MAX_UNTOLD_LOSS = 0.1
+_MIN_COMMON_READINGS = 2
+
+
+@dataclass(frozen=True)
+class SensorLog:
+    """The `table` of one `sensor`, from the file `name`, with its rows in the order of time.
+
+    `seconds` has the rising time of each row, and `time_columns` all columns with time stamps.
+    """
+
+    sensor: str
+    name: str
+    table: Table
+    seconds: Array
+    rate: float
+    time_columns: Sequence[int]
+
+    def find_nearest_rows(self, times: Array) -> Array:
+        """Return the row that is nearest to each of the `times`."""
+        positions = np.interp(times, self.seconds, np.arange(len(self.seconds)))
+        return np.asarray(np.rint(positions).astype(np.intp))
+
+    def list_stretches(self, max_periods: float = _MAX_STEP_PERIODS) -> list[slice]:
+        """Return the runs of rows between steps of more than `max_periods`."""
+        starts = np.flatnonzero(np.diff(self.seconds) * self.rate > max_periods) + 1
+        return [slice(*ends) for ends in pairwise([0, *starts.tolist(), len(self.seconds)])]
+
+    def remove_jitter(self) -> Array:
+        """Return `seconds` as a moving average: a sensor is steadier than its time stamps."""
+        even_seconds = self.seconds.copy()
+        weights = np.full(_AVERAGED_STAMPS, 1 / _AVERAGED_STAMPS)
+        for rows in self.list_stretches(_MAX_JITTER_PERIODS):
+            if len(stamps := self.seconds[rows]) > _AVERAGED_STAMPS:
+                line = np.linspace(stamps[0], stamps[-1], len(stamps))
+                deviations = np.pad(stamps - line, _AVERAGED_STAMPS // 2, "reflect")
+                even_seconds[rows] = line + np.convolve(deviations, weights, "valid")
+        return np.maximum.accumulate(even_seconds)
+
+    def covers(self, times: Array) -> Array:
+        """Mark the `times` at which the sensor was recording, give or take half a period."""
+        margin = 0.5 / self.rate
+        bounds = [
+            (self.seconds[rows.start] - margin, self.seconds[rows.stop - 1] + margin)
+            for rows in self.list_stretches()
+        ]
+        return np.asarray(np.searchsorted(np.ravel(bounds), times) % 2 == 1)
+
+
+def has_time_stamps(table: Table) -> bool:
+    """Return whether a log has a clock by which it can be joined with others."""
+    return _choose_clock(table, _find_time_columns(table)) is not None
+
+
+def sort_by_time(table: Table, sensor: str, name: str) -> SensorLog:
+    """Return the `table` of a `sensor` with its times; `name` is that of its file.
+
+    Raises:
+        UsageError: it has no time stamps, or they jump back.
+    """
+    time_columns = _find_time_columns(table)
+    if (clock := _choose_clock(table, time_columns)) is None:
+        raise UsageError(
+            f"{name}: has no time stamps to join the sensors by. Head their column as in "
+            "'time (ms)'"
+        )
+    seconds, rate = clock
+    rows = np.arange(len(seconds))[:: -1 if runs_backwards(seconds) else 1]
+    stamped = np.flatnonzero(np.isfinite(seconds[rows]))
+    seconds = np.interp(np.arange(len(rows)), stamped, seconds[rows][stamped])
+    if (jumps := np.flatnonzero(np.diff(seconds) < -_MAX_DISORDER_SECONDS)).size:
+        raise UsageError(
+            f"{name}: its time stamps jump back after line {table.lines[rows[jumps[0]]]:,}, so "
+            "the sensors cannot be joined. Save each recording as a file of its own"
+        )
+    order = np.argsort(seconds, kind="stable")
+    even_seconds = _spread_equal_stamps(seconds[order], rate)
+    return SensorLog(sensor, name, table.keep_rows(rows[order]), even_seconds, rate, time_columns)
+
+
+def _find_time_columns(table: Table) -> list[int]:
+    return find_reading_columns(table).times or find_unusual_times(table, ())
+
+
+def _choose_clock(table: Table, time_columns: Sequence[int]) -> tuple[Array, float] | None:
+    """Return the seconds of each row and the rate, by the clock that other files will share.
+
+    That is the one with the largest times: a date, and not the time since the file began. A clock
+    that is coarser than the readings counts only if there is no other.
+    """
+    candidates = [
+        (table.values[:, column], headings.time_unit(table.name_column(column)))
+        for column in time_columns
+    ]
+    if table.clock is not None and not table.clock.unreadable:
+        candidates.append((table.clock.seconds, "s"))
+    clocks = [
+        (stamps * headings.SECONDS_IN[measured[1]], measured[0])
+        for stamps, unit in candidates
+        if (measured := measure_rate(stamps, unit))
+    ]
+
+    def rank(clock: tuple[Array, float]) -> tuple[bool, float]:
+        is_fine = 2 * np.count_nonzero(np.diff(clock[0])) >= len(clock[0])
+        return bool(is_fine), float(np.nanmax(clock[0]))
+
+    return max(clocks, key=rank, default=None)
+
+
+def _spread_equal_stamps(seconds: Array, rate: float) -> Array:
+    """Return rising times: readings with one stamp follow each other until the next stamp."""
+    firsts = np.flatnonzero(np.diff(seconds, prepend=-np.inf))
+    counts = np.diff(firsts, append=len(seconds))
+    steps = np.minimum(np.diff(seconds[firsts], append=np.inf) / counts, 1 / rate)
+    ranks = np.arange(len(seconds)) - firsts.repeat(counts)
+    starts = seconds[firsts]
+    if counts[0] > 1 and len(starts) > 1:  # the log has begun between two ticks of its clock
+        starts[0] = starts[1] - counts[0] * steps[0]
+    return np.asarray(starts.repeat(counts) + ranks * steps.repeat(counts))
+
+
+def join_by_time(logs: Sequence[SensorLog]) -> Table:
+    """Return one table with the time, and the columns of all `logs` under their sensors' names.
+
+    Its lines are those of the first log. Labels and groups come from the first that has any.
+
+    Raises:
+        UsageError: the logs have no time in common, or the table would be too large.
+    """
+    top_rate = max(log.rate for log in logs)
+    fastest = next(log for log in logs if log.rate >= top_rate * (1 - RATE_TOLERANCE))
+    is_covered = np.logical_and.reduce([log.covers(fastest.seconds) for log in logs])
+    if np.count_nonzero(is_covered) < _MIN_COMMON_READINGS:
+        raise _refuse_disjoint_logs(logs)
+    times = fastest.seconds[is_covered]
+    if len(times) * sum(log.table.values.shape[1] for log in logs) > _MAX_VALUES:
+        raise UsageError(
+            f"{fastest.name}: joined at its rate, the sensors have more than {_MAX_VALUES:,} "
+            "values. Cut the recording into parts, or name fewer sensors"
+        )
+    tables = [log.table.keep_rows(log.find_nearest_rows(times)) for log in logs]
+    even_times = fastest.remove_jitter()[is_covered]
+    columns = {_TIME_HEADING: times}
+    for log, table in zip(logs, tables, strict=True):
+        is_in_step = np.array_equal(log.seconds[log.find_nearest_rows(times)], times)
+        values = table.values if is_in_step else _interpolate(log, even_times, table.values)
+        columns |= {
+            heading: values[:, column]
+            for column, heading in _name_columns(log).items()
+            if heading not in columns
+        }
+    labelled = next((table for table in tables if table.words is not None), tables[0])
+    grouped = next((table for table in tables if table.groups is not None), tables[0])
+    return Table(
+        tuple(columns),
+        np.column_stack([*columns.values()]),
+        tables[0].lines,
+        _list_remarks(logs, len(times) / fastest.rate),
+        unlabelled=labelled.unlabelled,
+        words=labelled.words,
+        file_positions=tuple(range(len(columns))),
+        groups=grouped.groups,
+        are_labels_settled=labelled.are_labels_settled,
+        lacks_labels=labelled.lacks_labels,
+        lacking=min((table.lacking for table in tables), key=len),
+        takes=take_rows(fastest.table.takes, is_covered),
+        has_subjects=grouped.has_subjects,
+        label_column=labelled.label_column,
+        group_column=grouped.group_column,
+    )
+
+
+def _name_columns(log: SensorLog) -> Mapping[int, str]:
+    """Return the joined table's heading for each column but the time stamps.
+
+    One that is about the whole reading, such as ``label``, does not get the sensor's name.
+    """
+    names = dict[int, str]()
+    for column in range(log.table.values.shape[1]):
+        heading = log.table.name_column(column)
+        is_named = heading.casefold().startswith(log.sensor.casefold()) and heading[0].isalpha()
+        if column not in log.time_columns:
+            is_shared = is_shared_heading(heading) and not headings.mentions_time(heading)
+            names[column] = heading if is_named or is_shared else f"{log.sensor} {heading}"
+    return names
+
+
+def _interpolate(log: SensorLog, times: Array, nearest_values: Array) -> Array:
+    """Return a log's values at the `times`, which it covers.
+
+    Counters and marks keep their `nearest_values`, so that they are still recognised as such.
+    """
+    signals = [column for column in _name_columns(log) if _is_signal(log.table, column)]
+    values = nearest_values.astype(np.float64)
+    readings = log.table.values[:, signals].astype(np.float64)
+    factor = int(np.clip(_MAX_VALUES // max(readings.size, 1), 1, _OVERSAMPLING))
+    even_seconds = log.remove_jitter()
+    for rows in log.list_stretches():
+        seconds = even_seconds[rows]
+        inside = slice(*times.searchsorted([seconds[0], seconds[-1]]))
+        if inside.start == inside.stop or not signals:
+            continue
+        fine_readings = resample(readings[rows], 1, factor)
+        positions = factor * np.interp(times[inside], seconds, np.arange(len(seconds)))
+        for column, fine_column in zip(signals, fine_readings.T, strict=True):
+            values[inside, column] = np.interp(positions, np.arange(len(fine_column)), fine_column)
+    return values
+
+
+def _is_signal(table: Table, column: int) -> bool:
+    values = table.values[:, column]
+    if is_shared_heading(table.name_column(column)) or not np.isfinite(values).all():
+        return False
+    patterns = (column_patterns.is_stepwise, column_patterns.is_rising, column_patterns.is_ticking)
+    return not any(has_pattern(values) for has_pattern in patterns)
+
+
+def _list_remarks(logs: Sequence[SensorLog], common_seconds: float) -> tuple[str, ...]:
+    rates = join_names([f"{log.sensor} ({log.rate:,.4g} Hz)" for log in logs])
+    remarks = [f"the files of the sensors {rates} were joined by their time stamps"]
+    for log in logs:
+        remarks += (f"in the file of {log.sensor}: {remark}" for remark in log.table.remarks)
+        if (loss := 1 - common_seconds * log.rate / len(log.seconds)) > _MAX_UNTOLD_LOSS:
+            remarks.append(
+                f"left out {loss:.0%} of the readings of {log.sensor}, since another sensor has "
+                "none at their time"
+            )
+    return tuple(remarks)
+
+
+def _refuse_disjoint_logs(logs: Sequence[SensorLog]) -> UsageError:
+    """Return the error that names the log that ends first, and the one that begins last."""
+    earliest = min(logs, key=lambda log: log.seconds[-1])
+    latest = max((log for log in logs if log is not earliest), key=lambda log: log.seconds[0])
+    spans = [f"{log.seconds[0]:,.2f} to {log.seconds[-1]:,.2f} s" for log in (earliest, latest)]
+    return UsageError(
+        Code.SENSORS_DO_NOT_OVERLAP(
+            file=earliest.name, other=latest.name, times=spans[0], other_times=spans[1]
+        )
+    )
