@@ -16,6 +16,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
@@ -341,7 +342,7 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
         "status": CandidateStatus.FAILED,
         "reasons": end.reasons or ("the worker returned no accuracy",),
     }
-    if end.unlabelled and (note := f"no accuracy: {end.unlabelled}") not in plan.notes:
+    if end.unlabelled and (note := Code.NO_ACCURACY(why=end.unlabelled)) not in plan.notes:
         plan.notes += (note,)
     for sampled_row in plan.rows_by_judge.pop(end.action, []):
         if (report := sampled_row.built) is not None:

@@ -23,7 +23,7 @@ _MAX_REASON_CHARS = 300  # the candidate's report has all of it
 
 
 def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
-    """Yield notes for the user: an option or an accelerator is unused, or candidates failed."""
+    """Yield notes for the user: an option, data or a chip is unused, or candidates failed."""
     if result.chosen is None:
         return
     winner = result.candidates[result.chosen]
@@ -31,6 +31,8 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     for name, value in sorted(plan.order.options.items()):
         if name not in winner.options:
             yield Code.OPTION_NOT_USED(name=name, value=value, compiler=winner.compiler)
+    if plan.order.data is not None and not winner.checked:
+        yield Code.NO_ACCURACY(why="the module could not be run here, so --data was not used on it")
     board = next((row.board for row in plan.table if row.board), None)
     if board is not None and (npu := find_unused_npu(board)):
         yield Code.NPU_NOT_USED(board=board.name, npu=npu)

@@ -150,10 +150,13 @@ def compile(
         arguments = _write_output_arguments(directory, farm_url, export or ())
         if (boards := parse_boards(board)) != [board]:
             if attached is not None:
-                raise UsageError("--probe and --gdb take one board, but --board lists several")
+                raise UsageError(
+                    "--probe and --gdb take one board, but --board lists several. Name only one"
+                )
             if plot or report_file or export or profile:
                 raise UsageError(
-                    "--plot, --report, --export and --profile take one board, not several"
+                    "--plot, --report, --export and --profile take one board, not several. Run the "
+                    "command for each board"
                 )
             raise typer.Exit(
                 _compare_boards(

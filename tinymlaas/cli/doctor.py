@@ -60,7 +60,9 @@ def doctor(
     from tinymlaas.client.diagnostics.doctor.machine_checks import FarmOptions, run_checks
 
     if no_jobs and (pool or board):
-        raise UsageError("--no-jobs cannot be combined with --pool or --board")
+        raise UsageError(
+            "--no-jobs cannot be combined with --pool or --board. Leave out one of them"
+        )
     seconds = parse(parse_positive_seconds, timeout, "--timeout")
     pools = tuple(name.strip().lower() for pool_list in pool or () for name in pool_list.split(","))
     test = FarmOptions(not no_jobs, pools, board, seconds, tenant)

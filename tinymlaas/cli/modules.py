@@ -203,7 +203,7 @@ def run(
     if connection is None and (profile or board is not None):
         raise UsageError(f"{'--profile' if profile else '--board'} needs --probe or --gdb")
     if connection is not None and serial is not None:
-        raise UsageError("--serial cannot be combined with --probe or --gdb")
+        raise UsageError("--serial cannot be combined with --probe or --gdb. Leave out one of them")
     modules.prepare_to_run(on_board=bool(connection or serial), with_original=bool(original))
     probe_runner = None
     if connection is not None:

@@ -64,7 +64,10 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
     """
     region = next((memory for memory in device.memory if memory.kind is MemoryKind.FLASH), None)
     if device.flash is None or region is None:
-        raise UsageError(f"the profile of {device.name} describes no flash")
+        raise UsageError(
+            f"the profile of {device.name} describes no flash. Add that to the profile, or name "
+            "another board"
+        )
     boot_loader_bytes = _LAID_OUT_OVER_BOOT_LOADER.get(device.name)
     # A region at address 0 is a user's own profile, which has all of the flash already.
     if boot_loader_bytes is not None and region.origin:
@@ -98,7 +101,8 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
         journal_page = first_pages[-1]
     if journal_offset < lowest_journal or slots_offset < page_offsets[-1]:
         raise UsageError(
-            f"the flash of {device.name} has too few pages for a firmware, two slots and a journal"
+            f"the flash of {device.name} has too few pages for a firmware, two slots and a "
+            "journal. Choose a board with more flash"
         )
     layout = Layout(
         region.origin + slots_offset,

@@ -98,7 +98,9 @@ def read_policy(path: Path | None) -> tuple[Policy, TenantClasses]:
         raise UsageError(*_format_validation_errors(path, error)) from error
     twice = _tenants_in_several_classes(policy_file)
     if twice:
-        raise UsageError(f"the policy {path}: tenant {twice[0]} is in more than one class")
+        raise UsageError(
+            f"the policy {path}: tenant {twice[0]} is in more than one class. Keep it in only one"
+        )
     return _build_policy(policy_file), TenantClasses(
         {
             tenant: name

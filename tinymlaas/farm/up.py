@@ -256,7 +256,9 @@ def _lock_state_folder(state: Path) -> Iterator[None]:
             (state / "log").mkdir(mode=0o700, exist_ok=True)
             yield
     except BlockingIOError:  # pragma: no cover - `lock_state_folder` tells it as a Failure
-        raise Failure(f"a farm is already running on {state}") from None
+        raise Failure(
+            f"a farm is already running on {state}. Stop it, or choose another --state"
+        ) from None
 
 
 def _roles(spec: FarmSpec) -> dict[str, Role]:

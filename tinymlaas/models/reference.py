@@ -259,7 +259,8 @@ class TfliteReference:
         computed = [output.shape for output in outputs]
         if computed != self._declared:
             raise InvalidModel(
-                f"the model declares outputs of shapes {self._declared} but computes {computed}"
+                f"the model declares outputs of shapes {self._declared} but computes {computed}. "
+                "Export it again"
             )
         inner_tensors = [np.array(self._interpreter.get_tensor(index)) for index in self._kept]
         return zero_unused_detections(self._graph, outputs) + inner_tensors

@@ -122,7 +122,9 @@ def select_signature(
     """
     if format is ModelFormat.ONNX:
         if signature is not None:
-            raise UsageError(f"--signature {signature}: only TFLite models have signatures")
+            raise UsageError(
+                f"--signature {signature}: only TFLite models have signatures. Leave the option out"
+            )
         return data, ()
     from tinymlaas.models.tflite.signatures import choose_signature
 

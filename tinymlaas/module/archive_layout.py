@@ -99,7 +99,7 @@ def write_to_new_folder(files: Mapping[str, bytes], folder: Path) -> None:
     try:
         folder.mkdir(parents=True, exist_ok=True)
         if any(folder.iterdir()):
-            raise Failure(f"cannot write into {folder}: it is not empty")
+            raise Failure(f"cannot write into {folder}: it is not empty. Choose another folder")
         for path, content in files.items():
             target = folder / path
             target.parent.mkdir(parents=True, exist_ok=True)

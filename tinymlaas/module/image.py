@@ -243,10 +243,14 @@ def decode(data: bytes) -> Image:
     if len(head) != _HEADER.size or not head.startswith(_MAGIC):
         raise VerificationError("this is not a module image")
     if not head.startswith(_STARTS):
-        raise VerificationError("the image has a newer format than this version reads")
+        raise VerificationError(
+            "the image has a newer format than this version reads. Upgrade tinymlaas"
+        )
     (total,) = struct.unpack_from("<I", head, len(_STARTS[0]))
     if total != len(data):
-        raise VerificationError(f"the image has {len(data):,} bytes, but its header says {total:,}")
+        raise VerificationError(
+            f"the image has {len(data):,} bytes, but its header says {total:,}. Copy it again"
+        )
     _magic, image_format, _header_bytes, _image_bytes, *fields = _HEADER.unpack(head)
     numbers = dict(zip(_NUMBERS, fields, strict=False))
     task_and_flags, core, fpu, mve, dsp, meaning, name, model, digest, calls = fields[
@@ -263,7 +267,9 @@ def decode(data: bytes) -> Image:
             core=Core(core.rstrip(b"\0").decode()), fpu=_FPUS[fpu], mve=_MVES[mve], dsp=bool(dsp)
         )
     except (ValueError, IndexError):
-        raise VerificationError("the image is for a core that this version does not know") from None
+        raise VerificationError(
+            "the image is for a core that this version does not know. Upgrade tinymlaas"
+        ) from None
     return Image(
         name=name.rstrip(b"\0").decode(errors="replace"),
         target=target,

@@ -110,3 +110,13 @@ def test_a_peak_that_an_int8_input_clips_counts_fully_in_the_anomaly_score(cli: 
     for side, outputs in (("original", outputs_of(model, x)), ("module", module)):
         expected = metrics.roc_auc_score(labels, ((outputs - x) ** 2).mean(axis=1))
         assert figures(ran, "auc", side)[None] == pytest.approx(expected)
+
+
+def test_data_without_labels_says_why_there_is_no_accuracy(cli: Cli) -> None:
+    net = Net(1, 6)
+    (cli.home / "net.onnx").write_bytes(net.model(net.dense("x", 3, 6)))
+    np.save(cli.home / "bare.npy", np.random.default_rng(0).standard_normal((30, 6)).astype("f4"))
+    built = cli(*COMPILE, "--data", "bare.npy")
+    assert built.status == 0, built.err
+    assert "not measured on --data" in built.out
+    assert "no accuracy: the samples have no labels" in " ".join(built.err.split())

@@ -274,7 +274,8 @@ def keep_made_from(
     if not digests and all(own_digest not in m.user_files.values() for m in affected.modules):
         matching = " that match --file-pattern" if file_pattern else ""
         raise UsageError(
-            f"--from {path}: the folder holds neither a SavedModel nor samples{matching}"
+            f"--from {path}: the folder holds neither a SavedModel nor samples{matching}. Give the "
+            "file or folder that the modules were made from"
         )
     digests |= {own_digest} if own_digest else set()
     has_samples = is_data_set(path)

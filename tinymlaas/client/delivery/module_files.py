@@ -26,14 +26,19 @@ def check_directory(directory: Path) -> None:
     try:
         str(directory).encode()
     except UnicodeEncodeError:
-        raise UsageError(f"cannot write into {directory}: its name is not UTF-8 text") from None
+        raise UsageError(
+            f"cannot write into {directory}: its name is not UTF-8 text. Choose another folder "
+            "with -o"
+        ) from None
     existing_part = directory.absolute()
     while not existing_part.exists() and existing_part != existing_part.parent:
         existing_part = existing_part.parent
     if not existing_part.is_dir():
         raise UsageError(f"cannot write into {directory}: {existing_part} is not a folder")
     if not os.access(existing_part, os.W_OK | os.X_OK):
-        raise UsageError(f"cannot write into {directory}: permission denied")
+        raise UsageError(
+            f"cannot write into {directory}: permission denied. Choose another folder with -o"
+        )
 
 
 def check_file(path: Path, keep: Iterable[object] = ()) -> None:

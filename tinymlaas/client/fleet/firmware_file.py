@@ -90,7 +90,7 @@ def version_of(data: bytes) -> str:
         VerificationError: it is an image for MCUboot that is incomplete or damaged.
     """
     if not data:
-        raise UsageError("the firmware is empty")
+        raise UsageError("the firmware is empty. Build or copy it again")
     if data[_MODULE_MAGIC] == b"TMLI":
         raise UsageError("this is a module's image, not a firmware: give it without --firmware")
     if not data.startswith(_MAGIC):
@@ -103,7 +103,9 @@ def version_of(data: bytes) -> str:
         raise VerificationError("the MCUboot image is incomplete: build or copy it again") from None
     for name, digest in () if flags & _ENCRYPTED else hashes:  # the hash is that of the plain text
         if hashlib.new(name, data[:hashed_bytes]).digest() != digest:
-            raise VerificationError("the MCUboot image was changed after it was signed")
+            raise VerificationError(
+                "the MCUboot image was changed after it was signed. Sign it again"
+            )
     if not any((*numbers, build)):
         return ""
     return ".".join(map(str, numbers)) + (f"+{build}" if build else "")

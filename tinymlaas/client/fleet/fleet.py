@@ -222,7 +222,10 @@ class Fleet(Devices):
                     boards.add(device.facts.board)
         if not kinds:
             which = f" with {' '.join(plan.to)}" if plan.to else ""
-            raise UsageError(f"no device{which} has registered LwM2M's object 5, for firmware")
+            raise UsageError(
+                f"no device{which} has registered LwM2M's object 5, for firmware. See 'tinymlaas "
+                "devices list'"
+            )
         if len(kinds) > (_MAX_DEVICE_KINDS if plan.to else 1):
             raise UsageError(
                 f"the devices are of {len(kinds):,} kinds ({'; '.join(sorted(kinds)[:_SHOWN])}): "

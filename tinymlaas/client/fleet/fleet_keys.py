@@ -222,7 +222,8 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
         raise UsageError("the root key signs key lists and the keyring, and must not sign images")
     if key_list.any_revoked(ids, revoked):
         raise UsageError(
-            "an earlier key list has revoked one of these keys, which cannot be undone"
+            "an earlier key list has revoked one of these keys, which cannot be undone. Name other "
+            "keys"
         )
     # No list is needed if it would repeat the last one, and all devices will have these keys.
     is_unchanged = bool(own_lists) and (

@@ -84,7 +84,9 @@ def read(
         else [str(column_number) for column_number in range(1, len(first) + 1)]
     )
     if not rows:
-        raise UsageError("the key table has no device below its first line")
+        raise UsageError(
+            "the key table has no device below its first line. Add a line for each device"
+        )
     # A row is its line number and its cells. This looks at the first device's first and last cell.
     keys_first = _is_key(rows[0][1][0], key_format) and not _is_key(rows[0][1][-1], key_format)
     # The fallbacks are for a table of two columns, 0 and 1, whose titles do not help.
@@ -101,11 +103,15 @@ def read(
         )
     if key_column in (name_column, identity_column, *labels.values()):
         raise UsageError(
-            "the column of keys cannot also be a name or a label, which would reveal the keys"
+            "the column of keys cannot also be a name or a label, which would reveal the keys. "
+            "Choose another column"
         )
     for number, cells in rows:
         if any(cells[len(titles) :]):
-            raise UsageError(f"line {number} has more cells than the first line of the key table")
+            raise UsageError(
+                f"line {number} has more cells than the first line of the key table. Put text that "
+                "has a comma in quotes"
+            )
         cells.extend([""] * (len(titles) - len(cells)))
     key_format = key_format or _detect_key_format(
         titles[key_column], [cells[key_column] for _, cells in rows]

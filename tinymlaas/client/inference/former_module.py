@@ -268,7 +268,10 @@ def _check_finite(before: Sequence[Array], after: Sequence[Array]) -> None:
     if not all(np.isfinite(output).all() for output in before):
         raise NotCompared("the former module gives numbers that are not finite")
     if not all(np.isfinite(output).all() for output in after):
-        raise Rejection("the new module gives numbers that are not finite on these samples")
+        raise Rejection(
+            "the new module gives numbers that are not finite on these samples. Check the samples' "
+            "scale, and train it again"
+        )
 
 
 def choose_rows(count: int, max_rows: int, labels: Array | None) -> Array:

@@ -127,7 +127,7 @@ def usage(farm: Farm) -> Usage:
         StoreError: the store cannot be read.
     """
     if not isinstance(farm.store, PagedStore):
-        raise UsageError("usage is counted on a farm, not on this machine")
+        raise UsageError("usage is counted on a farm, not on this machine. Name one with --farm")
     ledger = read_ledger(farm.store, farm.tenant)
     months = {month_of(datetime.now(UTC)): Amounts()} | ledger.months
     return Usage(tenant=farm.tenant, months=months, limits=ledger.limits)

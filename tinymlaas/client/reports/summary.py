@@ -58,6 +58,7 @@ from tinymlaas.data.evaluate.text import (
 
 # The notes that list candidates, or that repeat a line of the summary.
 _DETAIL_NOTES = (Code.DID_NOT_RACE.code, Code.COMPRESSED.code)
+_UNUSED_DATA_NOTES = (Code.NO_ACCURACY.code, Code.KNOWN_SAMPLES.code)
 
 
 def brief(
@@ -300,6 +301,8 @@ def _accuracy_rows(result: CompileResult, winner: CandidateReport) -> Iterator[t
     elif labelled := _labelled_evaluations(result, winner):
         if figures := describe_main_figures(labelled[0]):
             yield "accuracy", figures + left_out
+    elif any(code_of(note) in _UNUSED_DATA_NOTES for note in result.notes):
+        yield "accuracy", "not measured on --data; a note says why"
     elif winner.checked:
         yield "accuracy", "not measured: add --data FILE with labelled samples"
     elif report_text.calls_users_cmsis_nn(winner):

@@ -363,7 +363,10 @@ def _check_split(
     if data.has_values and min_accuracy is not None:
         raise UsageError("a regression has no --min-accuracy to meet: leave it out")
     if parts.is_detector and min_accuracy is not None:
-        raise UsageError("these recordings give an anomaly detector, which has no --min-accuracy")
+        raise UsageError(
+            "these recordings give an anomaly detector, which has no --min-accuracy. Leave that "
+            "option out, or add a second class"
+        )
     return parts.notes, parts.is_detector
 
 

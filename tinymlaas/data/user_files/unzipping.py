@@ -7,8 +7,11 @@ import shutil
 import unicodedata
 import zipfile
 import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
+from tinymlaas.contract.codes import with_text
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.data.user_files.zip_files import (
     UTF8_FLAG,
@@ -66,6 +69,17 @@ def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
         raise UsageError(f"{name}: cannot be unpacked ({reason}): {advice}") from None
     inside = [*folder.glob("[!.]*")]
     return inside[0] if len(inside) == 1 and inside[0].is_dir() else folder
+
+
+@contextmanager
+def rename_in_errors(folder: Path, name: str) -> Iterator[None]:
+    """Within the context, errors call an unpacked `folder` by a `name` that the user knows."""
+    try:
+        yield
+    except UsageError as error:
+        error.reasons = tuple(with_text(x, x.replace(str(folder), name)) for x in error.reasons)
+        error.args = ("; ".join(error.reasons),)
+        raise
 
 
 def _list_paths(

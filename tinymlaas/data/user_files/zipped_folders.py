@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tinymlaas.data.user_files.unzipping import LOCAL_LIMITS, unzip
+from tinymlaas.data.user_files.unzipping import LOCAL_LIMITS, rename_in_errors, unzip
 from tinymlaas.models.zip_formats import is_zip, is_zipped_folder
 from tinymlaas.system import guardian
 from tinymlaas.system.inputs import read_input
@@ -37,4 +37,7 @@ def unpack_if_zipped(path: Path) -> Iterator[Path]:
         yield path
         return
     with guardian.scratch_folder("data") as scratch:
-        yield unzip(read_input(path, "ZIP file", _MAX_ZIP_BYTES), str(path), scratch, LOCAL_LIMITS)
+        data = read_input(path, "ZIP file", _MAX_ZIP_BYTES)
+        folder = unzip(data, str(path), scratch, LOCAL_LIMITS)
+        with rename_in_errors(folder, str(path)):
+            yield folder

@@ -49,7 +49,8 @@ def find_free_ports(count: int, *, companions: bool = False) -> tuple[int, ...]:
         if are_free(ports, companions=companions):
             return ports
     raise RetryableFailure(
-        f"no {count} free ports were found between 11000 and 21000 for the farm's servers"
+        f"no {count} free ports were found between 11000 and 21000 for the farm's servers. Stop "
+        "other servers, and try again"
     )
 
 

@@ -121,7 +121,7 @@ def _to_sensor_counts(definition: Definition, signal: Array) -> Array:
     if signal.dtype.kind not in ("fiu" if definition.kind == "motion" else "f"):
         raise UsageError(f"features: give samples as int16 or as floats, not as {signal.dtype}")
     if not np.isfinite(signal).all():
-        raise UsageError("features: the samples hold NaN or infinity")
+        raise UsageError("features: the samples hold NaN or infinity. Fill in the missing values")
     # A resolution is the real value of one count.
     counts = signal.astype(np.float64) / np.array(definition.resolutions)
     if (np.abs(counts) > _MAX_PLAUSIBLE_COUNT).mean() > _MAX_IMPLAUSIBLE_SHARE:

@@ -102,10 +102,17 @@ def clipping_text(definition: Definition, signal: Array) -> str:
     ]
     if not excesses:
         return ""
+    if 2 * counts.max() > len(rows):
+        axis = int(counts.argmax())
+        return (
+            f"has {counts[axis] / len(rows):.0%} of the samples of axis {axis} beyond "
+            f"±{limits[axis]:g}, where the sensor's range ends. They were clipped. Convert the "
+            "readings to the unit of the training, such as from mg to g"
+        )
     remainder = f" and of {len(excesses) - _LISTED} more axes" if len(excesses) > _LISTED else ""
     return (
-        f"has {', '.join(excesses[:_LISTED])}{remainder}, where the sensor's range ends: they were "
-        "clipped; resolution may be a list with a step for each axis"
+        f"has {', '.join(excesses[:_LISTED])}{remainder}, where the sensor's range ends. They were "
+        "clipped. For a wider range, make resolution a list with a step for each axis"
     )
 
 

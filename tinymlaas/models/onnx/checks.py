@@ -120,7 +120,8 @@ def _check_attributes(node: Any) -> None:
     names = [attribute.name for attribute in node.attribute]
     if len(set(names)) != len(names):
         raise InvalidModel(
-            f"damaged ONNX model: node {node.name!r} ({node.op_type}) has an attribute twice"
+            f"damaged ONNX model: node {node.name!r} ({node.op_type}) has an attribute twice. "
+            "Export it again"
         )
 
 

@@ -19,7 +19,9 @@ def parse_onnx(data: bytes) -> Any:
     try:
         model = onnx.ModelProto.FromString(data)
     except Exception as error:  # protobuf's DecodeError; its module depends on the implementation
-        raise InvalidModel("damaged or truncated ONNX model: it cannot be parsed") from error
+        raise InvalidModel(
+            "damaged or truncated ONNX model: it cannot be parsed. Copy or export it again"
+        ) from error
     return model
 
 

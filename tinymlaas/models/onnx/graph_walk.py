@@ -71,7 +71,10 @@ class Rewriter:
             text = " ".join(str(error).split())[:200]
             raise UnsupportedModel(f"the ONNX model cannot be read: {text}") from error
         for tensor in model.graph.sparse_initializer:
-            raise UnsupportedModel(f"sparse weights ({tensor.values.name}) are not supported")
+            raise UnsupportedModel(
+                f"sparse weights ({tensor.values.name}) are not supported. Export the model with "
+                "dense weights"
+            )
         self.inputs = {v.name: v.type for v in model.graph.input if v.name not in self._arrays}
         self.outputs = [value.name for value in model.graph.output]
         for name, kind in self.inputs.items():

@@ -288,7 +288,10 @@ def _failed_inside_function(error: str) -> bool:
 
 def _declared_input(value: Any) -> DeclaredInput:
     if not value.type.HasField("tensor_type"):
-        raise UnsupportedModel(f"input {value.name!r} is not a tensor but {_value_kind(value)}")
+        raise UnsupportedModel(
+            f"input {value.name!r} is not a tensor but {_value_kind(value)}. Export the model with "
+            "tensors as its inputs"
+        )
     if not value.type.tensor_type.HasField("shape"):
         return DeclaredInput(value.name, None)
     dims = value.type.tensor_type.shape.dim
@@ -328,17 +331,24 @@ def _settle_shape(value: Any, inferred: tuple[int, ...] | None, model: Any, *, t
     declaration can be right for all inputs.
     """
     if not value.type.HasField("tensor_type"):
-        raise UnsupportedModel(f"output {value.name!r} is not a tensor but {_value_kind(value)}")
+        raise UnsupportedModel(
+            f"output {value.name!r} is not a tensor but {_value_kind(value)}. Export the model "
+            "with tensors as its outputs"
+        )
     declared = _static_dims(value)
     if inferred is not None:
         if trust and declared not in (None, inferred):
-            raise InvalidModel(f"output {value.name!r} is declared {declared} but is {inferred}")
+            raise InvalidModel(
+                f"output {value.name!r} is declared {declared} but is {inferred}. Export the model "
+                "again"
+            )
         _set_dims(value, inferred)
         return
     culprit = _find_data_dependent_op(value.name, model)
     if culprit is not None:
         raise UnsupportedModel(
-            f"output {value.name!r} has a shape that depends on the input data, through {culprit}"
+            f"output {value.name!r} has a shape that depends on the input data, through {culprit}. "
+            "End the model before that operator, and do the rest in firmware"
         )
     if declared is None or not trust:
         needed = _upstream_values(value.name, model.graph)
@@ -351,7 +361,8 @@ def _settle_shape(value: Any, inferred: tuple[int, ...] | None, model: Any, *, t
             _refuse_branch_on_input(node, model.graph)
         producer = next((n.op_type for n in model.graph.node if value.name in n.output), "no node")
         raise UnsupportedModel(
-            f"output {value.name!r} of {producer} has a shape that cannot be inferred"
+            f"output {value.name!r} of {producer} has a shape that cannot be inferred. Export the "
+            "model with fixed shapes"
         )
 
 

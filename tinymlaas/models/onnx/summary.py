@@ -152,7 +152,9 @@ def _to_dtype(name: str, elem_type: int) -> DType:
 def _tensor_spec(graph: Any, value: Any, values: _TensorInfo) -> TensorSpec:
     name = value.name
     if name not in values.dtypes or name not in values.shapes:
-        raise UnsupportedModel(f"the type and shape of {name!r} cannot be inferred")
+        raise UnsupportedModel(
+            f"the type and shape of {name!r} cannot be inferred. Export the model with fixed shapes"
+        )
     dtype = values.dtypes[name]
     quantization = annotated_quantization(graph, name) if dtype is DType.INT8 else None
     return TensorSpec(name=name, shape=values.shapes[name], dtype=dtype, quantization=quantization)

@@ -50,11 +50,16 @@ def check_tflite(data: bytes, limits: ModelLimits) -> TfliteModel:
     """
     model = read_tflite(data, limits)
     if model.version != _VERSION:
-        raise InvalidModel(f"TFLite schema version {model.version}; only {_VERSION} is known")
+        raise InvalidModel(
+            f"TFLite schema version {model.version}; only {_VERSION} is known. Convert the model "
+            "again"
+        )
     _reject_precompiled(model)
     _reject_audio_front_end(model)
     if model.external:
-        raise InvalidModel("the model keeps data in other files (external data)")
+        raise InvalidModel(
+            "the model keeps data in other files (external data). Save it as one file"
+        )
     if not model.graphs:
         raise _error("it holds no subgraph")
     if len(model.graphs) > limits.functions:
@@ -108,7 +113,10 @@ def _check_indices(model: TfliteModel) -> None:
             raise _error("it has no outputs")
         names = [graph.tensors[index].name for index in graph.inputs]
         if len(set(names)) != len(names):
-            raise InvalidModel(f"two inputs of subgraph {number} have the same name")
+            raise InvalidModel(
+                f"two inputs of subgraph {number} have the same name. Rename one, and convert the "
+                "model again"
+            )
         for operator in graph.operators:
             _check_operator_indices(operator, count, len(model.graphs))
 

@@ -213,8 +213,8 @@ def read_appended(data: bytes, offset: int, size: int) -> memoryview:
         return memoryview(b"")
     if offset + size > len(data):
         raise InvalidModel(
-            f"damaged or truncated TFLite model: it has {len(data)} bytes, "
-            f"but refers to {size} bytes from byte {offset}"
+            f"damaged or truncated TFLite model: it has {len(data)} bytes, but refers to {size} "
+            f"bytes from byte {offset}. Copy or convert it again"
         )
     return memoryview(data)[offset : offset + size]
 
@@ -377,7 +377,8 @@ class _Reader:
         index = table.OpcodeIndex()
         if index >= len(self.names):
             raise InvalidModel(
-                f"damaged TFLite model: operator code {index} of {len(self.names)} is invalid"
+                f"damaged TFLite model: operator code {index} of {len(self.names)} is invalid. "
+                "Copy or convert it again"
             )
         offset, size = table.LargeCustomOptionsOffset(), table.LargeCustomOptionsSize()
         self.appended_option_bytes += len(read_appended(self.data, offset, size))

@@ -211,7 +211,10 @@ def _encode_mpy(
 def _encode_jump(architecture: _Architecture, to: int) -> bytes:
     """Return an instruction at offset 0 that jumps to the offset `to`, which is below 2 KiB."""
     if to >= 2048:
-        raise UsageError("the model has too many inputs and outputs for MicroPython")
+        raise UsageError(
+            "the model has too many inputs and outputs for MicroPython. Export the module as C "
+            "instead"
+        )
     # x86 counts the distance from the end of the 5-byte jump, and Thumb from its address plus 4.
     if architecture is _Architecture.X64:
         return struct.pack("<Bi", 0xE9, to - 5)  # JMP

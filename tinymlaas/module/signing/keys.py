@@ -106,7 +106,9 @@ class LocalSigner:
         try:
             raw = self._key.sign(data, ec.ECDSA(hashes.SHA256(), deterministic_signing=True))
         except UnsupportedAlgorithm as error:
-            raise Failure("cannot sign: OpenSSL 3.2 or newer is needed") from error
+            raise Failure(
+                "cannot sign: OpenSSL 3.2 or newer is needed. Upgrade the package cryptography"
+            ) from error
         return to_low_s_form(raw)
 
     def private_pem(self) -> bytes:

@@ -254,7 +254,10 @@ def set_threshold(folder: Path, threshold: int, now: datetime) -> KeyringChange:
         keyring = _merge_keys_and_save(folder, now)
         active = sum(entry.status is KeyStatus.ACTIVE for entry in keyring.keys)
         if not 1 <= threshold <= active:
-            raise UsageError(f"cannot require {threshold} keys: only {active} are active")
+            raise UsageError(
+                f"cannot require {threshold} keys: only {active} are active. Add keys with "
+                "'tinymlaas keys new'"
+            )
         if threshold != keyring.threshold:
             keyring = merge_entries(keyring, (), now).model_copy(update={"threshold": threshold})
             _sign_and_save(folder, keyring)

@@ -171,7 +171,8 @@ class UserSigner:
             signature = self._get_signer().sign(data)
         if not self.public_key.verifies(signature, data):
             raise Failure(
-                f"the public key in {self._settings.keys} does not match the private key there"
+                f"the public key in {self._settings.keys} does not match the private key there. "
+                "Restore both from one backup"
             )
         return signature
 

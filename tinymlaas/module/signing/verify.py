@@ -180,7 +180,8 @@ def _check_built_in_sandbox(statement: Statement, *, required: bool) -> list[str
     circumstance = "outside the sandbox" if sandbox else "where its provenance names no sandbox"
     if required:
         raise VerificationError(
-            f"the module was built {circumstance}, and --require-sandbox was given"
+            f"the module was built {circumstance}, and --require-sandbox was given. Compile it "
+            "again with the sandbox"
         )
     return [f"the module was built {circumstance}"]
 

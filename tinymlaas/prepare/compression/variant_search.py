@@ -94,7 +94,7 @@ def search_variants(
     if not (task.student or task.original).trainable:
         raise UnsupportedModel(
             f"{request.student_name or request.model_name}: has no convolution or dense layer that "
-            "could be compressed"
+            "could be compressed. Compile it as it is"
         )
     compressor = Compressor(request, task, watcher)
     search = _VariantSearch(request, compressor, watcher, _FloatBaseline(request, task, scratch))

@@ -43,7 +43,9 @@ def convert_and_inspect(
         Rejection: the model cannot be read or converted, or then computes other numbers.
     """
     if signature is not None:
-        raise UsageError(f"--signature {signature}: only TFLite models have signatures")
+        raise UsageError(
+            f"--signature {signature}: only TFLite models have signatures. Leave the option out"
+        )
     model = _load_model(data, name, shapes, Path.cwd())
     conversion = ComparedConversion(model, name)
     inspection = conversion.inspected

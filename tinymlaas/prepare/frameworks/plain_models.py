@@ -77,7 +77,10 @@ class _ExternalWeights:
             stream.seek(byte_range.offset)
             data = stream.read(length)
         if len(data) != length:
-            raise UsageError(f"cannot read {byte_range.name} beside {self._model}: it has changed")
+            raise UsageError(
+                f"cannot read {byte_range.name} beside {self._model}: it has changed. Run the "
+                "command again"
+            )
         return data
 
     def _open(self, name: str) -> tuple[int, int]:

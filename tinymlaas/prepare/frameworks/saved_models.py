@@ -29,7 +29,7 @@ def pack(folder: Path, limit: int) -> bytes:
     if not (folder / _GRAPH).is_file():
         raise UsageError(
             f"cannot read the model {folder}: it is a folder, but not a SavedModel: it has no "
-            f"{_GRAPH}"
+            f"{_GRAPH}. Give the model's own file or folder"
         )
     variables = folder / "variables"
     parts = sorted(variables.iterdir()) if variables.is_dir() else []

@@ -113,7 +113,9 @@ def prepare_and_calibrate(
     if not floats:
         graph = substitutes.substitute_operators(graph, substitutes.IN_FLOATS)
     if not graph.operators:
-        raise UnsupportedModel("the model has nothing to quantise: its outputs are its inputs")
+        raise UnsupportedModel(
+            "the model has nothing to quantise: its outputs are its inputs. Compile it as it is"
+        )
     float_parts = find_float_parts(graph, activations) if floats else {}
     reject_float_only_operators([x for x in graph.operators if x not in float_parts], activations)
     copy_aliased_outputs(graph)

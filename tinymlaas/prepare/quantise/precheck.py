@@ -87,7 +87,9 @@ def choose_signature(
     if source is FloatFormat.TFLITE:
         return select_signature(data, ModelFormat.TFLITE, signature)
     if signature is not None:
-        raise UsageError(f"--signature {signature}: only TFLite models have signatures")
+        raise UsageError(
+            f"--signature {signature}: only TFLite models have signatures. Leave the option out"
+        )
     return data, ()
 
 

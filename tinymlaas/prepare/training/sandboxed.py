@@ -90,7 +90,10 @@ def make_request(data: DataSet, goal: TrainingGoal) -> TrainingRequest:
     # `asked` has the user's options for the training; the rest of `goal` is the board and limits.
     training = goal.asked
     if training.stream and (data.is_table or data.has_values):
-        raise UsageError("--stream detects events, so it does not go with --table or --regression")
+        raise UsageError(
+            "--stream detects events, so it does not go with --table or --regression. Leave out "
+            "one of them"
+        )
     if training.background and not training.stream:
         raise UsageError("--background is for a detector of events: add --stream")
     try:

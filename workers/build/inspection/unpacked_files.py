@@ -19,7 +19,7 @@ from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import PACKED_RECORDINGS, Training
 from tinymlaas.contract.job.unpacking import UnpackedFile, UnpackTask
 from tinymlaas.contract.results.data_set_summary import DataSetSummary
-from tinymlaas.data.user_files.unzipping import FARM_LIMITS, unzip
+from tinymlaas.data.user_files.unzipping import FARM_LIMITS, rename_in_errors, unzip
 from tinymlaas.models.c_arrays import may_hold_c_array
 from tinymlaas.models.other_files import is_tensorflow_model
 from tinymlaas.models.zip_formats import is_zip, is_zipped_folder
@@ -114,12 +114,13 @@ def read_upload(data: bytes, task: UnpackTask, index: bytes = b"") -> _Content:
     else:
         path = _name_by_content(data, name)
         path.write_bytes(data)
-    if task.role in _MODEL_ROLES:
-        content = _read_model(path, name)
-    elif task.role == "recordings":
-        content = _read_recordings(path, task, index)
-    else:
-        content = _read_new_samples(path, task, index)
+    with rename_in_errors(path, path.name):
+        if task.role in _MODEL_ROLES:
+            content = _read_model(path, name)
+        elif task.role == "recordings":
+            content = _read_recordings(path, task, index)
+        else:
+            content = _read_new_samples(path, task, index)
     if len(content.data) > MAX_FILE_BYTES:
         raise UsageError(
             f"{name}: its content takes {len(content.data):,} bytes, and a farm takes at most "

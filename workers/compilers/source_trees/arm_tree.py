@@ -163,7 +163,10 @@ class CmsisNnTree:
         functions = sorted(functions)
         missing = [name for name in functions if name not in self._symbol_files]
         if missing:
-            raise UsageError(f"the CMSIS-NN tree {self.root} does not define {', '.join(missing)}")
+            raise UsageError(
+                f"the CMSIS-NN tree {self.root} does not define {', '.join(missing)}. Use a "
+                "complete, newer CMSIS-NN"
+            )
         pending_paths = [self._symbol_files[name] for name in functions]
         done: set[str] = set()
         while pending_paths:

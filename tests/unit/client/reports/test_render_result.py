@@ -245,9 +245,16 @@ def test_next_step_for_an_updatable_module_is_the_agent(board: str, words: str) 
 
 @pytest.mark.parametrize(
     ("board", "system"),
-    [("ESP32-P4NRW32", "esp-idf"), ("xiao-esp32c3", "esp-idf"), ("nucleo-l4r5zi", "cmake")],
+    [
+        ("ESP32-P4NRW32", "esp-idf"),
+        ("xiao-esp32c3", "esp-idf"),
+        ("nucleo-l4r5zi", "cmake"),
+        ("arduino-uno", "arduino"),
+        ("nano33ble-sense", "arduino"),
+        ("teensy41", "arduino"),
+    ],
 )
-def test_next_step_suggests_esp_idf_for_an_esp32_and_else_cmake(board: str, system: str) -> None:
+def test_next_step_names_the_export_that_suits_the_board(board: str, system: str) -> None:
     won = WON.model_copy(update={"compiler": "native"})
     result = CompileResult(status=ResultStatus.DONE, module="m.zip", chosen=0, candidates=(won,))
     lines = [*render_result.next_steps(result, catalog.find(board).profile)]

@@ -58,3 +58,8 @@ def test_resolution_list_needs_one_value_per_axis():
     alike, own = read_features(SHARED | {"resolution": [0.001] * 3}), read_features(OWN)
     assert alike.definition == read_features(SHARED).definition
     assert Features.model_validate_json(own.model_dump_json()) == own
+
+
+def test_readings_that_are_mostly_clipped_get_advice_on_their_unit():
+    in_mg = 1000 * SIGNAL / [1, 1, 100]
+    assert loaded(SHARED, in_mg).remarks[0].endswith("such as from mg to g")

@@ -135,7 +135,8 @@ class _ClipFeatures:
             self.samples = _median_length(split.list_seconds(), self._definition)
         if not self._definition.frames(self.samples):
             raise UsageError(
-                f"clips of {self.samples:,} samples are too short for a frame of features"
+                f"clips of {self.samples:,} samples are too short for a frame of features. Raise "
+                "`samples` in the features"
             )
         # For each recording, a copy that has one empty "reading" and one label for each clip. The
         # code that numbers the classes and groups of recordings can then do that for clips.
@@ -154,7 +155,10 @@ class _ClipFeatures:
         while batch := list(islice(recordings, max(_SAMPLES_AT_ONCE // self.samples, 1))):
             yield self._compute_audio_features(batch)
         if not any(len(clip.readings) for clip in self._clips):
-            raise UsageError(f"no log in {self._name} has the {self.samples:,} readings of a clip")
+            raise UsageError(
+                f"no log in {self._name} has the {self.samples:,} readings of a clip. Record "
+                "longer logs, or lower `samples` in the features"
+            )
 
     def list_labels_and_groups(self) -> dict[str, Any]:
         """Return the file, the group and the class of each clip, after `iter_features`."""

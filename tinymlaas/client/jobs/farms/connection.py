@@ -204,7 +204,8 @@ class BrokerConnection(EventDispatcher):
             failover = link.nodes.failover_seconds if link.nodes.failure is None else 0.0
             if time.monotonic() >= deadline + failover and not link.is_ready:
                 raise problem or BrokerUnavailable(
-                    "RabbitMQ accepts the login but does not respond"
+                    "RabbitMQ accepts the login but does not respond. Check its log for a memory "
+                    "or disk alarm"
                 )
 
     def _check_open(self) -> None:

@@ -18,9 +18,10 @@ from tinymlaas.contract.quoting import command_line
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.targets import catalog
 from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import cores_in_families
+from tinymlaas.targets.cores import cores_in_families, family_of
 
 _PYTHON = "python" if sys.platform == "win32" else "python3"
+_ARDUINO_VENDORS = ("Arduino", "Adafruit", "PJRC", "Seeed Studio", "SparkFun")
 
 
 def next_steps(
@@ -69,6 +70,9 @@ def _suggest_command(result: CompileResult, board: DeviceProfile, module: Path) 
     # These two machines check the modules that are delivered as source, for an Xtensa ESP32.
     if machines & {OTHER_CORE, XTENSA_MACHINE} or (board.is_esp32 and is_plain_c):
         yield f"next        {export} esp-idf  # or arduino"
+    elif _is_for_arduino(result, board):
+        yield f"next        {export} arduino"
+        yield "            packs it as a library for the Arduino IDE; also --as platformio or cmake"
     elif is_plain_c:
         yield f"next        {export} cmake"
         yield "            packs it for your firmware; also --as arduino, zephyr or platformio"
@@ -79,6 +83,14 @@ def _suggest_command(result: CompileResult, board: DeviceProfile, module: Path) 
         )
         yield f"next        {command_line([_PYTHON, '-m', 'zipfile', '-e', str(module), name])}"
         yield f"            unpacks it; {name}/{interface} says how to call it"
+
+
+def _is_for_arduino(result: CompileResult, board: DeviceProfile) -> bool:
+    """Return whether the module is plain C for a board that is usually programmed with Arduino."""
+    if result.chosen is None or result.candidates[result.chosen].compiler != NATIVE:
+        return False
+    is_arm = family_of(board.core) is CoreFamily.CORTEX_M
+    return family_of(board.core) is CoreFamily.AVR or (is_arm and board.vendor in _ARDUINO_VENDORS)
 
 
 def _exports_to_cmake(result: CompileResult, board: DeviceProfile) -> bool:

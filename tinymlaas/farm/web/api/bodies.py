@@ -354,7 +354,7 @@ async def _parse_form(
         raise UsageError(f"the form is malformed: {error}") from None
     opened.push_async_callback(form.close)
     if parser.is_inside_folder_file:
-        raise UsageError("the form is malformed: it ends in the middle of a file")
+        raise UsageError("the form is malformed: it ends in the middle of a file. Send it again")
     zipped = {name: await run_in_threadpool(x.finish) for name, x in parser.folders.items()}
     return FormData([(name, zipped.get(name, part)) for name, part in form.multi_items()])
 

@@ -124,7 +124,10 @@ class Tokens:
         grant = self._grants.get(digest)
         if grant is not None and grant.expires is not None and grant.expires <= datetime.now(UTC):
             when = f"{grant.expires.astimezone(UTC):%Y-%m-%d %H:%M} UTC"
-            raise BadToken(f"the token {grant.name} of tenant {grant.tenant} expired at {when}")
+            raise BadToken(
+                f"the token {grant.name} of tenant {grant.tenant} expired at {when}. Ask the "
+                "farm's operator for a new one"
+            )
         return grant
 
     def _access_file_stamp(self) -> object:

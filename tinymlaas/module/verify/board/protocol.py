@@ -116,7 +116,8 @@ class HarnessClient:
         measurement = self._request_measurement("i", 0)
         if measurement.status != 0:
             raise BoardFailed(
-                f"on {self._link.name} the module's init returned {measurement.status}"
+                f"on {self._link.name} the module's init returned {measurement.status}. Check that "
+                "the module was compiled for this board"
             )
         return measurement
 
@@ -164,7 +165,8 @@ class HarnessClient:
             return None
         if measurement.status != 0:
             raise BoardFailed(
-                f"on {self._link.name} the module's invoke returned {measurement.status}"
+                f"on {self._link.name} the module's invoke returned {measurement.status}. Check "
+                "that the module was compiled for this board"
             )
         return measurement
 
@@ -198,7 +200,10 @@ class HarnessClient:
             elif len(answer.payload) == size:
                 return answer.payload
             else:
-                raise BoardFailed(f"the harness on {self._link.name} refuses the request '{kind}'")
+                raise BoardFailed(
+                    f"the harness on {self._link.name} refuses the request '{kind}'. Write the "
+                    "harness again with 'tinymlaas harness', and flash it"
+                )
         raise self._damaged_requests_error()
 
     def _encode_request(self, kind: str, index: int, payload: bytes) -> bytes:

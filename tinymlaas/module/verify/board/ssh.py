@@ -79,7 +79,8 @@ def run_over_ssh(job: RunJob, destination: str, patience: float) -> RunResult:
         )
     except subprocess.TimeoutExpired:
         raise Failure(
-            f"the module did not finish on {destination} within {job.timeout:g} s"
+            f"the module did not finish on {destination} within {job.timeout:g} s. If the board is "
+            "that slow, raise --timeout"
         ) from None
     return _parse_run_result(done, job, destination)
 

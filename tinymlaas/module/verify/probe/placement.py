@@ -84,7 +84,7 @@ def ram_ranges(target: CapabilityClass, size: int, free: FreeRam, hint: str) -> 
             region_list = ", ".join(f"{region.start:#x} to {region.stop:#x}" for region in regions)
             raise WrongBoard(
                 f"--ram-address {address:#x}: the {size:,} bytes needed from there on are not "
-                f"within the board's RAM ({region_list})"
+                f"within the board's RAM ({region_list}). Choose an address within that RAM"
             )
         return [range(start, start + size)]
     # RAM from which code may not run is tried last.

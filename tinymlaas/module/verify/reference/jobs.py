@@ -213,7 +213,10 @@ def vectors_for_samples(files: ModelFiles, samples: list[Sample], effort: Effort
     runner = _ReferenceRunner(files, generator, samples[0], effort, sequence=True)
     valid = InputSearch(files.summary, generator, runner.open_fastest().run).keep_finite(samples)
     if not valid:
-        raise UnsupportedModel("the reference has no finite outputs for any of the samples")
+        raise UnsupportedModel(
+            "the reference has no finite outputs for any of the samples. Give samples like those "
+            "of the model's training"
+        )
     return runner.run_checked(valid)
 
 

@@ -26,6 +26,11 @@ from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
 
+_NO_LABELS = (
+    "the samples have no labels. A file needs a column or array 'labels'. A folder needs a "
+    "subfolder for each class, or --file-pattern"
+)
+
 
 def plan_accuracy(
     module: str,
@@ -91,6 +96,8 @@ def measure_archive_accuracy(
     )
     record = read_record(archive)
     threshold = record.anomaly_threshold
+    if loaded.answers is None and threshold is None and not loaded.unlabelled:
+        accuracy = accuracy.model_copy(update={"unlabelled": _NO_LABELS})
     if loaded.answers is not None or threshold is not None:
         keeps_state = sequence or manifest.is_streaming
         outputs = run_archive(

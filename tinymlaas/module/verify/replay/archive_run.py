@@ -255,7 +255,10 @@ def replay_golden(archive: Archive, cache: Path, runners: Runners | None = None)
     _reject_source_only_module(archive)
     certificate = archive.manifest.verification
     if certificate is None:
-        raise VerificationError("the module was built but never run: there is nothing to repeat")
+        raise VerificationError(
+            "the module was built but never run: there is nothing to repeat. Compile it again on a "
+            "machine that has its simulator"
+        )
     if certificate.level is Level.HOST and not archive.manifest.target.accelerator:
         raise VerificationError(
             f"the module itself was never run (its numbers are those of {certificate.simulator}): "

@@ -129,7 +129,10 @@ def _unwrap_fitted(model: Any) -> Any:
         )
         raise UsageError(f"{_name_model(model)} is not fitted: {advice}") from None
     if not unwrapped.steps:
-        raise UsageError("the pipeline computes nothing: all its steps are passthrough")
+        raise UsageError(
+            "the pipeline computes nothing: all its steps are passthrough. Add a step that "
+            "computes something"
+        )
     _reject_unfitted(unwrapped.model, _name_model(unwrapped.model))
     return unwrapped.model
 

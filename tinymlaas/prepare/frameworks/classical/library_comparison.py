@@ -90,7 +90,8 @@ class PredictionComparison:
         if not inputs:
             first.compute(np.ones((1, len(self.features))))  # its error says more
             raise UnsupportedModel(
-                "the model refuses all generated inputs, so its conversion cannot be checked"
+                "the model refuses all generated inputs, so its conversion cannot be checked. Give "
+                "real samples with --data"
             )
         samples = sum(self.count_agreeing(rows, f"samples of {name}") for name, rows in files)
         return PredictionAgreement(inputs, samples, self._note_weakness(labels))
