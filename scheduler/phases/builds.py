@@ -342,7 +342,9 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
         "status": CandidateStatus.FAILED,
         "reasons": end.reasons or ("the worker returned no accuracy",),
     }
-    if end.unlabelled and (note := Code.NO_ACCURACY(why=end.unlabelled)) not in plan.notes:
+    # A training gives windows without labels as the data, and has its own figures.
+    reason = end.unlabelled if plan.model.trained is None else None
+    if reason and (note := Code.NO_ACCURACY(why=reason)) not in plan.notes:
         plan.notes += (note,)
     for sampled_row in plan.rows_by_judge.pop(end.action, []):
         if (report := sampled_row.built) is not None:

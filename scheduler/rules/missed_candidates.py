@@ -31,7 +31,7 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     for name, value in sorted(plan.order.options.items()):
         if name not in winner.options:
             yield Code.OPTION_NOT_USED(name=name, value=value, compiler=winner.compiler)
-    if plan.order.data is not None and not winner.checked:
+    if plan.order.data is not None and plan.model.trained is None and not winner.checked:
         yield Code.NO_ACCURACY(why="the module could not be run here, so --data was not used on it")
     board = next((row.board for row in plan.table if row.board), None)
     if board is not None and (npu := find_unused_npu(board)):

@@ -38,7 +38,9 @@ def test_the_offered_pattern_trains_and_tests_a_module_of_both_sensors(cli: Cli)
     train = ("train", "logs", "--board", "host", "--effort", "0.1", "--json")
     (reason,) = cli(*train).json["reasons"]
     option = shlex.split(re.search("--file-pattern '.*?'", reason)[0])
-    module = cli(*train, *option).json["module"]
+    trained = cli(*train, *option).json
+    assert "no-accuracy" not in [entry["code"] for entry in trained.get("codes", ())]
+    module = trained["module"]
     header = zipfile.ZipFile(cli.home / module).read("include/logs.h").decode()
     assert re.findall(r"LOGS_AXIS_([A-Z]{3}_[XYZ])\b", header)[:6] == [
         f"{sensor}_{axis}" for sensor in ("ACC", "GYR") for axis in "XYZ"

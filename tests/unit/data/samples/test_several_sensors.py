@@ -76,19 +76,16 @@ def test_sensors_with_other_rates_starts_and_a_gap_give_the_true_signal(seed, tm
     data = read(tmp_path, file_pattern=PATTERN)
     assert (data.axes, data.rate, data.classes) == (AXES, rates.max(), ("walk",))
     fastest = stamps[rates.argmax()]
-    margins = 0.5 / rates
-    covered = np.logical_and.reduce(
-        [
-            np.abs(fastest[:, None] - x).min(axis=1) <= x_margin * 1.0001
-            for x, x_margin in zip(stamps, margins, strict=True)
-        ]
-    )
-    before, after = (fastest[covered & side] for side in (fastest < 5, fastest > 5))
+    first = max(seconds[0] for seconds in stamps)
+    last = min(seconds[-1] for seconds in stamps)
+    gap = stamps[with_gap].searchsorted(5)
+    before = fastest[(fastest >= first) & (fastest <= stamps[with_gap][gap - 1])]
+    after = fastest[(fastest >= stamps[with_gap][gap]) & (fastest <= last)]
     assert [len(take.readings) for take in data.recordings] == [len(before), len(after)]
     for take, seconds in zip(data.recordings, (before, after), strict=True):
         errors = np.abs(take.readings - move(seconds))
         assert errors[30:-30].max() < 0.02
-        assert errors.max() < 0.8  # an end is held for up to half a period
+        assert errors.max() < 0.2  # at an end, the filter lacks the readings beyond
 
 
 @pytest.mark.parametrize(("tick", "jitter"), [(0.001, 0.002), (1, 0)])

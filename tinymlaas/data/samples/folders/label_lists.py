@@ -201,7 +201,7 @@ def _read_list(name: str, path: Path, finder: FileFinder, notes: list[str]) -> l
     if not (has_file or (is_label_list and any(map(finder.find_padded, words)))):
         return []
     try:
-        rows, _, encoding_notes = parse_index(IndexFile(name, data), is_list=True)
+        rows, _, encoding_notes, _ = parse_index(IndexFile(name, data), is_list=True)
     except UnknownEncoding:
         raise
     except UsageError as error:

@@ -77,8 +77,8 @@ class SensorLog:
         return np.maximum.accumulate(even_seconds)
 
     def covers(self, times: Array) -> Array:
-        """Mark the `times` at which the sensor was recording, give or take half a period."""
-        margin = 0.5 / self.rate
+        """Mark the `times` at which the sensor was recording."""
+        margin = 0.01 / self.rate  # for rounded stamps
         bounds = [
             (self.seconds[rows.start] - margin, self.seconds[rows.stop - 1] + margin)
             for rows in self.list_stretches()
