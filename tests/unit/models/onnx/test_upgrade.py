@@ -151,8 +151,8 @@ def test_upgraded_results_are_compared_with_the_original_file():
 
 @pytest.mark.parametrize(("operator", "opset"), [("Identity", 1), ("Softmax", 1), ("Relu", 6)])
 def test_an_old_opset_is_taken_if_its_operators_have_not_changed(operator, opset):
-    summary = inspect(model(node(operator), (1, 2), opset).SerializeToString(), "old.onnx").summary
-    assert any(f"opset {opset}: converted to 13" in note for note in summary.notes)
+    notes = inspect(model(node(operator), (1, 2), opset).SerializeToString(), "old.onnx").notes
+    assert any(f"opset {opset}: converted to 13" in note for note in notes)
 
 
 def test_opsets_that_onnxruntime_does_not_compute_are_refused():

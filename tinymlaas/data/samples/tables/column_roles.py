@@ -389,7 +389,7 @@ def make_label_doubt(name: str, column: str) -> UsageError:
     """Return the error for a `column` of the log `name` that may or may not hold its labels."""
     quoted = quote_argument(column)
     return UsageError(
-        f"{name}: column {column} may hold the labels. Give --label-column {quoted}, or "
+        f"{name}: column {column} may hold the labels: give --label-column {quoted}, or "
         f"--group-column {quoted} if it tells recordings apart. Otherwise name the readings with "
         "--columns. If each row is a sample, train with --table"
     )

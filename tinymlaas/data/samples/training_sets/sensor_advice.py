@@ -54,7 +54,9 @@ def advise_pattern(
 
 
 def _write_option(pattern: str) -> str:
-    return command_line(["--file-pattern", pattern])
+    """Return the option with quotes in any case, which keep the sentence's full stop out of it."""
+    quoted = command_line([pattern])
+    return f"--file-pattern '{pattern}'" if quoted == pattern else f"--file-pattern {quoted}"
 
 
 def _iter_patterns(part: NamedPart, replacement: str, user_pattern: str | None) -> Iterator[str]:
