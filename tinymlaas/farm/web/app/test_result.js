@@ -50,7 +50,7 @@ export function describeTest(test, trained, fileName) {
   const tiles = figures.map(([metric, name]) => tile(metric.module, `${name} on ${metric.samples.toLocaleString("en")} samples of `, text(fileName)));
   const gaps = gapLines(evaluation);
   tiles[0].append(...gaps);
-  if (isWorse) tiles[0].append(element("small", "doubt", "worse than stated: add such recordings to the training"));
+  if (isWorse) tiles[0].append(element("small", "doubt", "worse than stated: check their units, and if these are right, add such recordings to the training"));
   if (stated) tiles.unshift(tile(stated, `${figures[0][1]}, as stated by the training`));
   const list = figures.map(([metric, name]) => `${percent(metric.module.value)} ${name}`).join(" and ");
   const coverage = gaps.length ? ` (${gaps.map((line) => line.textContent).join("; ")})` : "";
