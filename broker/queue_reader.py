@@ -49,8 +49,10 @@ class QueueReader:
         self._on_message(channel, method, properties, body)
         if self._channel.is_open:
             self._channel.basic_qos(prefetch_count=MAX_MESSAGES)
-            self._channel.basic_consume(self._queue, self._on_message)
-            self._check_progress(previous_count=-1)
+            # A slow broker is silent until it has answered the subscription.
+            self._channel.basic_consume(
+                self._queue, self._on_message, callback=lambda _: self._check_progress(-1)
+            )
 
     def _on_message(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
         self._bodies.append(body)

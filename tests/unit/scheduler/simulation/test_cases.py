@@ -300,6 +300,7 @@ def test_a_sleeping_pool_is_woken_for_a_task_that_its_queue_has_lost(deleted_at:
         pytest.param(650740, id="a scheduler ends between the usage and the history"),
         pytest.param(9900864, id="a scheduler loses the lock between them"),
         pytest.param(9900144, id="a former leader ends a job that its successor has cancelled"),
+        pytest.param(19400296, id="a slow broker delays the saved cancellations"),
     ],
 )
 def test_a_seed_that_once_failed_passes(seed: int) -> None:
