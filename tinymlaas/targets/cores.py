@@ -1,6 +1,6 @@
 """Describes every supported CPU core: its toolchain, features and simulators.
 
-After a change run `make docs`: see "Add a core" in docs/models/choose-a-board.md.
+After a change run `make docs`: see "Add a core" in docs/design/source-code.md.
 
 Plain C kernels run on any core; faster ones in `compiler/kernels/` are optional. A new QEMU machine
 goes into `machines.py`, a new model of cycles into `pipelines.py`. Another gcc also needs its

@@ -126,9 +126,7 @@ def compiles_as_c_and_cpp(folder: Path, include: str, *sources: str) -> None:
 
 @pytest.mark.slow
 def test_a_board_is_added_as_the_page_says() -> None:
-    page = read_page("docs/models/choose-a-board.md").partition("## Add a core")[
-        0
-    ]  # that has a test of its own
+    page = read_page("docs/models/choose-a-board.md")
     with guardian.scratch_folder("test-pages") as folder:
         (profile,) = blocks(page, "toml")
         (newcomer(folder) / "my-l476.toml").write_text(profile)

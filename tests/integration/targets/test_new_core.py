@@ -1,4 +1,4 @@
-"""A core is added by one record (docs/models/choose-a-board.md), here in a copy of the package."""
+"""A core is added by one record (docs/design/source-code.md), here in a copy of the package."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from scripts.commits import ROOT
 
 
 def test_new_core_from_the_manual_compiles_links_verifies_and_exports(tmp_path: Path) -> None:
-    section = (ROOT / "docs/models/choose-a-board.md").read_text().partition("## Add a core")[2]
+    section = (ROOT / "docs/design/source-code.md").read_text().partition("## Add a core")[2]
     record = re.search(r"```python\n(.*?) *```", section, re.DOTALL)[1]
     tree = tmp_path / "tree"
     shutil.copytree(ROOT / "tinymlaas", tree / "tinymlaas")
