@@ -77,7 +77,6 @@ nav:
       - start/quickstart.md
       - start/install.md
       - start/train-a-model.md
-      - start/record.md
       - start/notebooks.md
       - start/troubleshooting.md
   - Tutorials:
@@ -156,10 +155,7 @@ nav:
           - Sample files: reference/sample-files.md
           - Sensor logs and tables: reference/sensor-logs.md
           - Inspect a data set: reference/data-sets.md
-          - Inputs and results of train: reference/train.md
-          - The search of train: reference/training.md
-          - The rules of train --stream: reference/train-stream.md
-          - Old against new: reference/retraining.md
+          - Training: reference/training.md
           - Front ends and streams: reference/front-ends.md
           - Object detectors: reference/object-detectors.md
           - Board profiles: reference/board-profiles.md
