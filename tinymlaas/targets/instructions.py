@@ -89,7 +89,7 @@ _VECTOR = (
 )
 _RISCV = (
     (Kind.VECTOR, r"esp\.zero"),
-    (Kind.VECTOR_MEMORY, r"esp\."),  # the ESP32-P4's products also load a vector
+    (Kind.VECTOR_MEMORY, r"esp\."),  # most do load or store, and the others' times are not known
     (Kind.BRANCH, r"b|j|ret"),
     (Kind.LOAD, r"f?l[bhw]u?$"),
     (Kind.STORE, r"f?s[bhw]$"),

@@ -59,8 +59,8 @@ _QS = _q(12, 13, 14)
 _AS = _Operand((4, 5, 6, 7), "a")
 _AD = _Operand((8, 9, 10, 11), "a")
 _ZERO = _Operand(())
-# Immediates by which an address is incremented, in units of 4 and of 16 bytes.
-_BY_4, _BY_16 = (_Operand((*range(8, 15), 22), step=step) for step in (4, 16))
+# Immediates by which an address is incremented, in units of 4, 8 and 16 bytes.
+_BY_4, _BY_8, _BY_16 = (_Operand((*range(8, 15), 22), step=step) for step in (4, 8, 16))
 # The operands of a multiply-accumulate that also loads a vector: the loaded register, the address,
 # its increment, and the two factors.
 _FUSED_OPERANDS = (
@@ -72,6 +72,9 @@ _INDEXED_OPERANDS = (
     *(_q(16, 17, 18), _q(14, 15, 0), _AS),
     *(_Operand((19, 24), lane=True), _Operand((23, 12, 13), lane=True)),
 )
+# A product with one lane of a vector names that lane. It has other bits if it also loads a vector.
+_LANE = _Operand((4, 15, 20, 21), lane=True)
+_FUSED_LANE = _Operand((20, 16, 17, 18), lane=True)
 # These tables map mnemonics to the instruction's bits with all operands 0.
 _LANEWISE = {
     "vadds.s16": 0x8E0064,
@@ -107,12 +110,24 @@ _FORMS = {
     "zero.q": _Form(0xCD7FA4, _NO_LATENCY, (_QU,), "w"),
     "zero.accx": _Form(0x250804, _NO_LATENCY, accumulator="w"),
     "zero.qacc": _Form(0x250844, _NO_LATENCY, accumulator="w"),
+    "ld.accx.ip": _Form(0x0E0004, _LOAD, (_AS, _BY_8), "rr", "w"),
+    "st.accx.ip": _Form(0x020004, _NO_LATENCY, (_AS, _BY_8), "rr", "r"),
     "srs.accx": _Form(0x7E1004, _NO_LATENCY, (_AD, _AS, _ZERO), "wrr", "b"),
     "srcmb.s16.qacc": _Form(0xCD7204, _NO_LATENCY, (_QU, _AS, _ZERO), "wrr", "b"),
+    "srcmb.s8.qacc": _Form(0xCD7A04, _NO_LATENCY, (_QU, _AS, _ZERO), "wrr", "b"),
+    "vmulas.s8.qacc": _Form(0x1A20C4, _MAC, (_QX, _QY), "rr", "w"),
+    "vmulas.s8.qacc.ld.ip": _Form(0xF003000E, _MAC, _FUSED_OPERANDS, "wrrrr", "w"),
+    "vsmulas.s8.qacc": _Form(0x8E0044, _MAC, (_QX, _QY, _LANE), "rrr", "w"),
+    "vsmulas.s8.qacc.ld.incp": _Form(
+        0xE0200C0E, _MAC, (*_FUSED_OPERANDS[:2], *_FUSED_OPERANDS[3:], _FUSED_LANE), "wrrrr", "w"
+    ),
     "vmulas.s16.qacc": _Form(0x1A2084, _MAC, (_QX, _QY), "rr", "w"),
     "vmulas.s16.qacc.ld.ip": _Form(0xF001000E, _MAC, _FUSED_OPERANDS, "wrrrr", "w"),
     "vmulas.s16.accx.ld.ip": _Form(0xF000000E, _MAC, _FUSED_OPERANDS, "wrrrr", "w"),
     "vmulas.s8.accx.ld.ip": _Form(0xF002000E, _MAC, _FUSED_OPERANDS, "wrrrr", "w"),
+    "vmulas.s8.accx.ld.xp": _Form(
+        0xF012000E, _MAC, (*_FUSED_OPERANDS[:2], _AD, *_FUSED_OPERANDS[3:]), "wrrrr", "w"
+    ),
     **{name: _Form(word, _NO_LATENCY, (_QU, _QX, _QY), "wrr") for name, word in _LANEWISE.items()},
     **{
         name: _Form(word, _NO_LATENCY, (_QU, _q(4, 6, 7), _q(5, 10, 11)), "wrr")

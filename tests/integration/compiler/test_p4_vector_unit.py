@@ -21,7 +21,6 @@ from tests.support.compiler.operators.random_cases import merged
 from tests.support.compiler.operators.running import Oracle
 from tests.support.compiler.operators.simulate import compile_for
 from tests.support.optional import optional
-from tinymlaas.compiler.kernels.common.pie.p4 import STORE_SUMS
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.module.compiler import CompileTask
@@ -160,10 +159,11 @@ def test_the_model_saturates_as_the_word_says(
         word = encode_p4_pie(product, version)
         word &= ~saturation_bit if version == 22 and not saturates else -1
         products = [f".word {word:#010x}"] * 8
-        loop = ["li a5, 0", "li t0, 32768", "9:", "mv a4, a1", *products, "addi t0, t0, -1"]
-        store = f".word {encode_p4_pie(STORE_SUMS[0], version):#010x}"
+        # The routine leaves a4, a5 and a7 unused, and has its weights in t0.
+        loop = ["li a5, 0", "li a7, 32768", "9:", "mv a4, t0", *products, "addi a7, a7, -1"]
+        store = f".word {encode_p4_pie('esp.st.qacc.l.l.128.ip a2, 16', version):#010x}"
         assert source.count(store) == 1
-        source = source.replace(store, "\\n".join([*loop, "bnez t0, 9b", "li a5, 16", store]))
+        source = source.replace(store, "\\n".join([*loop, "bnez a7, 9b", store]))
     (tmp_path / "out/model.c").write_text(source)
     library = build_library(job_files.read(tmp_path / "out"), compiled, "net", P4)
     sample = [np.full((1, 1, 1, 512), -128, np.int8)]

@@ -1,8 +1,9 @@
 """Random int8 networks for the ESP32-S3's and P4's vector kernels, and a comparison with TFLM.
 
-    python -m tests.support.compiler.int8_graphs [--graphs 500] [--first 0] [--chip p4]
+    python -m tests.support.compiler.int8_graphs [--graphs 500] [--first 0] [--chip p4] [--powers]
 
 A number always gives the same graph. Several graphs share a module, since building takes longest.
+With ``--powers``, most scales are powers of two, and there are more layers without weights.
 """
 
 from __future__ import annotations
@@ -22,10 +23,14 @@ from tflite import ActivationFunctionType as Activation
 from tests.support.compiler.operators import draws
 from tests.support.compiler.operators.options import (
     AddOptions,
+    ConcatenationOptions,
     Conv2DOptions,
     DepthwiseConv2DOptions,
     FullyConnectedOptions,
+    MulOptions,
     Pool2DOptions,
+    ReducerOptions,
+    ResizeNearestNeighborOptions,
 )
 from tests.support.compiler.operators.random_cases import merged, values
 from tests.support.compiler.operators.running import Oracle
@@ -175,6 +180,100 @@ def _add_random_layer(net: Network, rng: np.random.Generator) -> None:
     net.conv(channels, window, stride, dilation, int(fits and rng.random() < 0.4))
 
 
+class PowerNetwork(Network):
+    """A chain whose layers mostly have scales just below powers of two, in tensors of one scale."""
+
+    def unary(self, name: str, result: T, *constants: list[int], options=None):
+        """Add an operator whose further inputs are lists of int32."""
+        tensors = (T((len(x),), "int32", data=np.array(x, np.int32)) for x in constants)
+        self.last = self.model.op(name, (self.last, *map(self.model.add, tensors)), result, options)
+        return self
+
+    def multiply(self, other: int):
+        result = replace(
+            self._tensor(self.shape), scale=float(np.float32(self.rng.uniform(0.05, 0.2)))
+        )
+        self.last = self.model.op("MUL", (self.last, other), result, MulOptions(self._activation()))
+        return self
+
+    def _tensor(self, shape: tuple[int, ...]) -> T:
+        tensor = super()._tensor(shape)
+        # Only the sums and products of two tensors get other scales.
+        return tensor if self.rng.random() < 0.1 else replace(tensor, scale=2.0**-5)
+
+    def _weighted(self, shape: tuple[int, ...], axis: int, scales=None) -> list[int]:
+        rng, count = self.rng, shape[axis]
+        taps = prod(shape) // count
+        largest = int(rng.choice([1, 3, 20, 128]))
+        data = rng.integers(-largest, largest, shape)
+        if rng.random() < 0.1:  # sums near the limit of the S3's lanes
+            data = np.full(shape, -min(128, rng.integers(3800, 4200) // taps))
+        usual = round(np.log2(2 * largest * taps**0.5)) + rng.choice([0, 0, 0, 3])
+        spread = rng.choice([1, 2, 3, 4, 8])
+        shifts = (usual - spread // 2 + rng.integers(spread, size=count)).clip(1, 15)
+        source = self.model.tensors[self.last].scale
+        # Exact powers round twice, and too distant scales differ from them only in a few sums.
+        nearness = rng.choice([1 - 2.0**-23] * 6 + [1, 1 - 2.0**-14, 1 + 2.0**-23])
+        scale = (nearness * 2.0**-shifts * 2.0**-5 / source).astype(np.float32)
+        bias = np.rint(rng.uniform(-30, 30, count) * 2.0**shifts)
+        return [
+            self.model.add(T(shape, "int8", list(scale), 0, data.astype(np.int8), axis)),
+            self.model.add(T((count,), "int32", list(source * scale), 0, bias.astype(np.int32))),
+        ]
+
+
+def random_power_graph(seed: int) -> Model:
+    """Return two or three layers whose sums can mostly be shifted, and some without weights."""
+    rng = np.random.default_rng([seed, 3])
+    size = int(rng.integers(1, 7)), int(rng.choice([1, 2, 3, 5, 8, 16]))
+    net = PowerNetwork(seed, (1, *size, int(rng.choice([*_CHANNELS, 3, 16, 16, 32, 32]))))
+    for _ in range(rng.integers(2, 4)):
+        _add_random_layer(net, rng)
+        net.model.outputs += [net.last] * (rng.random() < 0.5)  # else the next may work in place
+        if rng.random() < 0.6:
+            _add_layer_without_weights(net, rng)
+            net.model.outputs.append(net.last)
+    if rng.random() < 0.4:
+        net.dense(int(rng.integers(1, 2 + min(40, _MAX_MACS // prod(net.shape)))), prod(net.shape))
+    model = net.finish()
+    model.outputs[:] = dict.fromkeys(model.outputs)
+    return model
+
+
+def _add_layer_without_weights(net: PowerNetwork, rng: np.random.Generator) -> None:
+    source = net.last
+    tensor = net.model.tensors[source]
+    _, height, width, depth = tensor.shape
+    gate = replace(tensor, scale=1 / 256, zero=-128)
+    mean = replace(tensor, shape=(1, 1, 1, depth), scale=float(np.float32(rng.uniform(0.01, 0.05))))
+    match rng.choice(["add", "swish", "excite", "pool", "pool", "join", "resize"]):
+        case "add":
+            net.unary("LOGISTIC", gate).add(source)
+        case "swish":
+            net.unary("LOGISTIC", gate).multiply(source)
+        case "excite":
+            factors = net.unary("MEAN", mean, [1, 2], options=ReducerOptions(True)).last
+            net.last = source
+            net.multiply(factors)
+        case "pool":
+            window, stride, padding = rng.integers(1, 4, 2), rng.integers(1, 3, 2), rng.integers(2)
+            window = np.minimum(window, (height, width)).tolist()
+            sides = zip((height, width), window, stride.tolist(), strict=True)
+            shape = (1, *(draws.out_size(*side, 1, int(padding)) for side in sides), depth)
+            options = Pool2DOptions(int(padding), *stride.tolist()[::-1], *window[::-1], 0)
+            name = str(rng.choice(["MAX_POOL_2D", "AVERAGE_POOL_2D"]))
+            net.unary(name, replace(tensor, shape=shape), options=options)
+        case "join":
+            joined = replace(tensor, shape=(1, height, width, 2 * depth))
+            net.last = net.model.op(
+                "CONCATENATION", [source] * 2, joined, ConcatenationOptions(3, 0)
+            )
+        case "resize":
+            larger = replace(tensor, shape=(1, height + 1, width, depth))
+            options = ResizeNearestNeighborOptions(False, False)
+            net.unary("RESIZE_NEAREST_NEIGHBOR", larger, [height + 1, width], options=options)
+
+
 def random_signal_graph(seed: int, training: int = 0) -> Model:
     """Return a long window of few channels, and a depthwise layer with a depth multiplier.
 
@@ -226,16 +325,18 @@ def main() -> int:
     parser.add_argument("--graphs", type=int, default=500)
     parser.add_argument("--first", type=int, default=0)
     parser.add_argument("--chip", choices=("s3", "p4"), default="s3")
+    parser.add_argument("--powers", action="store_true")
     given, failed = parser.parse_args(), False
     run = run_on_p4 if given.chip == "p4" else run_on_s3
     end = given.first + given.graphs
     for first, options in zip(range(given.first, end, _GRAPHS_A_MODULE), cycle(_OPTIONS)):
         seeds = range(first, min(first + _GRAPHS_A_MODULE, end))
-        graphs = [random_graph(seed) for seed in seeds]
+        graphs = [*map(random_power_graph if given.powers else random_graph, seeds)]
         owners = [seed for seed, each in zip(seeds, graphs, strict=True) for _ in each.outputs]
         with tempfile.TemporaryDirectory() as folder:
             wrong = {owners[n] for n in run(merged(graphs), Path(folder), options)}
-            layers = Path(folder, "out/model.c").read_text().count("TK_PIE_SHARED")
+            source = Path(folder, "out/model.c").read_text()
+            layers = source.count("TK_PIE_SHARED") + source.count("  tk_pie_shifted_")
         print(
             f"to {seeds[-1]} {options}: {layers} vector kernels, wrong: {wrong or 'none'}",
             flush=True,

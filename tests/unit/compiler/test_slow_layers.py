@@ -6,7 +6,7 @@ import pytest
 from tests.support.compiler.chain_graphs import Chain
 from tests.support.compiler.int8_graphs import P4
 from tests.support.compiler.operators.networks import conv
-from tests.support.compiler.operators.options import MulOptions
+from tests.support.compiler.operators.options import MulOptions, SoftmaxOptions
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.optional import optional
 from tinymlaas.compiler.emit.layer_list import layer_list
@@ -106,9 +106,10 @@ def test_a_layer_names_the_option_that_keeps_its_vector_kernel_from_it(options, 
 
 @pytest.mark.skipif(not isa_of(P4).p4_pie, reason=optional("there is no QEMU for RISC-V"))
 def test_an_operator_without_any_kernel_for_the_p4_does_not_blame_its_shape():
-    model, tensor = Model(), T((1, 600), "int8", 0.05)
-    inputs = [model.input(tensor) for _ in range(2)]
-    model.outputs.append(model.op("MUL", inputs, tensor, MulOptions(0)))
+    model = Model()
+    inputs = [model.input(T((1, 600), "int8", 0.05))]
+    shares = T((1, 600), "int8", 1 / 256, -128)
+    model.outputs.append(model.op("SOFTMAX", inputs, shares, SoftmaxOptions(1.0)))
     built = build(model.to_bytes(), "m_run", P4, parse({}))
     (row,) = layer_list(built.module, built.switches, built.chosen_for)
     assert row.why_slow.endswith("none for this operator and type, whatever its shape")

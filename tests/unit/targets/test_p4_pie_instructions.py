@@ -18,6 +18,10 @@ PUBLISHED = {
         "esp.st.qacc.l.h.128.ip a2, 784": "3b423280",
         "esp.st.qacc.h.l.128.ip a3, -1072": "3bdab2e0",
         "esp.st.qacc.h.h.128.ip a4, 656": "3b5223c0",
+        "esp.ldxq.32 q5, q4, a4, 3, 6": "5f348b78",
+        "esp.srcmb.s16.qacc q2, a2, 0": "3b2802d8",
+        "esp.srcmb.s8.q.qacc q5, q3, 0": "5b14648b",
+        "esp.srcmb.s8.qacc q1, a3, 1": "3ba40278",
     },
     22: {
         "esp.vld.128.xp q6, a4, a0": "1b7a2340",
@@ -29,46 +33,88 @@ PUBLISHED = {
         "esp.st.qacc.l.h.128.ip a1, 1376": "1f8ca110",
         "esp.st.qacc.h.l.128.ip a1, 1360": "1f8ab118",
         "esp.st.qacc.h.h.128.ip a1, -32": "1f9ce11c",
+        # From Espressif's esp-emulator (b6a3fa9), test_apps/smoke/main/pie/cases.S.
+        "esp.andq q2, q4, q2": "1f018089",
+        "esp.ld.qacc.h.h.128.ip a5, 240": "1f9e0308",
+        "esp.ld.qacc.h.l.128.ip t6, -128": "1f90f70c",
+        "esp.ld.qacc.l.h.128.ip s10, 192": "1f180500",
+        "esp.ld.qacc.l.l.128.ip s10, -144": "1f0ef504",
+        "esp.ldxq.32 q4, q1, t4, 2, 4": "9bf05641",
+        "esp.mov.s16.qacc q1": "1b070080",
+        "esp.orq q6, q2, q2": "1f030049",
+        "esp.srcmb.s16.qacc q7, s8, 1": "9f1ca4ff",
+        "esp.srcmb.s8.q.qacc q4, q6, 1": "1b327c8e",
+        "esp.srcmb.s8.qacc q6, s11, 1": "9f98a57f",
+        "esp.vadd.s16 q0, q1, q0": "1b238722",
+        "esp.vadd.s32 q0, q2, q4": "1ba38652",
+        "esp.vcmp.lt.s16 q2, q0, q0": "1f814303",
+        "esp.vcmp.lt.s8 q5, q5, q2": "9f8242ab",
+        "esp.vld.128.ip q0, a1, 160": "1f811107",
+        "esp.vld.l.64.xp q5, s1, s10": "1bf4a840",
+        "esp.vmax.s16 q4, q4, q1": "1f1a4687",
+        "esp.vmax.s8 q0, q6, q1": "1f1842c7",
+        "esp.vmin.s16 q7, q7, q0": "9f9b46e3",
+        "esp.vmin.s8 q0, q6, q2": "1f9842cb",
+        "esp.vmulas.s16.qacc q7, q7": "1ba0a7fe",
+        "esp.vmulas.s16.qacc.ld.ip q0, t4, 112, q2, q6": "1fe3ee5a",
+        "esp.vmulas.s8.qacc q0, q1": "1ba0a506",
+        "esp.vmulas.s8.qacc.ld.ip q7, s10, -32, q7, q7": "1f7e7dfe",
+        "esp.vsmulas.s8.qacc q1, q1, 1": "1ba4b026",
+        "esp.vst.l.64.xp q5, s8, s10": "1b74ac42",
+        "esp.vunzip.16 q4, q4": "1b208692",
+        "esp.vzip.16 q7, q7": "1b2082fe",
+        "esp.vzip.8 q1, q2": "1b20802a",
+        "esp.xorq q5, q4, q1": "9f020485",
+        "esp.zero.q q7": "9b130000",
     },
 }
-# Espressif's binutils-gdb. MATCH and MASK are from include/opcode/esp/: espv2p1/riscv-opc.h
-# (a1893281) and riscv-opc_xespv2p2.h (bf3d84d4).
+# Espressif's binutils-gdb (1eb8fbd5): MATCH and MASK of both versions from include/opcode/esp/, and
+# what opcodes/esp/match_opcode_xespv2p2.c adds for operands that esp-dl and esp-nn leave out.
 MATCH_AND_MASK = {
-    "esp.vld.128.xp": {21: (0x8200405F, 0xFF0863FF), 22: (0x4000621B, 0xFF0863FF)},
-    "esp.vst.128.xp": {21: (0x9200405F, 0xFF0863FF), 22: (0x4200621B, 0xFF0863FF)},
-    "esp.zero.qacc": {21: (0x25B, 0xFFFFFFFF), 22: (0x21B, 0xFFFFFFFF)},
-    "esp.vmulas.s8.qacc.ld.xp": {21: (0x20022FF, 0x30863FF), 22: (0x200221F, 0x30862FF)},
-    "esp.vsmulas.s8.qacc.ld.incp": {21: (0x18063BB, 0x38063FF), 22: (0x100639F, 0x30063FF)},
-    "esp.st.qacc.l.l.128.ip": {21: (0xA000403B, 0xFF0861FF), 22: (0x1010001F, 0xFB1861FF)},
-    "esp.st.qacc.l.h.128.ip": {21: (0x8000403B, 0xFF0861FF), 22: (0x1000001F, 0xFB1861FF)},
-    "esp.st.qacc.h.l.128.ip": {21: (0xE000403B, 0xFF0861FF), 22: (0x1810001F, 0xFB1861FF)},
-    "esp.st.qacc.h.h.128.ip": {21: (0xC000403B, 0xFF0861FF), 22: (0x1800001F, 0xFB1861FF)},
+    "vld.128.ip": (0x200203B, 0x8F0861FF, 0x310001F, 0x83F8607F, 0x0),
+    "vld.128.xp": (0x8200405F, 0xFF0863FF, 0x4000621B, 0xFF0863FF, 0x0),
+    "vst.128.ip": (0x8200203B, 0x8F0861FF, 0x8310001F, 0x83F8607F, 0x0),
+    "vst.128.xp": (0x9200405F, 0xFF0863FF, 0x4200621B, 0xFF0863FF, 0x0),
+    "vld.l.64.xp": (0x8400405F, 0xFF0863FF, 0x4008601B, 0xFF0863FF, 0x0),
+    "vst.l.64.xp": (0x9400405F, 0xFF0863FF, 0x4208601B, 0xFF0863FF, 0x0),
+    "zero.qacc": (0x25B, 0xFFFFFFFF, 0x21B, 0xFFFFFFFF, 0x0),
+    "zero.q": (0x40005B, 0xFFFFFC7F, 0x101B, 0xFFFFFC7F, 0x0),
+    "ld.qacc.l.l.128.ip": (0x2000403B, 0xFF0861FF, 0x10001F, 0xFB1861FF, 0x0),
+    "ld.qacc.l.h.128.ip": (0x403B, 0xFF0861FF, 0x1F, 0xFB1861FF, 0x0),
+    "ld.qacc.h.l.128.ip": (0x6000403B, 0xFF0861FF, 0x810001F, 0xFB1861FF, 0x0),
+    "ld.qacc.h.h.128.ip": (0x4000403B, 0xFF0861FF, 0x800001F, 0xFB1861FF, 0x0),
+    "st.qacc.l.l.128.ip": (0xA000403B, 0xFF0861FF, 0x1010001F, 0xFB1861FF, 0x0),
+    "st.qacc.l.h.128.ip": (0x8000403B, 0xFF0861FF, 0x1000001F, 0xFB1861FF, 0x0),
+    "st.qacc.h.l.128.ip": (0xE000403B, 0xFF0861FF, 0x1810001F, 0xFB1861FF, 0x0),
+    "st.qacc.h.h.128.ip": (0xC000403B, 0xFF0861FF, 0x1800001F, 0xFB1861FF, 0x0),
+    "vmulas.s8.qacc": (0x2C5005F, 0x3FFFFFF, 0x2A5201B, 0x3FF7FFF, 0x8000),
+    "vmulas.s8.qacc.ld.ip": (0x24060BB, 0x3C061FF, 0x240601F, 0x3C060FF, 0x200000),
+    "vmulas.s8.qacc.ld.xp": (0x20022FF, 0x30863FF, 0x200221F, 0x30862FF, 0x100),
+    "vsmulas.s8.qacc": (0x2B0005F, 0x3F87FFF, 0x2A0241B, 0x3E87FFF, 0x100000),
+    "vsmulas.s8.qacc.ld.incp": (0x18063BB, 0x38063FF, 0x100639F, 0x30063FF, 0x800000),
+    "vmulas.s16.qacc": (0x2C7005F, 0x3FFFFFF, 0x2A7201B, 0x3FF7FFF, 0x8000),
+    "vmulas.s16.qacc.ld.ip": (0x2C060BB, 0x3C061FF, 0x2C0601F, 0x3C060FF, 0x200000),
+    "srcmb.s8.qacc": (0x5800203B, 0xDFF863FF, 0x43A0009F, 0xC3F863FF, 0x1C000000),
+    "srcmb.s8.q.qacc": (0x8864005B, 0xF8F7E3FF, 0x8804221B, 0xF887E3FF, 0x700000),
+    "srcmb.s16.qacc": (0xD800203B, 0xDFF863FF, 0xC3A0009F, 0xC3F863FF, 0x1C000000),
+    "vadd.s16": (0x284065F, 0x38FFFFF, 0x286231B, 0x38EFFFF, 0x10000),
+    "vadd.s32": (0x284055F, 0x38FFFFF, 0x284A31B, 0x38DFFFF, 0x20000),
+    "vcmp.lt.s8": (0x2B45F, 0x3FFFC7F, 0x342801F, 0x3FFFC7F, 0x0),
+    "vcmp.lt.s16": (0x3B45F, 0x3FFFC7F, 0x343801F, 0x3FFFC7F, 0x0),
+    "vmax.s8": (0x2AC5F, 0x3FFFC7F, 0x342181F, 0x3FFFC7F, 0x0),
+    "vmin.s8": (0x23C5F, 0x3FFFC7F, 0x342981F, 0x3FFFC7F, 0x0),
+    "vmax.s16": (0x6AC5F, 0x3FFFC7F, 0x346181F, 0x3FFFC7F, 0x0),
+    "vmin.s16": (0x63C5F, 0x3FFFC7F, 0x346981F, 0x3FFFC7F, 0x0),
+    "andq": (0x4205F, 0x3FFFC7F, 0x180001F, 0x3FFFC7F, 0x0),
+    "orq": (0x205F, 0x3FFFC7F, 0x100001F, 0x3FFFC7F, 0x0),
+    "xorq": (0x2205F, 0x3FFFC7F, 0x104001F, 0x3FFFC7F, 0x0),
+    "vzip.8": (0x280005F, 0x3FFFFFF, 0x280201B, 0x3FFFFFF, 0x0),
+    "vzip.16": (0x282005F, 0x3FFFFFF, 0x282201B, 0x3FFFFFF, 0x0),
+    "vunzip.8": (0x284005F, 0x3FFFFFF, 0x284201B, 0x3FFFFFF, 0x0),
+    "vunzip.16": (0x286005F, 0x3FFFFFF, 0x286201B, 0x3FFFFFF, 0x0),
+    "ldxq.32": (0x80205F, 0x80F063FF, 0x4000609B, 0xFC8060FF, 0x0),
+    "mov.s16.qacc": (0x1060005B, 0xFFFFE3FF, 0x8000031B, 0xFFFFE3FF, 0x0),
 }
-# What its assembler adds if the optional operand is left out, as esp-dl and esp-nn do: SAT_16 and
-# SAT_10 in opcodes/esp/latest/riscv-opc.c and include/opcode/esp/latest/riscv.h (7091acda).
-DEFAULT_BITS = {
-    ("esp.vmulas.s8.qacc.ld.xp", 22): 1 << 8,
-    ("esp.vsmulas.s8.qacc.ld.incp", 22): 1 << 23,
-}
-# The fields of that riscv.h, without the bits of integer registers above a5. In 2.1, the step of a
-# store has the bits that its mask leaves.
-QU, QX, QY, LANE = 7 << 10, 7 << 29, 7 << 26, 15 << 19
-RS1, RS2 = 7 << 15, 7 << 20
-HIGH_RS1, HIGH_RS2 = 1 << 18, 1 << 23
-STEP = {21: 15 << 9 | 15 << 20, 22: 15 << 9 | 7 << 21 | 1 << 26}
-
-
-def find_operand_bits(name: str, version: int) -> tuple[int, int]:
-    """Return the bits that our operands may set, and those that only higher registers have."""
-    if name.startswith("esp.st.qacc"):
-        return RS1 | STEP[version], HIGH_RS1
-    return {
-        "esp.zero.qacc": (0, 0),
-        "esp.vld.128.xp": (QU | RS1 | RS2, HIGH_RS1 | HIGH_RS2),
-        "esp.vst.128.xp": (QU | RS1 | RS2, HIGH_RS1 | HIGH_RS2),
-        "esp.vmulas.s8.qacc.ld.xp": (QU | RS1 | RS2 | QX | QY, HIGH_RS1 | HIGH_RS2),
-        "esp.vsmulas.s8.qacc.ld.incp": (QU | RS1 | QX | QY | LANE, HIGH_RS1),
-    }[name]
 
 
 def encode_example(line: str, version: int) -> int:
@@ -81,25 +127,27 @@ def encode_example(line: str, version: int) -> int:
 @pytest.mark.parametrize("version", VERSIONS)
 @pytest.mark.parametrize("name", NAMES)
 def test_each_bit_is_an_operand_or_what_espressifs_assembler_writes(name, version):
-    match, mask = MATCH_AND_MASK[name][version]
-    default_bits = DEFAULT_BITS.get((name, version), 0)
-    operand_bits, high_register_bits = find_operand_bits(name, version)
-    # No bit is left for a further optional operand.
-    assert mask + default_bits + operand_bits + high_register_bits == 0xFFFFFFFF
-    (line,) = (line for line in PUBLISHED[version] if line.split()[0] == name)
-    assert encode_example(line, version) & ~operand_bits == match | default_bits
+    *versions, default_bits = MATCH_AND_MASK[name.removeprefix("esp.")]
+    match, mask = versions[:2] if version == 21 else versions[2:]
+    default_bits *= version == 22
+    free_bits = [1 << bit for bit in range(32) if not (mask | default_bits) >> bit & 1]
+    # With all these bits set, every register is allowed. So is each word with one bit fewer.
+    full_word = match | default_bits | sum(free_bits)
+    for word in (full_word, *(full_word ^ bit for bit in free_bits)):
+        found_name, operands = disassemble_p4_pie(word)
+        assert found_name == name
+        if "" not in operands.split(",") or not free_bits:  # q3 has no spelling
+            assert encode_p4_pie(f"{name} {operands}", version) == word
 
 
 def test_the_decoder_finds_the_products_of_earlier_modules_which_do_not_saturate():
-    for name, version in DEFAULT_BITS:
-        match, _ = MATCH_AND_MASK[name][version]
-        assert disassemble_p4_pie(match)[0] == name
+    for name in ("vmulas.s8.qacc.ld.xp", "vsmulas.s8.qacc.ld.incp"):
+        assert disassemble_p4_pie(MATCH_AND_MASK[name][2])[0] == f"esp.{name}"
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_every_instruction_has_the_bytes_of_espressifs_assembler(version):
+def test_each_published_example_has_the_bytes_of_espressifs_assembler(version):
     examples = PUBLISHED[version]
-    assert sorted(line.split()[0] for line in examples) == sorted(NAMES)
     words = {line: encode_example(line, version).to_bytes(4, "little").hex() for line in examples}
     assert words == examples
 

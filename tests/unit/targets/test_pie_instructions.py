@@ -11,6 +11,7 @@ from tinymlaas.targets.xtensa_instructions import decode_xtensa
 # From the tests of Espressif's LLVM: llvm/test/MC/Xtensa/xtensa-esp32s3-valid.s.
 PUBLISHED = {
     "ee.ld.128.usar.xp q1, a9, a7": "94878d",
+    "ee.ld.accx.ip a2, 720": "245a0e",
     "ee.ld.qacc_h.h.32.ip a6, -292": "64375e",
     "ee.ld.qacc_h.l.128.ip a14, 96": "e40606",
     "ee.ld.qacc_l.h.32.ip a0, -184": "045256",
@@ -19,6 +20,8 @@ PUBLISHED = {
     "ee.orq q1, q5, q3": "b4f4cd",
     "ee.src.q q6, q7, q5": "64f3ec",
     "ee.srcmb.s16.qacc q3, a7, 0": "74f2dd",
+    "ee.srcmb.s8.qacc q4, a1, 0": "147aed",  # there with a last operand of 1, which is bit 10
+    "ee.st.accx.ip a10, 24": "a40302",
     "ee.srs.accx a12, a1, 0": "141c7e",
     "ee.st.qacc_h.h.32.ip a14, 380": "e45f12",
     "ee.st.qacc_h.l.128.ip a7, -624": "74594d",
@@ -39,6 +42,12 @@ PUBLISHED = {
     "ee.vmulas.s16.qacc q0, q6": "84701a",
     "ee.vmulas.s16.qacc.ld.ip q7, a7, -64, q7, q7": "7ffc89ff",
     "ee.vmulas.s8.accx.ld.ip q2, a8, 80, q3, q0": "8ec502f1",
+    "ee.vsmulas.s8.qacc q3, q6, 3": "54d38e",
+    # The next four are spelt by the fields in Espressif's xtensa-overlays (xtensa-modules.c).
+    "ee.vmulas.s8.qacc q1, q6": "c4711a",
+    "ee.vmulas.s8.qacc.ld.ip q5, a10, -16, q0, q0": "ae0f0bfe",
+    "ee.vmulas.s8.accx.ld.xp q2, a8, a5, q3, q0": "8ec512f1",
+    "ee.vsmulas.s8.qacc.ld.incp q1, a8, q1, q1, 13": "8e4cbee0",
     "ee.vst.128.ip q3, a6, -816": "64cdda",
     "ee.vst.128.xp q6, a12, a14": "c47ebd",
     "ee.vst.l.64.xp q0, a13, a6": "d446cd",

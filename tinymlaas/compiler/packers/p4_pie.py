@@ -1,6 +1,7 @@
-"""Packs int8 layers for the ESP32-P4's vector unit, which sums 16 channels at a time.
+"""Packs new weights for the ESP32-P4's updatable modules of tinymlaas 0.8.0 and before.
 
-The sums are rescaled in scalar code. For a channel's multiplier M and right shift s, TFLite's
+They sum 16 channels at a time, and rescale in scalar code.
+For a channel's multiplier M and right shift s, TFLite's
 result is (sum × M ± 2^30 + 2^(30 + s)) >> (31 + s), with the sign of the sum. If 4 × sum fits a
 word, the high word of its product with M has all the bits that this needs. The constants say which
 channels take TFLite's own steps instead, so the code is exact for all scales and weights.

@@ -48,7 +48,7 @@ _INT8_FULL = {
 # A full int8 matrix times a single vector.
 _HELIUM_ONE_ROW = _Cycles(0.23, 15)
 _INT8_VECTORS = _Cycles(0.06, 6)  # of the ESP32-S3, and SIMD units
-_INT8_P4_VECTORS = _Cycles(0.07, 20)  # it rescales with scalar code
+_INT8_P4_VECTORS = _Cycles(0.07, 10)
 _FLOAT_BANDS = _Cycles(7, 22, 5)
 _FLOAT_FULL = _Cycles(1.8, 3)
 _FLOAT_VECTORS = _Cycles(0.45, 1)

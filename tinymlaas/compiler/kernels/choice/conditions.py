@@ -27,6 +27,7 @@ from tinymlaas.compiler.kernels.convolution.grouped import count_groups
 from tinymlaas.compiler.kernels.depthwise.specialised import reads_input_directly
 from tinymlaas.compiler.kernels.elementwise import fast as elementwise
 from tinymlaas.compiler.kernels.movement import fast as movement
+from tinymlaas.compiler.kernels.movement.pie import has_whole_vectors
 from tinymlaas.compiler.kernels.product.float32 import sums_pairwise
 from tinymlaas.compiler.kernels.quantisation.fast import USUAL_SCALES
 from tinymlaas.compiler.kernels.soft_float import classical
@@ -174,7 +175,9 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
         case layers.MoveLayer() if layer.regions:
             # A move counts only if its elements lie apart, or our loops beat memcpy.
             count = layer.size * (
-                movement.is_strided(layer) or movement.has_own_copy(layer, context.isa)
+                movement.is_strided(layer)
+                or movement.has_own_copy(layer, context.isa)
+                or has_whole_vectors(layer, context)
             )
         case layers.QuantizeLayer(target=DType.INT8) if context.updatable or _has_usual_scale(
             layer
@@ -187,13 +190,20 @@ def count_fast_elements(layer: Layer, context: KernelContext) -> int:
             count = prod(n for n, _ in (*layer.kept, *layer.reduced))
         case layers.SoftmaxLayer():
             count = layer.rows * layer.size
-        case layers.BilinearLayer():
+        case layers.BilinearLayer() | layers.ResizeNearestLayer() if _is_fast(layer, context):
             count = len(layer.rows) * len(layer.columns) * layer.input_shape[3]
         case MatMulLayer(dtype=DType.INT8) if has_helium(layer, context):
             count = layer.macs
         case layers.SvdfLayer():
             count = layer.batch * (layer.features.size + layer.times.size)
     return count
+
+
+def _is_fast(
+    resize: layers.BilinearLayer | layers.ResizeNearestLayer, context: KernelContext
+) -> bool:
+    """Return whether a resize can have a fast kernel."""
+    return isinstance(resize, layers.BilinearLayer) or has_whole_vectors(resize, context)
 
 
 def _has_usual_scale(layer: layers.QuantizeLayer) -> bool:

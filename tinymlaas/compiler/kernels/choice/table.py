@@ -57,7 +57,7 @@ from tinymlaas.compiler.kernels.choice.conditions import (
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.classical import stored_points as classical_stored_points
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
+from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget, Writer
 from tinymlaas.compiler.kernels.common.external_call import call_external_function
 from tinymlaas.compiler.kernels.common.int16 import acc64_call
 from tinymlaas.compiler.kernels.common.masked_fields import ValueNeeded, with_masked_fields
@@ -72,6 +72,7 @@ from tinymlaas.compiler.kernels.convolution import mac16 as convolution_mac16
 from tinymlaas.compiler.kernels.convolution import p4_pie as convolution_p4_pie
 from tinymlaas.compiler.kernels.convolution import pie as convolution_pie
 from tinymlaas.compiler.kernels.convolution import pie_int16 as convolution_pie_int16
+from tinymlaas.compiler.kernels.convolution import pie_shifted as convolution_pie_shifted
 from tinymlaas.compiler.kernels.convolution import small_cores as convolution_small_cores
 from tinymlaas.compiler.kernels.convolution import transposed as convolution_transposed
 from tinymlaas.compiler.kernels.convolution import vector as convolution_vector
@@ -105,6 +106,7 @@ from tinymlaas.compiler.kernels.matmul import pie as matmul_pie
 from tinymlaas.compiler.kernels.matmul import specialised as matmul_specialised
 from tinymlaas.compiler.kernels.movement import fast as movement_fast
 from tinymlaas.compiler.kernels.movement import generic as movement_generic
+from tinymlaas.compiler.kernels.movement import pie as movement_pie
 from tinymlaas.compiler.kernels.normalisation import layer_norm
 from tinymlaas.compiler.kernels.pooling import fast as pooling_fast
 from tinymlaas.compiler.kernels.pooling import float32 as pooling_float32
@@ -337,6 +339,11 @@ def _compact_part(
     return next((code for code in kernels if code.scratch_bytes <= max_bytes), None)
 
 
+def _on_both_units(write: Writer, *when: Callable[[Any, KernelContext], bool]) -> list[Kernel]:
+    """Return the rows of a writer that serves the vector units of the ESP32-S3 and the P4."""
+    return [Kernel(family, write, when) for family in (VECTOR_UNIT, P4_VECTOR_UNIT)]
+
+
 _INT16_ACTIVATION_LINKS = [
     Kernel(VECTOR_UNIT, chains.vector_kernel, when=[is_int16_link]),
     Kernel(FAST, chains.vector_kernel, when=[is_int16_link, has_helium]),
@@ -355,6 +362,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(ESP_NN, _with_esp_nn),
         Kernel(SIMD, convolution_vector_quads.kernel),
         Kernel(SIMD, convolution_vector.weighted_kernel),
+        *_on_both_units(with_segments(convolution_pie_shifted.conv), is_plain),
         Kernel(VECTOR_UNIT, with_segments(convolution_pie.conv), when=[is_plain]),
         Kernel(P4_VECTOR_UNIT, with_segments(convolution_p4_pie.conv), when=[is_plain]),
         Kernel(FAST, _fast_groups, when=[has_groups]),
@@ -373,6 +381,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(SMALL_CORE, convolution_small_cores.weighted_kernel),
         Kernel(ESP_NN, _with_esp_nn),
         Kernel(SIMD, convolution_vector.weighted_kernel),
+        *_on_both_units(depthwise_pie.shifted_kernel, is_plain),
         Kernel(VECTOR_UNIT, depthwise_pie.kernel, when=[is_plain]),
         Kernel(P4_VECTOR_UNIT, depthwise_p4_pie.kernel, when=[is_plain]),
         Kernel(FAST, depthwise_three_taps.kernel, when=[is_plain, repays_a_copy]),
@@ -388,6 +397,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(SMALL_CORE, convolution_small_cores.weighted_kernel),
         Kernel(SIMD, convolution_vector_quads.kernel),
         Kernel(SIMD, convolution_vector.weighted_kernel),
+        *_on_both_units(as_convolution(convolution_pie_shifted.conv)),
         Kernel(VECTOR_UNIT, as_convolution(convolution_pie.conv)),
         Kernel(P4_VECTOR_UNIT, as_convolution(convolution_p4_pie.conv)),
         Kernel(FAST, dense_fast.dense, when=[has_one_row, has_dual_mac]),
@@ -404,14 +414,14 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     layers.PoolLayer: [
         Kernel(SIMD, pooling_vector.pool),
-        Kernel(VECTOR_UNIT, pooling_pie.pool),
+        *_on_both_units(pooling_pie.pool),
         Kernel(FAST, pooling_fast.pool),
         Kernel(SPECIALISED, pooling_specialised.pool),
         Kernel(GENERIC, cmsis_api(pooling_generic.pool_s8)),
     ],
     layers.AddLayer: [
         Kernel(SIMD, elementwise_vector.add),
-        Kernel(VECTOR_UNIT, elementwise_pie.binary),
+        *_on_both_units(elementwise_pie.binary),
         Kernel(FAST, elementwise_fast.binary, when=[has_fast_elements]),
         Kernel(SPECIALISED, elementwise_fast.binary, when=[is_updatable_module, has_fast_elements]),
         Kernel(SPECIALISED, elementwise_specialised.add),
@@ -419,7 +429,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     layers.ElementwiseLayer: [
         Kernel(VECTOR_UNIT, elementwise_lines.vector_unit_kernel),
-        Kernel(VECTOR_UNIT, elementwise_pie.binary),
+        *_on_both_units(elementwise_pie.binary),
         Kernel(VECTOR_UNIT, chains.vector_kernel, when=[is_int16_link]),
         Kernel(FAST, chains.vector_kernel, when=[is_int16_link, has_helium]),
         Kernel(FAST, chains.scalar_kernel, when=[is_int16_link]),
@@ -437,7 +447,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     layers.LutLayer: [
         Kernel(SMALL_CORE, convolution_small_cores.look_up),
-        Kernel(VECTOR_UNIT, activation_pie.look_up),
+        *_on_both_units(activation_pie.look_up),
         Kernel(FAST, masked(activation_fast.look_up), when=[has_fast_elements]),
         Kernel(GENERIC, activation_table.table_s8),
     ],
@@ -446,7 +456,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(GENERIC, softmax_generic.softmax_s8),
     ],
     layers.ReduceLayer: [
-        Kernel(VECTOR_UNIT, reduction_pie.reduce, when=[is_int8]),
+        *_on_both_units(reduction_pie.reduce, is_int8),
         Kernel(VECTOR_UNIT, masked(reduction_pie.reduce_s16), when=[is_int16]),
         Kernel(FAST, masked(reduction_fast.reduce), when=[has_fast_elements]),
         Kernel(GENERIC, from_template("reduction/reduce.c.j2")),
@@ -596,12 +606,16 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     # Layers that move or select elements of any type.
     layers.MoveLayer: [
         Kernel(SIMD, simd_movement.kernel, when=[has_float_simd]),
+        *_on_both_units(masked(movement_pie.move), movement_pie.has_whole_vectors),
         Kernel(FAST, masked(movement_fast.move), when=[has_fast_elements]),
         Kernel(GENERIC, from_template("movement/move.c.j2", own_copy=False, short=0)),
     ],
     layers.ReshapeLayer: [Kernel(GENERIC, movement_generic.copy)],
     layers.ScatterLayer: [Kernel(GENERIC, movement_generic.scatter)],
-    layers.ResizeNearestLayer: [Kernel(GENERIC, from_template("resize/nearest.c.j2"))],
+    layers.ResizeNearestLayer: [
+        *_on_both_units(masked(movement_pie.resize_nearest), movement_pie.has_whole_vectors),
+        Kernel(GENERIC, from_template("resize/nearest.c.j2", vectors=False)),
+    ],
     HistoryLayer: [Kernel(GENERIC, from_template("movement/history.c.j2"))],
     indexing.ScatterNdLayer: [Kernel(GENERIC, movement_generic.scatter_nd)],
     indexing.GatherLayer: [Kernel(GENERIC, from_template("indexing/gather.c.j2"))],

@@ -17,8 +17,14 @@ from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.pie import p4
 from tinymlaas.compiler.kernels.common.pie.assembly import vector_constants
+from tinymlaas.compiler.kernels.common.pie.rescale import (
+    shorten_long_shifts,
+    wide_rescale_snippets,
+)
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
+from tinymlaas.compiler.kernels.common.updatable import unmasked
 from tinymlaas.compiler.kernels.convolution.pie import (
+    choose_alignment,
     choose_tile,
     find_padding_byte,
     find_unsuited_shape,
@@ -26,9 +32,11 @@ from tinymlaas.compiler.kernels.convolution.pie import (
 )
 from tinymlaas.compiler.kernels.convolution.segments import copy_run_snippet
 from tinymlaas.compiler.layers import ConvLayer
-from tinymlaas.compiler.packers.p4_pie import LANES, pack_weighted
-from tinymlaas.compiler.packers.pie import VECTOR_BYTES
+from tinymlaas.compiler.packers.pie import VECTOR_BYTES, pack_for_p4
 
+LANES = VECTOR_BYTES
+_SUM_BYTES = 4 * LANES  # of a pixel, in scratch
+_VECTORS_A_TURN = 2
 # Idle lanes take flash and time as if they were channels.
 _MIN_CHANNELS = 3
 _FEW_CHANNELS = LANES // 2
@@ -43,19 +51,16 @@ def conv(
 
     With `in_segment`, the layer is the part of `segments.py`.
     """
-    if reason := find_unsuited_shape(layer):
+    if reason := find_unsuited_shape(layer) or find_idle_lanes(layer):
         return context.decline(reason)
     g = geometry_of(layer)
     taps = layer.weights[0].size
-    fewest = _MIN_CHANNELS if taps <= _MAX_TAPS_OF_FEW_CHANNELS else _FEW_CHANNELS
-    if g.out_channels < fewest:
-        return context.decline(f"it has fewer than {fewest} output channels")
     column = round_up(taps, VECTOR_BYTES)
-    pixel_bytes = column + p4.SUM_BYTES
+    pixel_bytes = column + _SUM_BYTES
     if pixel_bytes > context.budget.max_bytes:
         return None
     tile = choose_tile(g, column, pixel_bytes, context.budget.free_bytes, context.budget.max_bytes)
-    rescale = p4.rescale_snippets(layer.quant, context)
+    rescale = wide_rescale_snippets(layer.quant, context)
     dots = _dot_snippets(taps)
     copies, gather = plan_gather(g, p4.copy_snippet(), in_segment=in_segment)
     if in_segment:
@@ -71,6 +76,7 @@ def conv(
         lanes=LANES,
         copies_windows=True,
         widens=False,
+        routine="",
         # The bytes of one channel's weights, which are not padded here.
         stored=taps,
         dot=dots[-1].name,
@@ -81,43 +87,40 @@ def conv(
     return KernelCode(
         function,
         body,
-        vector_constants(function, pack_weighted, layer, context),
+        vector_constants(
+            function, pack_for_p4, shorten_long_shifts(unmasked(layer), context), context
+        ),
         scratch_bytes=tile * pixel_bytes,
-        library=p4.LIBRARY,
         snippets=(*p4.base_snippets(), *copies, *rescale, *dots),
-        alignment=p4.choose_alignment(g.channels),
+        alignment=choose_alignment(g),
         in_place=g.pointwise,
     )
+
+
+def find_idle_lanes(layer: ConvLayer) -> str:
+    """Return why a layer would leave too many of 16 lanes idle; empty if it does not."""
+    is_short = layer.weights[0].size <= _MAX_TAPS_OF_FEW_CHANNELS
+    fewest = _MIN_CHANNELS if is_short else _FEW_CHANNELS
+    return f"it has fewer than {fewest} output channels" if len(layer.weights) < fewest else ""
 
 
 @cache
 def _dot_snippets(taps: int) -> tuple[Snippet, ...]:
     """Return the C that sums `taps` products for 16 channels. The last is the function to call."""
-    vectors, rest = divmod(taps, VECTOR_BYTES)
-    # For each pixel, a4 walks through the weights, whose first two vectors are loaded ahead. t0
-    # counts the column's whole vectors, and a5 is the step of 16 bytes.
-    pixel = [
-        "mv a4, a1",
-        "esp.vld.128.xp q0, a4, a5",
-        "esp.vld.128.xp q1, a4, a5",
-        "esp.zero.qacc",
-    ]
-    full_vector_macs = _multiply_inputs(VECTOR_BYTES)
-    pixel += (
-        [f"li t0, {vectors}", *p4.repeat("t0", full_vector_macs)]
-        if vectors > 1
-        else full_vector_macs * vectors
-    )
-    pixel += _multiply_inputs(rest) if rest else []
-    statement = p4.write_statements(
-        p4.repeat("a3", [*pixel, *p4.STORE_SUMS]),
-        a0="columns",
-        a1="weights",
-        a2="sums",
-        a3="pixels",
-        a4=0,
-        a5=VECTOR_BYTES,
-        t0=0,
+    turns, rest = divmod(taps, _VECTORS_A_TURN * VECTOR_BYTES)
+    # For each pixel, a6 walks through the weights, whose first two vectors are loaded ahead.
+    pixel = ["mov a6, a3", "ee.vld.128.ip q0, a6, 16", "ee.vld.128.ip q1, a6, 16", "ee.zero.qacc"]
+    turn = _multiply_inputs(_VECTORS_A_TURN * VECTOR_BYTES)
+    pixel += p4.repeat("a8", turn) if turns > 1 else turn * turns
+    pixel += [*_multiply_inputs(rest), *p4.store_sums("a4", "a5")]
+    statement = p4.write_statement(
+        p4.repeat_until("a4", "a9", pixel),
+        a2="columns",
+        a3="weights",
+        a4="sums",
+        a5="sums + 8 * pixels",
+        a8=turns,
+        a9="sums + 8 * pixels",
     )
     name = f"tk_pie_dot_{taps}"
     return (
@@ -127,11 +130,13 @@ def _dot_snippets(taps: int) -> tuple[Snippet, ...]:
 
 
 def _multiply_inputs(count: int) -> list[str]:
-    """Return the assembly for the first `count` inputs of the next vector of a column.
+    """Return the assembly for the next `count` inputs of a column.
 
     Weights alternate between q0 and q1, so that each is loaded two instructions before its use.
     """
-    products = (
-        f"esp.vsmulas.s8.qacc.ld.incp q{n % 2}, a4, q{n % 2}, q2, {n}" for n in range(count)
-    )
-    return ["esp.vld.128.xp q2, a0, a5", *products]
+    lines = []
+    for tap in range(count):
+        lane = tap % VECTOR_BYTES
+        lines += [] if lane else ["ee.vld.128.ip q2, a2, 16"]
+        lines.append(f"ee.vsmulas.s8.qacc.ld.incp q{tap % 2}, a6, q{tap % 2}, q2, {lane}")
+    return lines

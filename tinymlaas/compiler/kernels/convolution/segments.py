@@ -119,7 +119,7 @@ _S3 = _Prices(
 )
 _P4 = _Prices(
     mac=0.07,
-    result=16,
+    result=10,
     run=20,
     byte=4,
     word=3,

@@ -1,7 +1,8 @@
-"""MEAN and SUM over adjacent axes on the ESP32-S3's vector unit, a vector of results at a time.
+"""MEAN and SUM over adjacent axes on the vector unit of an ESP32-S3 or P4, 16 bytes at a time.
 
 The input is seen as three axes: [outer, terms, results], of which the second is summed. The sums of
-int8 are also rescaled by the unit, and those of int16 by scalar code.
+int8 are also rescaled by the unit, and those of int16 by scalar code. The P4 takes only int8, and
+only results that fill whole vectors.
 """
 
 from __future__ import annotations
@@ -16,13 +17,13 @@ from tinymlaas.compiler import strides
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pie.assembly import (
-    base_snippets,
     load_unaligned,
     repeat,
     vector_constants,
     write_statement,
 )
 from tinymlaas.compiler.kernels.common.pie.rescale import rescale_snippets
+from tinymlaas.compiler.kernels.common.pie.units import Unit
 from tinymlaas.compiler.kernels.common.templates import render_kernel, render_shared
 from tinymlaas.compiler.layers import ReduceLayer
 from tinymlaas.compiler.packers.pie import VECTOR_BYTES, pack_scale, requantisation_of
@@ -56,6 +57,9 @@ def _write(
     # If axes follow the reduced ones, each lane sums a column. Otherwise a result's terms are
     # adjacent, and each such row is summed by a dot product with ones.
     sums_columns = results > 1
+    unit = Unit.of(context)
+    if unit is Unit.P4 and results % VECTOR_BYTES:
+        return context.decline("its channels fill no whole vectors")
     if not sums_columns:
         outer, results = 1, outer
     # A whole vector of results gains so much in its rescaling that it needs fewer terms.
@@ -75,7 +79,7 @@ def _write(
         # A whole vector of ones, and one that has ones only for the terms of a row's last vector.
         ones = (np.arange(2 * lanes) <= lanes + (terms - 1) % lanes).astype(layer.dtype.value)
         constants = (Constant(f"{function}_ones", ones, alignment=VECTOR_BYTES, fixed=True),)
-    summing = _columns_snippet(itemsize) if sums_columns else _rows_snippet(itemsize)
+    summing = _columns_snippet(itemsize, unit) if sums_columns else _rows_snippet(itemsize)
     code = render_kernel(
         "reduction/fast_pie.c.j2",
         layer,
@@ -87,8 +91,9 @@ def _write(
         add_up=summing.name,
         rescale=rescale[-1].name if rescale else "",
     )
-    snippets = (*base_snippets(), *rescale, summing)
-    return replace(code, constants=constants, snippets=snippets, scratch_bytes=scratch_bytes)
+    snippets = (*unit.base_snippets(), *rescale, summing)
+    code = replace(code, constants=constants, snippets=snippets, scratch_bytes=scratch_bytes)
+    return replace(code, alignment=VECTOR_BYTES) if unit is Unit.P4 else code
 
 
 def _find_shape(layer: ReduceLayer) -> tuple[int, int, int] | None:
@@ -107,15 +112,15 @@ def _find_shape(layer: ReduceLayer) -> tuple[int, int, int] | None:
 
 
 @cache
-def _columns_snippet(itemsize: int) -> Snippet:
+def _columns_snippet(itemsize: int, unit: Unit) -> Snippet:
     """Return the C function that adds rows of up to 16 bytes to the sums of their columns."""
-    statement = write_statement(
-        _add_int8_columns() if itemsize == 1 else _add_int16_columns(),
+    statement = unit.write_statement(
+        _add_int8_columns(unit) if itemsize == 1 else _add_int16_columns(),
         a2="from",
         a3="sums",
         a4="rows",
         a5="bytes - 1",
-        a6="step - (bytes - 1)",
+        a6="step - (bytes - 1)" if unit is Unit.S3 else "step",
     )
     name = "tk_pie_sum_columns" if itemsize == 1 else "tk_pie_sum_columns_s16"
     return render_shared(
@@ -123,11 +128,12 @@ def _columns_snippet(itemsize: int) -> Snippet:
     )
 
 
-def _add_int8_columns() -> list[str]:
+def _add_int8_columns(unit: Unit) -> list[str]:
     # Comparing with the zeros in q4 and zipping widens a row to 16 bits. q2 and q3 have the sums.
-    row = [*load_unaligned("a2", "a5", "a6"), "ee.vcmp.lt.s8 q1, q0, q4", "ee.vzip.8 q0, q1"]
+    load = load_unaligned("a2", "a5", "a6") if unit is Unit.S3 else ["ee.vld.128.xp q0, a2, a6"]
+    row = [*load, "ee.vcmp.lt.s8 q1, q0, q4", "ee.vzip.8 q0, q1"]
     row += ["ee.vadds.s16 q2, q2, q0", "ee.vadds.s16 q3, q3, q1"]
-    lines = ["ee.zero.q q2", "ee.zero.q q3", "ee.zero.q q4", *repeat("a4", row)]
+    lines = ["ee.zero.q q2", "ee.zero.q q3", "ee.zero.q q4", *unit.repeat("a4", row)]
     for half in ("q2", "q3"):  # widen these sums of 16 bits, and add them to those in memory
         lines += ["ee.vld.128.ip q0, a3, 16", "ee.vld.128.ip q1, a3, -16"]
         lines += [f"ee.vcmp.lt.s16 q5, {half}, q4", f"ee.vzip.16 {half}, q5"]

@@ -1,8 +1,10 @@
 /* A model of those vector instructions of the ESP32-S3 (PIE) that our kernels use. QEMU lacks
  * them, so traps_xtensa.S calls this for an illegal instruction. Any other stays illegal.
  *
- * It follows the ESP32-S3 Technical Reference Manual, 1.8. As on the chip, loads and stores ignore
- * the low bits of their address. It runs in exception mode, so it must not trap itself: it has no
+ * It follows the ESP32-S3 Technical Reference Manual, 1.8, and for the sums of 20 bits and the
+ * moves of ACCX also Espressif's QEMU
+ * (target/xtensa/translate_tie_esp32s3.c). As on the chip, loads and stores ignore the low
+ * bits of their address. It runs in exception mode, so it must not trap itself: it has no
  * 64-bit products. All is one function, which a trace leaves out; no_builtin keeps the compiler
  * from calling memcpy. */
 #include <stdint.h>
@@ -88,6 +90,24 @@ INLINE void multiply_lanes(const vector *x, const vector *y) {
   LANES(8) add(&unit.qacc[i], x->s16[i] * y->s16[i]);
 }
 
+/* For products of bytes, each sum of 40 bits is two of 20. These read and write the `pair`. */
+INLINE int32_t even_lane(const struct sum *pair) { return (int32_t)(pair->low << 12) >> 12; }
+INLINE int32_t odd_lane(const struct sum *pair) { return pair->high * 4096 + (int32_t)(pair->low >> 20); }
+INLINE void set_lanes(struct sum *pair, int32_t even, int32_t odd) {
+  pair->low = ((uint32_t)even & 0xFFFFF) | (uint32_t)odd << 20;
+  pair->high = odd >> 12;
+}
+
+/* Adds the products of `x` with `factors`, which are `step` bytes apart. */
+INLINE void multiply_bytes(const vector *x, const int8_t *factors, int step) {
+  LANES(8) {
+    struct sum *const pair = &unit.qacc[i];
+    const int32_t even = even_lane(pair) + x->s8[2 * i] * factors[2 * i * step];
+    const int32_t odd = odd_lane(pair) + x->s8[2 * i + 1] * factors[(2 * i + 1) * step];
+    set_lanes(pair, clamp(even, 0x7FFFF), clamp(odd, 0x7FFFF));
+  }
+}
+
 /* Moves `count` bytes, from the `first` on, of a half of QACC: four sums of five bytes. */
 INLINE void move_qacc(int store, struct sum *half, int8_t *memory, int first, int count) {
   LANES(count) {
@@ -129,7 +149,14 @@ INLINE void move_qacc(int store, struct sum *half, int8_t *memory, int first, in
 INLINE int multiply_and_load(uint32_t word, uint32_t *a) {
   const vector *const x = &unit.q[BITS(0, 1) << 2 | BITS(14, 2)];
   const vector *const y = &unit.q[BITS(12, 2) << 1 | BITS(23, 1)];
-  if ((word & 0xF077000E) == 0xF002000E) { /* EE.VMULAS.S8.ACCX.LD.IP */
+  uint32_t step = 16 * (BITS(8, 4) + 16 * BITS(26, 1) - 32 * BITS(27, 1));
+  if ((word & 0xFC600F0E) == 0xE0200C0E) { /* EE.VSMULAS.S8.QACC.LD.INCP */
+    multiply_bytes(x, &y->s8[BITS(16, 3) << 1 | BITS(20, 1)], 0);
+    step = 16;
+  } else if ((word & 0xF077000E) == 0xF003000E) { /* EE.VMULAS.S8.QACC.LD.IP */
+    multiply_bytes(x, y->s8, 1);
+  } else if ((word & 0xF077000E) == 0xF002000E || (word & 0xFC77000E) == 0xF012000E) { /* EE.VMULAS.S8.ACCX.LD.IP, .XP */
+    if (BITS(20, 1)) step = AD;
     int32_t products = 0;
     LANES(16) products += x->s8[i] * y->s8[i];
     add(&unit.accx, products);
@@ -140,8 +167,7 @@ INLINE int multiply_and_load(uint32_t word, uint32_t *a) {
   } else {
     return 0;
   }
-  const uint32_t step = BITS(8, 4) + 16 * BITS(26, 1) - 32 * BITS(27, 1);
-  copy(&unit.q[BITS(24, 2) << 1 | BITS(19, 1)], access(AS, 16, 16 * step));
+  copy(&unit.q[BITS(24, 2) << 1 | BITS(19, 1)], access(AS, 16, step));
   return 1;
 }
 
@@ -180,11 +206,28 @@ INLINE int use_accumulator(uint32_t word, uint32_t *a) {
   const uint32_t move = word & 0xBF800F;
   if (word == 0x250804) { /* EE.ZERO.ACCX */
     unit.accx.low = 0, unit.accx.high = 0;
+  } else if (move == 0x0E0004) { /* EE.LD.ACCX.IP */
+    const vector *const from = access(AS, 8, 8 * STEP);
+    unit.accx.low = (uint32_t)from->s32[0], unit.accx.high = from->s8[4];
+  } else if (move == 0x020004) { /* EE.ST.ACCX.IP */
+    vector *const to = access(AS, 8, 8 * STEP);
+    to->s32[0] = (int32_t)unit.accx.low, to->s32[1] = unit.accx.high & 0xFF;
   } else if ((word & 0xFFF00F) == 0x7E1004) { /* EE.SRS.ACCX */
     AD = (uint32_t)shift(&unit.accx, *AS % 64);
   } else if ((word & 0xCF7F0F) == 0xCD7204) { /* EE.SRCMB.S16.QACC */
     const uint32_t bits = *AS % 64;
     LANES(8) QU->s16[i] = (int16_t)clamp(shift(&unit.qacc[i], bits), INT16_MAX);
+  } else if ((word & 0xCF7F0F) == 0xCD7A04) { /* EE.SRCMB.S8.QACC */
+    const uint32_t bits = *AS % 32;
+    LANES(8) {
+      const int32_t even = even_lane(&unit.qacc[i]) >> bits, odd = odd_lane(&unit.qacc[i]) >> bits;
+      set_lanes(&unit.qacc[i], even, odd);
+      QU->s8[2 * i] = (int8_t)clamp(even, INT8_MAX), QU->s8[2 * i + 1] = (int8_t)clamp(odd, INT8_MAX);
+    }
+  } else if ((word & 0xFFA0FF) == 0x1A20C4) { /* EE.VMULAS.S8.QACC */
+    multiply_bytes(QX, QY->s8, 1);
+  } else if ((word & 0xCF20EF) == 0x8E0044) { /* EE.VSMULAS.S8.QACC */
+    multiply_bytes(QX, &QY->s8[BITS(20, 2) << 2 | BITS(15, 1) << 1 | BITS(4, 1)], 0);
   } else if ((word & 0xFFA0FF) == 0x1A2084) { /* EE.VMULAS.S16.QACC */
     multiply_lanes(QX, QY);
   } else if (word == 0x250844) { /* EE.ZERO.QACC */

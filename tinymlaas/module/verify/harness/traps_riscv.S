@@ -4,8 +4,8 @@
 #define ILLEGAL_INSTRUCTION 2
 #define PC (4 * 32) /* in the frame, which begins with the registers by their numbers */
 #define ENTERED (4 * 33)
-#define UNCOUNTED 52 /* the trapped instruction, and ours before the first reading and after the second */
-#define SAVED 1, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 28, 29, 30, 31
+#define UNCOUNTED 60 /* the trapped instruction, and ours before the first reading and after the second */
+#define SAVED 1, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 24, 25, 26, 27, 28, 29, 30, 31
 
   .option arch, +zicsr
   .section .bss.tinymlaas_traps, "aw", @nobits

@@ -23,6 +23,7 @@ from tinymlaas.targets.pie_instructions import PREFIX, encode_pie
 
 # The name of the shared C that enables the assembly. Every vector kernel has it.
 SWITCH = "tk_pie"
+_MAX_CONSTANT = 2047  # of one instruction
 _MAX_LOOP_BYTES = 240  # a hardware loop reaches 256, and the assembler may align its parts
 # Espressif's QEMU is reported to index the word before the one that the manual names. So these
 # lines look up a word that holds 0, behind one at a6 that holds 4. a10 is a6 plus what they get.
@@ -34,6 +35,17 @@ FIND_TABLE_BASE = (
     "l32i a10, a6, 0",
     "add a10, a10, a6",
 )
+
+
+@dataclass(frozen=True)
+class Shift:
+    """A register's value that is a right shift of at most `max_bits`, given as a C `expression`."""
+
+    expression: str
+    max_bits: int
+
+    def __str__(self) -> str:
+        return self.expression
 
 
 @cache
@@ -85,13 +97,34 @@ def fits_hardware_loop(body: Sequence[str]) -> bool:
     return sum(sizes) <= _MAX_LOOP_BYTES and not any(line.endswith(":") for line in body)
 
 
+def advance(register: str, step: int) -> list[str]:
+    """Return the assembly that adds any `step` to a register, by signed bytes and 256 times one."""
+    lines = []
+    while step:
+        is_small = -128 <= step < 128
+        part = step if is_small else min(max(step + 128 & -256, -32768), 32512)
+        lines.append(f"{'addi' if is_small else 'addmi'} {register}, {register}, {part}")
+        step -= part
+    return lines
+
+
+def load_number(register: str, number: int) -> list[str]:
+    """Return the assembly that puts a positive `number` into a register."""
+    first = min(number, _MAX_CONSTANT)
+    return [f"movi {register}, {first}", *advance(register, number - first)]
+
+
+def choose_label(body: Sequence[str]) -> int:
+    """Return a label for a loop that differs from those of the loops within its `body`."""
+    return 1 + sum(line.endswith(":") for line in body)
+
+
 def repeat(count: str, body: Sequence[str], spare: str | None = None) -> list[str]:
     """Return an assembly loop around `body`. The register `count` holds the iterations, at least 1.
 
     If a hardware loop is not possible, the loop counts down in `spare`, or else in `count`.
     """
-    # The label differs from those of the loops within the body.
-    label = 1 + sum(line.endswith(":") for line in body)
+    label = choose_label(body)
     if fits_hardware_loop(body):
         return [f"loop {count}, {label}f", *body, f"{label}:"]
     left = spare or count

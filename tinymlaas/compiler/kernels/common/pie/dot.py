@@ -9,13 +9,21 @@ from __future__ import annotations
 from itertools import pairwise
 
 from tinymlaas.compiler.kernels.common.pack import round_up
-from tinymlaas.compiler.kernels.common.pie.assembly import repeat, write_statement
+from tinymlaas.compiler.kernels.common.pie.assembly import (
+    advance,
+    load_number,
+    repeat,
+    write_statement,
+)
 from tinymlaas.compiler.packers.pie import LANES, VECTOR_BYTES
 
 # A column holds the inputs of one output pixel. Both limits are column lengths, in vectors.
 _MAX_UNROLLED_CHANNELS = 2  # up to this length, the code for all eight channels is unrolled
 _MAX_UNROLLED_TAPS = 32  # up to this length, one channel's unrolled code fits a hardware loop
 _REGISTERS = 8  # the vector registers q0 to q7
+_PIECE_VECTORS = _REGISTERS - 2
+PARTIAL_BYTES = 8
+"""The scratch for a pixel's partial sum; see `write_piecewise_products`."""
 # The pointer a4 is incremented first, to hide the accumulator's latency. So it starts a word early.
 _STORE_SUM = ("addi a4, a4, 4", "ee.srs.accx a10, a8, 0", "s32i a10, a4, 0")
 
@@ -69,6 +77,71 @@ def write_dot_products(column: int, *, bits: int, step: int = 0) -> str:
         loop_registers |= {"a13": VECTOR_BYTES, "a14": step - column}
     lines = [*setup, *repeat("a5", pixel)]
     return write_statement(lines, **registers, **temporary, **loop_registers)
+
+
+def gains_from_pieces(column: int, pixels: int) -> bool:
+    """Return whether `write_piecewise_products` takes fewer cycles for so many pixels."""
+    vectors = column // VECTOR_BYTES
+    pieces = -(-vectors // _PIECE_VECTORS)
+    # A piece loads and stores each sum, and waits once. Before that it loads its weights.
+    cycles = vectors + 3 * pieces + 1 + (vectors + 7 * pieces + 6) / pixels
+    return pieces > 1 and cycles < 2 * vectors
+
+
+def write_piecewise_products(column: int) -> str:
+    """Return the statement of `write_dot_products` for int8 columns that exceed the registers.
+
+    There, most products need a load of their own. Here a *piece* of a channel's weights stays in
+    registers for all pixels, whose partial sums wait behind the ``sums``. Up to a column beyond the
+    last is read.
+    """
+    vectors = column // VECTOR_BYTES
+    middle_pieces = -(-vectors // _PIECE_VECTORS) - 2
+    outer_vectors = vectors - _PIECE_VECTORS * middle_pieces
+    # a9 points to the piece in the first column, and a13 walks through the partial sums from a12.
+    keep = ["ee.st.accx.ip a13, 8"]
+    channel = _multiply_piece(outer_vectors // 2, column, "ee.zero.accx", keep)
+    if middle_pieces:
+        middle = _multiply_piece(_PIECE_VECTORS, column, "ee.ld.accx.ip a13, 0", keep)
+        channel += [*load_number("a14", middle_pieces), *repeat("a14", middle)]
+    store = ["addi a4, a4, 32", "ee.srs.accx a10, a8, 0", "s32i a10, a4, 0"]
+    channel += _multiply_piece(-(-outer_vectors // 2), column, "ee.ld.accx.ip a13, 8", store)
+    channel += [*advance("a9", -column), "slli a10, a5, 5", "sub a4, a4, a10", "addi a4, a4, 4"]
+    return write_statement(
+        repeat("a6", channel),
+        a3="weights",
+        a4="(uintptr_t)sums - 32",
+        a5="pixels",
+        a6="count",
+        a9="columns",
+        a12=f"sums + {LANES} * pixels",
+        **dict.fromkeys(("a2", "a8", "a10", "a11", "a13", "a14"), 0),
+    )
+
+
+def _multiply_piece(vectors: int, column: int, begin: str, end: list[str]) -> list[str]:
+    """Return the assembly that multiplies the next three or more `vectors` of weights.
+
+    Inputs alternate between two registers, and an odd last vector takes a third.
+    """
+    inputs = [n % 2 for n in range(vectors - vectors % 2)] + [2] * (vectors % 2)
+    weights = range(_REGISTERS - vectors, _REGISTERS)
+    pixel = [begin]
+    for n, register in enumerate(inputs):
+        ahead = (n + 2) % vectors  # after a piece's last vector, a11 leads to the next column
+        load = (
+            f"xp q{inputs[ahead]}, a2, a11"
+            if ahead == vectors - 1
+            else f"ip q{inputs[ahead]}, a2, 16"
+        )
+        pixel.append(f"ee.vmulas.s8.accx.ld.{load}, q{register}, q{weights[n]}")
+    return [
+        *(f"ee.vld.128.ip q{register}, a3, 16" for register in weights),
+        *load_number("a11", column - VECTOR_BYTES * (vectors - 1)),
+        *("mov a2, a9", "ee.vld.128.ip q0, a2, 16", "ee.vld.128.ip q1, a2, 16", "mov a13, a12"),
+        *repeat("a5", [*pixel, *end]),
+        *advance("a9", VECTOR_BYTES * vectors),
+    ]
 
 
 def write_running_sums() -> str:

@@ -1,8 +1,8 @@
 """Rescales sums of eight channels to int8 or int16 on the vector unit, as TFLite rounds them.
 
-The unit is that of the ESP32-S3, which multiplies 16-bit lanes. So a sum is split into two digits
-of 16 bits and its multiplier into three, and the product is formed by long multiplication in the
-lanes' accumulators (QACC). `packers.pie` explains the arithmetic, and lays out the constants.
+The units of the ESP32-S3 and P4 multiply 16-bit lanes. So a sum is split into two digits of 16 bits
+and its multiplier into three, and the product is formed by long multiplication in the lanes'
+accumulators (QACC). `packers.pie` explains the arithmetic, and lays out the constants.
 
 In the assembly, a2 points to the sums, a3 to the constants of these eight channels, a4 to those of
 the whole layer, and a5 to the results. a9 and a10 hold the shifts 16 and 0.
@@ -18,6 +18,7 @@ import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.pie import p4
 from tinymlaas.compiler.kernels.common.pie.assembly import (
     PipelinedLine,
     new_pixel,
@@ -26,6 +27,7 @@ from tinymlaas.compiler.kernels.common.pie.assembly import (
     repeat_pipelined,
     write_statement,
 )
+from tinymlaas.compiler.kernels.common.pie.units import Unit
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer, Requantisation
 from tinymlaas.compiler.packers.channel import Channel
@@ -69,23 +71,24 @@ def rescale_snippets(quant: Requantisation, context: KernelContext) -> tuple[Sni
     left out. An updatable module has both versions.
     """
     signed = quant.activation_min < quant.output_zero_point
-    return _render_rescale((True, False) if context.updatable else (signed,))
+    return _render_rescale((True, False) if context.updatable else (signed,), Unit.of(context))
+
+
+def wide_rescale_snippets(quant: Requantisation, context: KernelContext) -> tuple[Snippet, ...]:
+    """Return `rescale_snippets` for the 16 sums that the P4 has at a time."""
+    snippets = rescale_snippets(quant, context)
+    half = snippets[-1].name
+    return *snippets, render_shared("common/pie/fast_p4_rescale.c.j2", f"{half}_wide", half=half)
 
 
 @cache
-def _render_rescale(signs: tuple[bool, ...]) -> tuple[Snippet, ...]:
+def _render_rescale(signs: tuple[bool, ...], unit: Unit) -> tuple[Snippet, ...]:
     """Return the C that rescales to int8, with one version of the assembly for each of `signs`.
 
     A version for True also rounds negative results correctly. One for False suits only a ReLU.
     """
-    # These are the constants that `_rescale_pixels` expects in registers.
-    setup = ["ee.vld.128.ip q5, a3, 16", "ee.vld.128.ip q6, a3, 32", "ee.vld.128.ip q2, a3, 16"]
-    setup += ["ee.vld.128.ip q4, a4, 48", "addi a11, a4, 16"]
-    registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels - 1"}
-    variants = ([*setup, *_rescale_pixels(signed=signed)] for signed in signs)
-    statements = [
-        write_statement(lines, **registers, a8="step", a9=16, a10=0, a11=0) for lines in variants
-    ]
+    write = _write_for_s3 if unit is Unit.S3 else _write_for_p4
+    statements = [write(signed=signed) for signed in signs]
     name = RESCALE + ("_any" if len(signs) > 1 else "" if signs[0] else "_relu")
     return (
         render_shared(
@@ -101,6 +104,82 @@ def name_rounding(rescale: Snippet) -> str:
     C functions that call it get the same suffix.
     """
     return rescale.name.removeprefix(RESCALE)
+
+
+def _find_signs(ones: str) -> list[str]:
+    """Return the assembly that turns `ones` into −1 for sums below 1. q0 and q1 have the digits."""
+    return [
+        f"ee.vcmp.lt.s16 q0, q0, {ones}",
+        "ee.vadds.s16 q0, q0, q1",
+        f"ee.vadds.s16 q0, q0, {ones}",
+        f"ee.vcmp.lt.s16 q0, q0, {ones}",
+        f"ee.orq {ones}, {ones}, q0",
+    ]
+
+
+def _write_for_p4(*, signed: bool) -> str:
+    """Return the statement that does what `_rescale_pixels` does, in seven registers.
+
+    A digit is subtracted before it is shifted out, so that the rounding mode does not matter. It is
+    read as a signed number, which rounds to the nearest. So each digit first loses 2^15.
+    """
+    mac = "ee.vmulas.s16.qacc"
+    load = "ee.vmulas.s16.qacc.ld.ip"
+    # q6 has −2^15, and q7 has −1. The other constants pass through q4 and q5.
+    setup = ["ee.vld.128.ip q6, a4, 32", "ee.vld.128.ip q7, a4, 0", "ee.vcmp.lt.s16 q7, q6, q7"]
+    setup += ["addi a3, a3, 48", "ee.vld.128.ip q4, a3, 16"]
+    read_digit = "esp.srcmb.s16.qacc q2, a10, 0"
+    down = "esp.srcmb.s16.qacc q2, a9, 1"
+    pixel = [
+        "ee.vld.128.ip q0, a2, 16",
+        "ee.vld.128.ip q5, a3, -64",  # the last four biases
+        "ee.vld.128.ip q1, a2, 16",
+        "ee.vadds.s32 q0, q0, q4",
+        "ee.vld.128.ip q4, a3, 16",  # the multiplier's low digit
+        "ee.vadds.s32 q1, q1, q5",
+        "ee.vunzip.16 q0, q1",  # the sum's low and high digit
+        "esp.mov.s16.qacc q6",
+        "ee.xorq q0, q0, q6",  # makes the low digit signed; the bias allows for that
+        f"{load} q5, a3, 16, q0, q4",  # loads the middle digit
+        *(read_digit, f"{mac} q2, q7", down),
+        f"{load} q4, a4, 16, q1, q4",  # loads 1
+        f"{mac} q0, q5",
+        f"{mac} q6, q4",
+        *(read_digit, f"{mac} q2, q7", down),
+        f"{load} q5, a3, 48, q1, q5",  # loads the top digit
+        f"{load} q2, a4, 16, q6, q4",
+        f"{load} q2, a3, -32, q2, q6",  # the second rounding, and the zero point
+        f"{mac} q0, q5",
+        *(_find_signs("q4") if signed else []),
+        f"{load} q0, a4, 16, q2, q4",  # the first rounding; loads the lower bound
+        *(read_digit, f"{load} q4, a3, 16, q2, q7", down),  # loads the first four biases
+        f"{load} q1, a4, -48, q1, q5",  # multiplies both top digits, and loads the upper bound
+        "esp.srcmb.s16.qacc q2, a10, 1",
+        "ee.vmax.s16 q2, q2, q0",
+        "ee.vmin.s16 q2, q2, q1",
+        "ee.vunzip.8 q2, q0",
+        "ee.vst.l.64.xp q2, a5, a8",
+    ]
+    return p4.write_statement(
+        [*setup, *p4.repeat_until("a2", "a6", pixel)],
+        a2="sums",
+        a3="group",
+        a4="shared",
+        a5="to",
+        a6=f"sums + {LANES} * pixels",
+        a8="step",
+        a9=16,
+        a10=0,
+    )
+
+
+def _write_for_s3(*, signed: bool) -> str:
+    # These are the constants that `_rescale_pixels` expects in registers.
+    setup = ["ee.vld.128.ip q5, a3, 16", "ee.vld.128.ip q6, a3, 32", "ee.vld.128.ip q2, a3, 16"]
+    setup += ["ee.vld.128.ip q4, a4, 48", "addi a11, a4, 16"]
+    registers = {"a2": "sums", "a3": "group", "a4": "shared", "a5": "to", "a6": "pixels - 1"}
+    lines = [*setup, *_rescale_pixels(signed=signed)]
+    return write_statement(lines, **registers, a8="step", a9=16, a10=0, a11=0)
 
 
 def _rescale_pixels(*, signed: bool) -> list[str]:
@@ -121,13 +200,6 @@ def _rescale_pixels(*, signed: bool) -> list[str]:
     store = old_pixel("ee.vst.l.64.xp q3, a5, a8")
     # The sign is found from the low digit in q0, so there the 1 waits for the register of `store`.
     register_of_ones = "q3" if signed else "q0"
-    sign = [  # turns the 1 into −1 for sums below 1
-        "ee.vcmp.lt.s16 q0, q0, q3",
-        "ee.vadds.s16 q0, q0, q1",
-        "ee.vadds.s16 q0, q0, q3",
-        "ee.vcmp.lt.s16 q0, q0, q3",
-        "ee.orq q3, q3, q0",
-    ]
     turn = [
         new_pixel("ee.vld.128.ip q0, a2, 16"),
         old_pixel(f"{down} q3, a9, 0"),
@@ -160,7 +232,7 @@ def _rescale_pixels(*, signed: bool) -> list[str]:
         *([store] if signed else []),
         new_pixel(f"{load} {register_of_ones}, a4, 16, q0, q7"),
         new_pixel(f"{load} q2, a3, -32, q2, q4"),  # the second rounding, and the zero point
-        *(map(new_pixel, sign) if signed else [store]),
+        *(map(new_pixel, _find_signs("q3")) if signed else [store]),
         new_pixel(f"{load} q2, a3, 16, q2, {register_of_ones}"),  # the first rounding
     ]
     return repeat_pipelined("a6", turn)

@@ -56,8 +56,8 @@ def is_faster(context: KernelContext, chain: ElementChainLayer) -> bool:
 def _may_beat_int8_kernels(context: KernelContext, chain: ElementChainLayer) -> bool:
     """Return False where the links' own kernels were measured to be faster, or are shared."""
     isa = context.isa
-    # The ESP32-S3's assembly is only for int16, and C takes four times as long as its int8 kernels.
-    if isa.pie or not context.switches.for_speed:
+    # The vector units have no chains of int8, and C takes two to four times as long as their links.
+    if isa.has_vector_unit or not context.switches.for_speed:
         return False
     if isa.dual_issue:  # two rescalings leave no registers for a second element
         return sum(not isinstance(link.layer, LutLayer) for link in chain.links) <= 1

@@ -1,0 +1,237 @@
+"""Packs int8 layers whose scales are powers of two for the vector units of the ESP32-S3 and P4.
+
+If a channel's scale is just below 2^−s, TFLite's first rounding changes nothing, and its second
+takes halves away from zero:
+
+    result = (sum + 2^(s − 1) − (1 if sum < 0 else 0)) >> s
+
+The rounding lies in the bias, so a unit only shifts the 16 sums of its accumulator. Where results
+below the zero point matter, the bias has the negative form, and other sums get their 1 back. The
+zero point would hide the sign, so it is then added *late*: after a first part of the shift.
+
+The P4 shifts each lane by its own amount, once it has cleared the bits that leave. It reads eight
+bits at a time, so a longer shift has a first part, which 16 channels share. The S3 shifts all lanes
+alike. It takes the least shift first, and then goes on bit by bit, through a few *levels*, of which
+each lane keeps its own. Its sums have only 20 bits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from tinymlaas.compiler.layers import Requantisation
+from tinymlaas.compiler.packers.int8 import Weighted, rows_of
+from tinymlaas.compiler.packers.layouts import Int8
+from tinymlaas.compiler.packers.pie import VECTOR_BYTES
+
+HEADER_VECTORS = 2
+"""A group of 16 channels begins with each lane's shift, and with the shift's first part."""
+BIAS_VECTORS = 4
+"""It ends with its biases, in the layout of the accumulator."""
+_LANES = VECTOR_BYTES
+_MAX_SHIFT = 15
+_MAX_LEVELS = 4
+_BYTE_BITS = 8
+_MAX_LATE_SHIFT = 6  # the zero point is multiplied by 2 to this power, which must fit int8
+_S3_SUM_BITS = 20
+_P4_SUM_BITS = 32
+# A whole low byte is read as a signed number, so clearing it rounds. The bias lacks this for that.
+_HALF_BYTE = 128
+_Int64 = NDArray[np.int64]
+
+
+@dataclass(frozen=True)
+class Ending:
+    """The steps from a sum to its result, which decide a kernel's code.
+
+    Attributes:
+        is_signed: Whether results below the zero point matter.
+        has_late_zero: Whether the zero point is added after the first part of the shift.
+        has_first_part: Whether the shift has such a part by itself.
+        masks_first_part: Whether that part may be shorter than a byte; only on the P4.
+        levels: How many shifts the lanes choose from on the S3; 0 on the P4.
+        has_low: Whether results have a lower bound above that of int8.
+        has_high: The same for the upper bound.
+    """
+
+    is_signed: bool
+    has_late_zero: bool
+    has_first_part: bool
+    masks_first_part: bool
+    levels: int
+    has_low: bool
+    has_high: bool
+
+    @property
+    def suffix(self) -> str:
+        """A part of a C name that differs for each ending."""
+        flags = (self.is_signed, self.has_late_zero, self.has_first_part, self.masks_first_part)
+        letters = zip("szfmlh", (*flags, self.has_low, self.has_high), strict=True)
+        return "".join(letter for letter, flag in letters if flag) + str(self.levels)
+
+
+@dataclass(frozen=True, eq=False)
+class ShiftedLayer:
+    """A layer whose sums are only shifted. The arrays have a row for each group of 16 channels.
+
+    Attributes:
+        weights: Its weights, as [group, tap, lane].
+        bias: What each sum begins with.
+        shifts: The whole shift of each lane.
+        first: The first part of that shift, as one column.
+    """
+
+    quant: Requantisation
+    ending: Ending
+    weights: Int8
+    bias: _Int64
+    shifts: _Int64
+    first: _Int64
+
+    def pack(self, before: Sequence[str], after: Sequence[str]) -> Int8:
+        """Return the layer's bytes, with the named vectors `before` and `after` a group's weights.
+
+        Two vectors come first. One has the late zero point, the bounds, whether the layer is
+        signed, and whether sums have 20 bits. The other has the input's zero point in every byte.
+        """
+        quant = self.quant
+        ending = self.ending
+        shared = np.zeros((2, VECTOR_BYTES), np.int8)
+        late_zero = quant.output_zero_point * ending.has_late_zero
+        bounds = quant.activation_min, quant.activation_max
+        shared[0, :5] = late_zero, *bounds, ending.is_signed, ending.levels > 0
+        shared[1] = quant.input_zero_point
+        parts = [
+            self._stack(["shifts_for_c", "first", *before]),
+            self.weights,
+            self._stack(after),
+            self._pack_bias().reshape(-1, BIAS_VECTORS, VECTOR_BYTES),
+        ]
+        return np.concatenate([shared, np.concatenate(parts, axis=1)], axis=None)
+
+    @property
+    def lacking_half(self) -> _Int64:
+        """What the bias lacks in each lane, because the P4's clearing of a byte rounds."""
+        cleared_first = self.first if self.ending.has_first_part else self.shifts
+        is_byte = np.broadcast_to(cleared_first == _BYTE_BITS, self.shifts.shape)
+        return np.asarray(_HALF_BYTE * (is_byte & (self.ending.levels == 0)))
+
+    def _stack(self, names: Sequence[str]) -> Int8:
+        """Return the named vectors of each group."""
+        quant = self.quant
+        rest = self.shifts - self.first
+        vectors: dict[str, int | _Int64] = {
+            "shifts_for_c": self.shifts | self.lacking_half,
+            "first": self.first,
+            "minus_one": -1,
+            "first_mask": (1 << self.first) - 1,
+            "zero_point": quant.output_zero_point,
+            "power": 1 << rest,
+            "rest_mask": (1 << rest) - 1,
+            "rest": rest,
+            "low": quant.activation_min,
+            "high": quant.activation_max,
+            "unused": 0,
+        }
+        for level in range(self.ending.levels):  # other lanes get the least value
+            vectors[f"level{level}"] = np.where(rest == level, quant.activation_max, -128)
+        stack = np.zeros((len(rest), len(names), _LANES), np.int64)
+        for index, name in enumerate(names):
+            stack[:, index] = vectors[name]
+        return stack.astype(np.int8)
+
+    def _pack_bias(self) -> Int8:
+        if not self.ending.levels:
+            return (self.bias - self.lacking_half).astype("<i4").view(np.int8)
+        # Each half of the S3's accumulator has eight sums side by side, and gets two vectors here.
+        bits = self.bias.reshape(-1, _LANES // 2, 1) >> np.arange(_S3_SUM_BITS) & 1
+        halves = np.packbits(bits.reshape(len(bits), -1).astype(bool), axis=1, bitorder="little")
+        return np.pad(halves, ((0, 0), (0, 2 * VECTOR_BYTES - halves.shape[1]))).view(np.int8)
+
+
+def plan_shifts(layer: Weighted, *, on_p4: bool) -> ShiftedLayer | None:
+    """Return how to rescale `layer` by shifts; None unless that is exact for all inputs."""
+    quant = layer.quant
+    is_signed = quant.activation_min < quant.output_zero_point
+    weights = rows_of(layer)
+    if (found := _find_shifts(quant, len(weights), is_signed=is_signed)) is None:
+        return None
+    shifts, rounding = found
+    bias = layer.bias - quant.input_zero_point * weights.sum(axis=1, dtype=np.int64) + rounding
+    # A sum stays within this of its bias, also the sign's 1 and the half byte included.
+    reach = 128 * np.abs(weights, dtype=np.int16).sum(axis=1, dtype=np.int64) + _HALF_BYTE + 1
+    max_sum = 1 << (_P4_SUM_BITS if on_p4 else _S3_SUM_BITS) - 1
+    with_zero = bias + (quant.output_zero_point << shifts)
+    has_late_zero = is_signed or bool((np.abs(with_zero) + reach >= max_sum).any())
+    if not has_late_zero:
+        bias = with_zero
+    if (
+        np.abs(bias) + reach + (np.abs(quant.output_zero_point) << shifts) * on_p4
+    ).max() >= max_sum:
+        return None
+    idle_lanes = -len(weights) % _LANES
+    grouped_shifts = np.pad(shifts, (0, idle_lanes), "edge").reshape(-1, _LANES)
+    ending = Ending(
+        is_signed=is_signed,
+        has_late_zero=has_late_zero,
+        has_first_part=has_late_zero,
+        masks_first_part=False,
+        levels=0,
+        has_low=quant.activation_min > -128,
+        has_high=quant.activation_max < 127,
+    )
+    if (split := _split_shifts(grouped_shifts, ending, on_p4=on_p4)) is None:
+        return None
+    by_group = np.pad(weights, ((0, idle_lanes), (0, 0))).reshape(-1, _LANES, weights.shape[1])
+    return ShiftedLayer(
+        quant=quant,
+        ending=split[1],
+        weights=by_group.transpose(0, 2, 1),
+        bias=np.pad(bias, (0, idle_lanes)).reshape(-1, _LANES),
+        shifts=grouped_shifts,
+        first=split[0],
+    )
+
+
+def _split_shifts(shifts: _Int64, ending: Ending, *, on_p4: bool) -> tuple[_Int64, Ending] | None:
+    """Return the first part of each group's `shifts`, and `ending` with the steps for them."""
+    first = shifts.min(axis=1, keepdims=True)
+    if not on_p4:
+        levels = 1 + int((shifts - first).max())
+        return (first, replace(ending, levels=levels)) if levels <= _MAX_LEVELS else None
+    if shifts.max() <= (_MAX_LATE_SHIFT if ending.has_late_zero else _BYTE_BITS):
+        return 0 * first, replace(ending, has_first_part=False)
+    first = first.clip(max=_BYTE_BITS)
+    if (shifts - first).max() > (_MAX_LATE_SHIFT if ending.has_late_zero else _BYTE_BITS - 1):
+        return None
+    is_short = bool((first < _BYTE_BITS).any())
+    return first, replace(ending, has_first_part=True, masks_first_part=is_short)
+
+
+def _find_shifts(
+    quant: Requantisation, channels: int, *, is_signed: bool
+) -> tuple[_Int64, _Int64] | None:
+    """Return each channel's shift, and what to add before it; None if no shift gives its results.
+
+    The proof compares the least sum that reaches each result; see `Channel.find_thresholds`.
+    """
+    multipliers, rights = (
+        np.resize(numbers, channels).astype(np.int64)[:, None]
+        for numbers in (quant.multipliers, -quant.shifts)
+    )
+    # A multiplier lies between 2^30 and 2^31, and must be near one of the two.
+    shifts = rights + (multipliers < 3 << 29)
+    is_near = np.minimum(np.abs(multipliers - (1 << 30)), (1 << 31) - multipliers) < 1 << 22
+    if not (is_near & (rights > 0) & (shifts <= _MAX_SHIFT)).all():
+        return None
+    levels = np.arange(quant.activation_min, quant.activation_max) + 1 - quant.output_zero_point
+    products = (levels << rights) - (1 << rights - 1) + (levels <= 0)
+    thresholds = -(((1 << 30) - (products << 31)) // multipliers)
+    rounding = (levels << shifts) - thresholds - (is_signed & (levels > 0))
+    # The sign is found after the rounding, which must therefore leave it as it is.
+    expected = (1 << shifts - 1) - 1 if is_signed else rounding[:, :1]
+    return (shifts[:, 0], expected[:, 0]) if levels.size and (rounding == expected).all() else None
