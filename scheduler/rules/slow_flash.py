@@ -14,11 +14,13 @@ from math import ceil
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import MemoryKind
+from tinymlaas.contract.module.timing import LINE_BYTES
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.rules.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.scheduler.rules.updatable import wants_updatable
+from tinymlaas.targets.external_memory import count_psram_wait_states
 from tinymlaas.targets.speed import estimate_cycles
 
 _MIN_SPEEDUP = 4 / 3  # by weights in RAM; a smaller one is not worth a note
@@ -59,6 +61,13 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     # If the winner's compiler lacks the option, the next best module of the same model is used.
     same_model = (row for row, _ in usable if row.quantisation is best.quantisation)
     row = next((row for row in same_model if row.movable_weights), None)
+    if row is not None and _gains_most_from_psram(row, limits.ram_bytes, min_speedup):
+        advice = (
+            "to copy its weights to PSRAM, add +psram=SIZE to the board's name, and "
+            "--option weights=ram"
+        )
+        yield Code.WAITS_FOR_FLASH(share=waiting_share, advice=advice)
+        return
     if row is not None and (ram_estimate := _estimate_in_ram(row, limits.ram_bytes)):
         cycles, ram_bytes = ram_estimate
         if (speedup := best_cycles / cycles) >= min_speedup:
@@ -68,6 +77,21 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     waits_for_weights = _estimate_time_left(best, left_in_flash=0) * min_speedup <= 1
     if waits_long and waits_for_weights and (advice := _find_other_way(plan, best, row)):
         yield Code.WAITS_FOR_FLASH(share=waiting_share, advice=advice)
+
+
+def _gains_most_from_psram(row: CandidateRow, max_ram: int | None, min_speedup: float) -> bool:
+    """Return whether a PSRAM that the board could have would hold the weights much better.
+
+    That is compared with the flash, and with as much of the chip's own RAM as is free.
+    """
+    wait_states = row.board and count_psram_wait_states(row.board)
+    if not (wait_states and row.report and row.report.cycles) or max_ram is not None:
+        return False
+    in_psram = row.report.cycles * _estimate_time_left(
+        row, left_in_flash=0, ram_wait_states=wait_states
+    )
+    in_chip, _ = _estimate_in_ram(row, None) or (row.report.cycles, 0)
+    return in_chip >= min_speedup * in_psram
 
 
 def _find_other_way(plan: Plan, best: CandidateRow, movable: CandidateRow | None) -> str:
@@ -114,7 +138,11 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
     if not moved_bytes:
         return None
     share_in_flash = 1 - moved_bytes / max(weights.total_bytes, moved_bytes)
-    return ceil(report.cycles * _estimate_time_left(row, left_in_flash=share_in_flash)), moved_bytes
+    # Beside a fast RAM, the arena is in the slow one.
+    is_slow = work.arena_lines is not None
+    wait_states = board.timing.ram_wait_states if board.timing and is_slow else 0
+    time_left = _estimate_time_left(row, left_in_flash=share_in_flash, ram_wait_states=wait_states)
+    return ceil(report.cycles * time_left), moved_bytes
 
 
 def _count_free_ram_bytes(row: CandidateRow, max_ram: int | None) -> int:
@@ -127,12 +155,17 @@ def _count_free_ram_bytes(row: CandidateRow, max_ram: int | None) -> int:
 
 
 def _estimate_time_left(
-    row: CandidateRow, *, left_in_flash: float, runs_from_flash: bool = True
+    row: CandidateRow,
+    *,
+    left_in_flash: float,
+    runs_from_flash: bool = True,
+    ram_wait_states: int = 0,
 ) -> float:
     """Return the share of a candidate's time that remains if it reads less from flash.
 
     `left_in_flash` is the share of its reads of weights that still go to flash. Without
-    `runs_from_flash`, its code is not read from there either.
+    `runs_from_flash`, its code is not read from there either. The other reads of weights wait
+    `ram_wait_states` for each line that misses the cache.
     The result is 1 if the candidate has no trace of its flash reads.
     """
     work = row.work
@@ -152,4 +185,10 @@ def _estimate_time_left(
         no_reads = (0,) * len(flash.jumps)
         flash = flash.model_copy(update={"jumps": no_reads, "code_bytes": no_reads})
     faster = work.model_copy(update={"flash": flash})
-    return estimate_cycles(faster, row.board) / estimate_cycles(work, row.board)
+    cycles = estimate_cycles(work, row.board)
+    faster_cycles = estimate_cycles(faster, row.board)
+    if ram_wait_states and (timing := row.board.timing) and timing.wait_states:
+        # A line of the RAM has the largest size of the flash's.
+        flash_wait_states = timing.wait_states * LINE_BYTES[-1] / timing.line_bytes
+        faster_cycles += round((cycles - faster_cycles) * ram_wait_states / flash_wait_states)
+    return faster_cycles / cycles

@@ -296,8 +296,7 @@ class BuiltModule:
     def _describe_movable_weights(self) -> MovableWeights | None:
         """Describe the weights that could be copied into RAM; None if that is no option."""
         switches = self.switches
-        # If the board has a separate fast RAM, the arena is in slow RAM.
-        if switches.resident or switches.updatable or switches.fast_ram or not self.chosen_for:
+        if switches.resident or switches.updatable or not self.chosen_for:
             return None
         return describe_movable(self.program, self.module.codes, self.weight_bytes)
 

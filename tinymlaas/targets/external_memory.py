@@ -16,7 +16,7 @@ from tinymlaas.targets import families
 from tinymlaas.targets.derived_profiles import Derived
 
 _ADDITION = re.compile(r"\+(psram|sdram|flash)(?:=([^+]{1,20}))?$", re.IGNORECASE)
-_PSRAM_IN_PART_NUMBER = re.compile(r"esp32.*[0-9]-?r([0-9]{1,2})v?", re.IGNORECASE)
+_PSRAM_IN_PART_NUMBER = re.compile(r"esp32.*(?:[0-9]-?r|p4nrw)([0-9]{1,2})[vx]?", re.IGNORECASE)
 _MAX_ADDITIONS = 2
 _MIB = 1 << 20
 
@@ -33,16 +33,18 @@ class _Window:
 
 # The addresses are those of ESP-IDF's linker scripts and Zephyr's device trees. The S3 maps PSRAM
 # behind the constants, wherever they end. The times are assumed, for 32 bytes: 84 clocks of quad
-# SPI at 100 MHz, 80 of a PSRAM at 80 MHz, and 25 of a 16-bit SDRAM at 100 MHz.
+# SPI at 100 MHz, 80 of a PSRAM at 80 MHz, and 25 of a 16-bit SDRAM at 100 MHz. The P4 reads
+# 16 bits on both edges of 200 MHz. For its line of 64 bytes, 60 clocks are assumed.
 _WINDOWS = {
     "32$": {"psram": _Window(MemoryKind.RAM, 0x3F80_0000, 4 * _MIB, 1000)},
     "32s3": {"psram": _Window(MemoryKind.RAM, 0x3D00_0000, 16 * _MIB, 1000)},
+    "32p4": {"psram": _Window(MemoryKind.RAM, 0x4800_0000, 64 * _MIB, 150)},
     "f7|h7[2-5ab]": {
         "flash": _Window(MemoryKind.FLASH, 0x9000_0000, 256 * _MIB, 840),
         "sdram": _Window(MemoryKind.RAM, 0xC000_0000, 256 * _MIB, 250),
     },
 }
-"""The keys match the start of `Part.line`: the ESP32, the ESP32-S3, and the STM32F7 and H7."""
+"""The keys match the start of `Part.line`: the ESP32, its S3 and P4, and the STM32F7 and H7."""
 
 
 def split_additions(text: str) -> tuple[str, dict[str, str | None]]:
@@ -82,6 +84,17 @@ def list_additions(profile: DeviceProfile, kind: MemoryKind) -> list[str]:
     if any(region.name == _region_name(kind) for region in profile.memory):
         return []
     return [name for name, window in _windows_of(profile).items() if window.kind is kind]
+
+
+def count_psram_wait_states(profile: DeviceProfile) -> int | None:
+    """Return the wait states of a PSRAM that could be added to `profile`; None if none can."""
+    if "psram" not in list_additions(profile, MemoryKind.RAM):
+        return None
+    return _count_wait_states(profile, _windows_of(profile)["psram"])
+
+
+def _count_wait_states(profile: DeviceProfile, window: _Window) -> int:
+    return round(window.line_nanoseconds * (profile.clock_hz or 0) / 1e9)
 
 
 def find_lacking_memory(
@@ -146,7 +159,7 @@ def _add_region(profile: DeviceProfile, window: _Window, size: int) -> DevicePro
 
     Raises UnknownBoard for a RAM that is no larger than the chip's own.
     """
-    waits = round(window.line_nanoseconds * (profile.clock_hz or 0) / 1e9)
+    waits = _count_wait_states(profile, window)
     changes: dict[str, object] = {"wait_states": waits, "first_word_wait_states": 0}
     if window.kind is MemoryKind.RAM:
         rams = (region for region in profile.memory if region.kind is MemoryKind.RAM)

@@ -18,6 +18,8 @@ MIB = 1 << 20
         ("ESP32-S3-WROOM-1-N16R8", {}),
         ("ESP32-S3-WROOM-1-N16R8+psram", {"ext_ram": 8}),
         ("ESP32-S3-WROOM-2-N32R8V+PSRAM", {"ext_ram": 8}),
+        ("ESP32-P4NRW32+psram", {"ext_ram": 32}),
+        ("ESP32-P4NRW16+psram=8M", {"ext_ram": 8}),
         ("esp32-devkitc+psram=8M", {"ext_ram": 4}),  # all that it can map
         ("nucleo-h743zi+flash=16M+sdram=32M", {"ext_ram": 32, "ext_flash": 16}),
     ],

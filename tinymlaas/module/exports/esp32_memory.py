@@ -35,7 +35,7 @@ _TFLM_SCALE_BYTES = 48  # a tensor's quantisation, which is in RAM if updates ca
 _TFLM_INTERPRETER_BYTES = 256
 COMPONENT_RAM_BYTES = 13 << 10
 """The agent, its task's stack and its messages."""
-_CHIPS_WITH_PSRAM = ("esp32", "esp32s3")  # those that take +psram
+_CHIPS_WITH_PSRAM = ("esp32", "esp32s3", "esp32p4")  # those that take +psram
 _CHIPS_WITH_UNLISTED_PSRAM = ("esp32s2", "esp32c5", "esp32c61", "esp32p4")  # a board may have some
 _CHIPS_WITHOUT_WIFI = ("esp32h2", "esp32p4")
 
