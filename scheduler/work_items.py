@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compiler_names import has_weights_block
+from tinymlaas.contract.compiler_names import VECTOR_UNIT, has_weights_block
+from tinymlaas.contract.device import ESP32_P4, DeviceProfile, VectorUnit
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import (
@@ -33,7 +34,9 @@ from tinymlaas.contract.job.task_kinds import (
 )
 from tinymlaas.contract.module.abilities import NONE, Abilities
 from tinymlaas.contract.requests.activations import Activations
+from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.targets.cores import record_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,8 +84,8 @@ def inspection_hash(order: CompileOrder, service: str) -> str:
     return hash_inspection_options(order.shapes, order.signature, order.streaming, service)
 
 
-def make_quantise_task(order: CompileOrder) -> QuantiseTask:
-    """Return the task that quantises the order's model."""
+def make_quantise_task(order: CompileOrder, board: DeviceProfile | None = None) -> QuantiseTask:
+    """Return the task that quantises the order's model; with a `board`, for its vector unit."""
     calibration = order.calibration
     sensor = order.sensor
     if order.prepared and order.data is None:  # test data is read with the same settings
@@ -101,8 +104,29 @@ def make_quantise_task(order: CompileOrder) -> QuantiseTask:
         sensor=sensor,
         input_factors=order.wants_int8_weights,
         keeps_operators=has_weights_block(order.options),
+        vector_unit=board and _find_vector_unit(order, board),
         **order.quantiser_options(),
     )
+
+
+def _find_vector_unit(order: CompileOrder, board: DeviceProfile) -> VectorUnit | None:
+    """Return the board's vector unit, if the order gains from scales that are chosen for it.
+
+    Later weights could not keep such scales. And a limit on the module's own loss or accuracy is
+    checked only after the quantiser has chosen, so the finest scales stay for that.
+    """
+    limits = order.race.limits
+    is_for_speed = order.objective is Objective.LATENCY and not order.race.weights
+    is_limited = limits.loss is not None or limits.accuracy is not None
+    is_updatable = has_weights_block(order.options) or order.quantiser_options().get("updatable")
+    may_use_unit = order.compiler.partition("/")[0] in ("auto", "all", "native")
+    may_use_unit = may_use_unit and order.options.get(VECTOR_UNIT) != "off"
+    if not (is_for_speed and may_use_unit) or is_limited or is_updatable:
+        return None
+    if board.capability_class().cpu == ESP32_P4:
+        return VectorUnit.ESP32_P4
+    # Only a core that has the S3's unit names a sibling without it.
+    return VectorUnit.ESP32_S3 if record_of(board.core).without_pie else None
 
 
 def make_compress_task(order: CompileOrder, compressing: Compressing | None = None) -> CompressTask:

@@ -262,7 +262,8 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
             form = {"int8_weights": True, "input_factors": fitted is not None, "data": None}
             if not fitted:  # then the model depends on no samples
                 form["samples"] = None
-        task = make_quantise_task(plan.order).model_copy(update=form).model_dump(mode="json")
+        board = None if row.quantisation.int8_weights else row.board
+        task = make_quantise_task(plan.order, board).model_copy(update=form).model_dump(mode="json")
     else:
         return ()
     return (OriginStep(kind=kind, result=model_digest, parameters=task),)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import (
@@ -138,10 +139,18 @@ class PrepareModel(JobPhase):
         elif self.plan.model.original is None:
             tasks.append((work_item(make_inspect_task(order)), self._on_inspected))
         if order.quantises:
-            tasks.append((work_item(make_quantise_task(order)), self._on_quantised))
+            task = make_quantise_task(order, self._find_board())
+            tasks.append((work_item(task), self._on_quantised))
         if self.plan.has_loss_limit:
             tasks.append((work_item(make_compress_task(order)), self._on_original_run))
         self.wait_for_all(tasks)
+
+    def _find_board(self) -> DeviceProfile | None:
+        """Return the order's board. An unknown one is refused later, with the candidates."""
+        try:
+            return self.board
+        except Rejection:
+            return None
 
     def _on_inspected(self, _: WorkItem, end: TaskEnd) -> None:
         self.plan.model.original = end.inspection

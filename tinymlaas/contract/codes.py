@@ -180,6 +180,11 @@ class Code(Enum):
         "with --int8-weights the model may fit: its dense and recurrent layers then take a quarter "
         "of the flash, and no samples are needed"
     )
+    FAST_SCALES = "the weights have scales that this chip's vector unit applies by shifts alone"
+    FAST_SCALES_LOSE = (
+        "scales that this chip's vector unit applies faster would lose more on these samples, so "
+        "the weights have the usual ones"
+    )
     SLOW_FLASH = (
         "reading weights from flash slows the module down. With --option weights=ram it would be "
         "about {speedup:.1f} times as fast ({cycles:,} cycles), and need up to {ram_bytes:,} B "

@@ -15,6 +15,13 @@ ESP32_P4 = "esp32p4"
 """The `cpu` of the one chip with the core rv32imafc that has a vector unit."""
 
 
+class VectorUnit(StrEnum):
+    """A vector unit that rescales some scales much faster than others."""
+
+    ESP32_S3 = "esp32s3"
+    ESP32_P4 = "esp32p4"
+
+
 class Fpu(StrEnum):
     """Floating-point hardware: none, single precision, or double precision."""
 

@@ -240,6 +240,7 @@ def plan_quantise_task(
         options=work.quantiser_options(),
         input_factors=work.input_factors,
         keeps_operators=work.keeps_operators,
+        vector_unit=work.vector_unit,
         calibration_is_test_data=work.samples is None,
     )
     return plan_quantisation(request, tools.store, seconds, tools.progress)

@@ -5,12 +5,14 @@ from __future__ import annotations
 import pytest
 
 from tests.support.scheduler.world import request
+from tinymlaas.contract.device import VectorUnit
 from tinymlaas.contract.job.order import Calibration, CompileOrder, Payload
 from tinymlaas.scheduler.work_items import (
     WorkItem,
     make_inspect_task,
     make_quantise_task,
 )
+from tinymlaas.targets import catalog
 
 
 @pytest.mark.parametrize(
@@ -51,3 +53,28 @@ def test_signature_changes_the_action_except_for_the_quantised_model() -> None:
         assert "signature" not in before.work.model_dump_json()
         assert after.work.signature == "infer"
     assert make_inspect_task(chosen, "0" * 64).signature is None
+
+
+@pytest.mark.parametrize(
+    ("board", "more", "unit"),
+    [
+        ("ESP32-P4NRW32", {}, VectorUnit.ESP32_P4),
+        ("esp32-s3", {}, VectorUnit.ESP32_S3),
+        ("esp32-devkitc", {}, None),
+        ("nucleo-l4r5zi", {}, None),
+        ("esp32-s3", {"objective": "flash"}, None),
+        ("esp32-s3", {"compiler": "tflm"}, None),
+        ("esp32-s3", {"options": {"vector-unit": "off"}}, None),
+        ("esp32-s3", {"options": {"weights-block": "on"}}, None),
+    ],
+)
+def test_fast_scales_are_tried_only_for_a_vector_unit_that_will_use_them(board, more, unit) -> None:
+    facts = {
+        "tenant": "lab",
+        "model": Payload.of(b"m", "lab", "m.tflite"),
+        "board": board,
+        "calibration": Calibration(samples=Payload.of(b"s", "lab", "s.npz")),
+    }
+    task = make_quantise_task(CompileOrder.model_validate(facts | more), catalog.get(board))
+    assert task.vector_unit is unit
+    assert ("vector_unit" in task.model_dump_json()) == bool(unit)  # older workers refuse it

@@ -17,7 +17,7 @@ from tinymlaas.contract import patterns
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.compiler_names import NATIVE
-from tinymlaas.contract.device import CapabilityClass, Timing
+from tinymlaas.contract.device import CapabilityClass, Timing, VectorUnit
 from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.envelope import Event, Traceparent
 from tinymlaas.contract.front_ends.features import GivenFeatures
@@ -186,10 +186,13 @@ class QuantiseTask(QuantiserOptions, _QuantiseInputs):
 
     With `keeps_operators`, no normalisation is folded that earlier releases kept. That is for a
     module which takes new weights by the compiler's option, and not by `updatable`.
+
+    For a `vector_unit`, scales that it applies faster are tried too.
     """
 
     input_factors: bool = omittable(False)
     keeps_operators: bool = omittable(False)
+    vector_unit: VectorUnit | None = omittable(None)
 
 
 class BuildTask(Model):

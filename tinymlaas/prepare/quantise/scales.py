@@ -21,6 +21,7 @@ from typing import Any
 
 import numpy as np
 
+from tinymlaas.contract.device import VectorUnit
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
@@ -30,6 +31,7 @@ from tinymlaas.models.graph.float_run import Ranges, min_max
 from tinymlaas.models.graph.loops import LOOP, reroll_loops
 from tinymlaas.models.graph.operators import WEIGHTED, traits
 from tinymlaas.models.graph.substitutes import IN_FLOATS
+from tinymlaas.prepare.quantise.power_scales import choose_power_scales
 
 _MAX_WEIGHT = 127
 _MAX_BIAS = {Activations.INT8: MAX_BIAS, Activations.INT16X8: 2**30}
@@ -38,7 +40,9 @@ _MAX_BIAS = {Activations.INT8: MAX_BIAS, Activations.INT16X8: 2**30}
 That leaves room for the products in a sum of 32 bits, and keeps the kernel's multiplier above zero.
 """
 _MIN_SCALE = 1e-12
+_SHIFTED_OPERATORS = ("CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED")
 _always_shares = ContextVar("always_shares", default=False)
+_vector_unit = ContextVar[VectorUnit | None]("vector_unit", default=None)
 
 
 @contextmanager
@@ -53,6 +57,16 @@ def share_scales_always(always: bool) -> Iterator[None]:
         yield
     finally:
         _always_shares.reset(token)
+
+
+@contextmanager
+def choose_scales_for(unit: VectorUnit) -> Iterator[None]:
+    """Within this context, give int8 layers the scales of `power_scales` where `unit` gains."""
+    token = _vector_unit.set(unit)
+    try:
+        yield
+    finally:
+        _vector_unit.reset(token)
 
 
 @dataclass(eq=False)
@@ -101,6 +115,7 @@ class _GraphQuantiser:
     def __init__(self, graph: Graph, ranges: Ranges, activations: Activations) -> None:
         """Group the tensors that must share a scale, and quantise `graph` into `result`."""
         self._activations = activations
+        self._unit = _vector_unit.get() if activations is Activations.INT8 else None
         self._dtype: np.dtype[Any] = np.dtype(
             "int8" if activations is Activations.INT8 else "int16"
         )
@@ -365,12 +380,33 @@ class _GraphQuantiser:
                     channel_scales, np.abs(bias) / input_scale / _MAX_BIAS[self._activations]
                 )
             scale = Affine.symmetric([_round_scale(step) for step in channel_scales], layout.axis)
+            scale = self._choose_power_scale(operator, scale, bias) or scale
             inputs[1] = _quantise_constant(weights.data, scale, np.dtype(np.int8))
         if bias is not None:
             bias_dtype = np.dtype("int32" if self._dtype == np.int8 else "int64")
             products = input_scale * scale.scales.astype(np.float64)
             inputs.append(_quantise_constant(bias, Affine.symmetric(products), bias_dtype))
         return inputs
+
+    def _choose_power_scale(
+        self, layer: Operator, scale: Affine, bias: Array | None
+    ) -> Affine | None:
+        """Return a coarser scale for a layer's weights, if the vector unit then only shifts."""
+        source, weights = layer.inputs[:2]
+        if self._unit is None or layer.name not in _SHIFTED_OPERATORS or weights.affine is not None:
+            return None
+        assert weights.data is not None  # noqa: S101 - for the type checker
+        axis = WEIGHTED[layer.name].axis
+        rows = np.moveaxis(weights.data, axis, 0).reshape(len(scale.scales), -1)
+        steps = choose_power_scales(
+            rows,
+            np.zeros(len(rows)) if bias is None else bias,
+            scale.scales,
+            self._choose_scale(source),
+            float(self._choose_scale(layer.outputs[0]).scale),
+            self._unit,
+        )
+        return None if steps is None else Affine.symmetric(steps.tolist(), axis)
 
 
 def _clamped_input(operator: Operator) -> Tensor | None:

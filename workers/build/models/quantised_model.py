@@ -19,6 +19,7 @@ from typing import Any
 
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code, with_default_code
+from tinymlaas.contract.device import VectorUnit
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import GivenFeatures
@@ -58,6 +59,7 @@ from tinymlaas.prepare.frameworks.from_tensorflow import ConvertedModel
 from tinymlaas.prepare.quantise import deviation, precheck
 from tinymlaas.prepare.quantise.calibration import CalibrationSet, from_recording, load_calibration
 from tinymlaas.prepare.quantise.evaluator import Evaluator, damage_warnings, load_data
+from tinymlaas.prepare.quantise.fast_scales import try_fast_scales
 from tinymlaas.prepare.quantise.from_onnx import FloatOnnxModel
 from tinymlaas.prepare.quantise.from_tflite import FloatTfliteModel
 from tinymlaas.prepare.quantise.int8_weights import RoundedModel, round_weights
@@ -141,6 +143,7 @@ class QuantisationRequest:
         input_factors: Whether layers may get a factor for each input; see `QuantiseTask`.
         keeps_operators: Whether normalisations that earlier releases kept stay unfolded; see
             `QuantiseTask`.
+        vector_unit: The unit for which faster scales are tried.
         calibration_is_test_data: Whether the calibration samples only measure the loss, and do not
             shape the model.
     """
@@ -163,6 +166,7 @@ class QuantisationRequest:
     options: Mapping[str, Any] = field(default_factory=dict)
     input_factors: bool = False
     keeps_operators: bool = False
+    vector_unit: VectorUnit | None = None
     calibration_is_test_data: bool = False
 
     @property
@@ -212,6 +216,7 @@ class QuantisationRequest:
             sensor=self.sensor,
             input_factors=self.input_factors,
             keeps_operators=self.keeps_operators,
+            vector_unit=self.vector_unit,
             **self.options,
         )
 
@@ -436,6 +441,8 @@ def _quantise_activations(
     tested = quantise_and_repair(
         model, graph, ranges, request.activations, judges, request.precisions
     )
+    if request.vector_unit and request.activations is Activations.INT8:
+        tested = try_fast_scales(model, graph, ranges, judges, tested, request.vector_unit)
     return tested, name_origins(graph, tested.graph) if tested.graph else {}
 
 

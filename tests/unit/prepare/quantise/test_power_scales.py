@@ -1,0 +1,43 @@
+"""The scales of weights with which a vector unit only shifts."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from tinymlaas.contract.device import VectorUnit
+from tinymlaas.models.graph import Affine
+from tinymlaas.prepare.quantise.power_scales import choose_power_scales
+
+SOURCE = Affine.symmetric([float(np.float32(0.0213))])
+OUTPUT_SCALE = float(np.float32(0.171))
+
+
+def choose(rows: np.ndarray, unit: VectorUnit) -> tuple[np.ndarray, np.ndarray | None]:
+    """Return the finest scales for the weights `rows`, and those for `unit`."""
+    finest = np.abs(rows).max(axis=1) / 127
+    return finest, choose_power_scales(
+        rows, np.zeros(len(rows)), finest, SOURCE, OUTPUT_SCALE, unit
+    )
+
+
+@pytest.mark.parametrize("unit", VectorUnit)
+def test_each_multiplier_lies_just_below_a_power_of_two_and_costs_at_most_a_bit(unit) -> None:
+    finest, scales = choose(np.random.default_rng(0).normal(size=(40, 27)), unit)
+    fractions, _ = np.frexp(float(SOURCE.scale) * scales.astype(float) / OUTPUT_SCALE)
+    assert ((fractions > 1 - 2e-7) & (np.rint(fractions * 2**31) < 2**31)).all()
+    assert ((finest <= scales) & (scales < 2 * finest)).all()
+
+
+def test_a_layer_whose_sums_outgrow_the_s3_keeps_its_scales_only_there() -> None:
+    rows = np.random.default_rng(0).normal(size=(16, 1000))
+    assert choose(rows, VectorUnit.ESP32_S3)[1] is None
+    assert choose(rows, VectorUnit.ESP32_P4)[1] is not None
+
+
+@pytest.mark.parametrize("unit", VectorUnit)
+def test_a_faint_channel_is_no_coarser_than_its_neighbours(unit) -> None:
+    rows = np.random.default_rng(0).normal(size=(16, 9))
+    rows[3] *= 1e-6
+    _, scales = choose(rows, unit)
+    assert scales[3] == scales.min() >= scales.max() / 64

@@ -1,0 +1,85 @@
+"""Tries the scales that a vector unit rescales fastest, and keeps them if they lose no more.
+
+They are those of `power_scales`. The *usual* model has the finest scales for its weights.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.device import VectorUnit
+from tinymlaas.contract.levels import find_stops
+from tinymlaas.contract.models.evaluation import Evaluation
+from tinymlaas.contract.results.quantisation import Activations
+from tinymlaas.data.evaluate import limits
+from tinymlaas.models.graph import Graph
+from tinymlaas.models.graph.float_run import Ranges
+from tinymlaas.prepare.quantise.repair import EvaluatedModel, Judges, quantise_and_repair
+from tinymlaas.prepare.quantise.scales import choose_scales_for
+from tinymlaas.prepare.quantise.source_model import FloatModel
+
+
+def try_fast_scales(
+    model: FloatModel,
+    graph: Graph,
+    ranges: Ranges,
+    judges: Judges,
+    usual: EvaluatedModel,
+    unit: VectorUnit,
+) -> EvaluatedModel:
+    """Return `graph` in int8 with fast scales if that is good enough, and else `usual`.
+
+    Each layer keeps the type that it has in `usual`.
+    """
+    precisions = [layer.dtype for layer in usual.layers or ()]
+    with choose_scales_for(unit):
+        fast = quantise_and_repair(model, graph, ranges, Activations.INT8, judges, precisions)
+    if fast.model == usual.model:
+        return usual
+    if not is_good_enough(fast, usual):
+        return replace(usual, remarks=(*usual.remarks, Code.FAST_SCALES_LOSE()))
+    return replace(fast, layers=usual.layers, remarks=(*usual.remarks, Code.FAST_SCALES()))
+
+
+def is_good_enough(fast: EvaluatedModel, usual: EvaluatedModel) -> bool:
+    """Return whether the model `fast` may take the place of `usual`.
+
+    It must meet the user's limits that `usual` meets. Within the default limits, only a measurably
+    greater loss against the truth counts against it, and beyond them any measurably greater loss.
+    Unless the user accepts a loss, it must also not bring a doubt or a stop that `usual` lacks.
+    """
+    criteria = usual.evaluator.criteria
+    broken, usually_broken = (
+        limits.check_user_limits(candidate.evaluation, criteria.limits).broken
+        for candidate in (fast, usual)
+    )
+    if len(broken) > len(usually_broken):
+        return False
+    if not fast.is_healthy and not criteria.accept_loss:
+        is_worse = (fast.damaged and not usual.damaged) or usual.is_healthy
+        if is_worse or _stops(fast) > _stops(usual):
+            return False
+    # Each is reported on the samples that show its loss, which may differ.
+    if fast.evaluator is not usual.evaluator:
+        return fast.is_healthy
+    return not _loses_more(fast.evaluation, usual.evaluation, only_truth=fast.is_healthy)
+
+
+def _stops(model: EvaluatedModel) -> bool:
+    return model.damaged or bool(model.suspicion and find_stops([model.suspicion]))
+
+
+def _loses_more(evaluation: Evaluation, other: Evaluation, *, only_truth: bool) -> bool:
+    """Return whether a mean loss of `evaluation` lies above the interval of that of `other`."""
+    other_losses = {
+        (metric.output, metric.name): metric.loss
+        for metric in other.all_metrics
+        if metric.part is None
+    }
+    for metric in evaluation.all_metrics:
+        other_loss = other_losses.get((metric.output, metric.name))
+        counts = metric.part is None and (metric.original is not None or not only_truth)
+        if counts and metric.loss and other_loss and metric.loss.value > other_loss.high:
+            return True
+    return False
