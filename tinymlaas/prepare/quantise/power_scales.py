@@ -2,7 +2,8 @@
 
 A channel's sums are multiplied by the input's scale times the weights' scale over the output's. A
 coarser scale of the weights makes that a power of two, and costs them up to one bit. The product
-is kept just below the power, where the first of TFLite's two roundings changes nothing.
+is kept just below the power, where the first of TFLite's two roundings changes nothing. Most of
+what the bit costs is won back by rounding the weights so that their errors cancel.
 
 `compiler.packers.pie_shifts` decides by itself which layers it can shift. The limits here only keep
 a layer from paying for scales that it cannot use.
@@ -22,15 +23,21 @@ _MAX_SHIFT = 14
 # three instructions. The other channels get coarser scales, but still finer ones than that channel.
 _MAX_SPREAD = {VectorUnit.ESP32_S3: 2, VectorUnit.ESP32_P4: 6}
 _S3_MAX_SUM = 1 << 19
-_MARGIN = 512  # for the roundings of the bias, and of weights that lie at a half
+_MARGIN = 512  # for what the compiler adds to the bias
+_MAX_WEIGHT = 127
 
 
 def choose_power_scales(
-    rows: Array, bias: Array, scales: Array, source: Affine, output_scale: float, unit: VectorUnit
+    weights: Array,
+    bias: Array,
+    scales: Array,
+    source: Affine,
+    output_scale: float,
+    unit: VectorUnit,
 ) -> Array | None:
     """Return float32 scales no finer than `scales`; None if `unit` would not gain from them.
 
-    `rows` has each channel's real weights, and `source` is the quantisation of the layer's input.
+    `weights` are as for `round_in_balance`, and `source` is the quantisation of the layer's input.
     """
     ratio = output_scale / float(source.scale)
     # The multiplier has 31 bits, and must not be rounded up to the power.
@@ -40,11 +47,13 @@ def choose_power_scales(
 
     def find_overflows(shifts: Array) -> Array:
         """Return the channels whose sums may exceed the 20 bits of the S3's lanes."""
+        if unit is not VectorUnit.ESP32_S3:
+            return np.zeros(len(shifts), bool)
         steps = float(below) * 2.0**-shifts
-        integers = np.rint(rows / steps[:, None])
+        integers = round_in_balance(weights, steps).reshape(len(steps), -1)
         first_sums = bias / (float(source.scale) * steps) - source.zero_point * integers.sum(axis=1)
         reach = np.abs(first_sums) + 128 * np.abs(integers).sum(axis=1) + 2.0**shifts + _MARGIN
-        return np.asarray((reach >= _S3_MAX_SUM) & (unit is VectorUnit.ESP32_S3))
+        return np.asarray(reach >= _S3_MAX_SUM)
 
     shifts = _limit_spread(np.floor(np.log2(ratio / scales)).clip(max=_MAX_SHIFT), unit)
     # A channel that overflows gives up one more bit. If that is not enough, the layer is too long.
@@ -52,6 +61,27 @@ def choose_power_scales(
     if shifts.min() < 1 or find_overflows(shifts).any():
         return None
     return np.asarray(below * 2.0**-shifts, np.float32)
+
+
+def round_in_balance(weights: Array, scales: Array) -> Array:
+    """Return real `weights` in whole steps of `scales`, with errors that add up to almost nothing.
+
+    Their axes are [channel, place in the window, input]. Neighbouring pixels are alike, and inputs
+    share a mean. So the errors cancel first within each window, and then within each channel
+    (SQuant; Guo et al., 2022).
+    """
+    steps = weights.swapaxes(1, 2) / scales.astype(np.float64)[:, None, None]
+    by_window = _cancel_errors(steps, np.rint(steps))
+    by_channel = _cancel_errors(steps.reshape(len(steps), -1), by_window.reshape(len(steps), -1))
+    return by_channel.reshape(steps.shape).swapaxes(1, 2).clip(-_MAX_WEIGHT, _MAX_WEIGHT)
+
+
+def _cancel_errors(steps: Array, integers: Array) -> Array:
+    """Round the worst of `integers` the other way, until each row's errors add up to at most ½."""
+    errors = integers - steps
+    excess = np.rint(errors.sum(axis=-1, keepdims=True))
+    ranks = np.argsort(np.argsort(-errors * np.sign(excess), kind="stable"))
+    return np.asarray(integers - np.sign(excess) * (ranks < np.abs(excess)))
 
 
 def _limit_spread(shifts: Array, unit: VectorUnit) -> Array:

@@ -31,7 +31,7 @@ from tinymlaas.models.graph.float_run import Ranges, min_max
 from tinymlaas.models.graph.loops import LOOP, reroll_loops
 from tinymlaas.models.graph.operators import WEIGHTED, traits
 from tinymlaas.models.graph.substitutes import IN_FLOATS
-from tinymlaas.prepare.quantise.power_scales import choose_power_scales
+from tinymlaas.prepare.quantise.power_scales import choose_power_scales, round_in_balance
 
 _MAX_WEIGHT = 127
 _MAX_BIAS = {Activations.INT8: MAX_BIAS, Activations.INT16X8: 2**30}
@@ -380,33 +380,42 @@ class _GraphQuantiser:
                     channel_scales, np.abs(bias) / input_scale / _MAX_BIAS[self._activations]
                 )
             scale = Affine.symmetric([_round_scale(step) for step in channel_scales], layout.axis)
-            scale = self._choose_power_scale(operator, scale, bias) or scale
-            inputs[1] = _quantise_constant(weights.data, scale, np.dtype(np.int8))
+            if (shifted := self._quantise_for_shifts(operator, scale, bias)) is not None:
+                inputs[1], scale = shifted
+            else:
+                inputs[1] = _quantise_constant(weights.data, scale, np.dtype(np.int8))
         if bias is not None:
             bias_dtype = np.dtype("int32" if self._dtype == np.int8 else "int64")
             products = input_scale * scale.scales.astype(np.float64)
             inputs.append(_quantise_constant(bias, Affine.symmetric(products), bias_dtype))
         return inputs
 
-    def _choose_power_scale(
-        self, layer: Operator, scale: Affine, bias: Array | None
-    ) -> Affine | None:
-        """Return a coarser scale for a layer's weights, if the vector unit then only shifts."""
+    def _quantise_for_shifts(
+        self, layer: Operator, finest: Affine, bias: Array | None
+    ) -> tuple[Tensor, Affine] | None:
+        """Return a layer's weights and their coarser scale, if the vector unit then only shifts."""
         source, weights = layer.inputs[:2]
         if self._unit is None or layer.name not in _SHIFTED_OPERATORS or weights.affine is not None:
             return None
         assert weights.data is not None  # noqa: S101 - for the type checker
         axis = WEIGHTED[layer.name].axis
-        rows = np.moveaxis(weights.data, axis, 0).reshape(len(scale.scales), -1)
+        # A depthwise layer has its channels last, and a single input for each first.
+        swapped = weights.data.swapaxes(0, axis)
+        windows = swapped.reshape(len(swapped), -1, swapped.shape[-1])
         steps = choose_power_scales(
-            rows,
-            np.zeros(len(rows)) if bias is None else bias,
-            scale.scales,
+            windows,
+            np.zeros(len(windows)) if bias is None else bias,
+            finest.scales,
             self._choose_scale(source),
             float(self._choose_scale(layer.outputs[0]).scale),
             self._unit,
         )
-        return None if steps is None else Affine.symmetric(steps.tolist(), axis)
+        if steps is None:
+            return None
+        scale = Affine.symmetric(steps.tolist(), axis)
+        integers = round_in_balance(windows, steps).reshape(swapped.shape).swapaxes(0, axis)
+        data = np.ascontiguousarray(integers, np.int8)
+        return Tensor(data.shape, data.dtype, data, scale), scale
 
 
 def _clamped_input(operator: Operator) -> Tensor | None:

@@ -7,7 +7,7 @@ import pytest
 
 from tinymlaas.contract.device import VectorUnit
 from tinymlaas.models.graph import Affine
-from tinymlaas.prepare.quantise.power_scales import choose_power_scales
+from tinymlaas.prepare.quantise.power_scales import choose_power_scales, round_in_balance
 
 SOURCE = Affine.symmetric([float(np.float32(0.0213))])
 OUTPUT_SCALE = float(np.float32(0.171))
@@ -17,7 +17,7 @@ def choose(rows: np.ndarray, unit: VectorUnit) -> tuple[np.ndarray, np.ndarray |
     """Return the finest scales for the weights `rows`, and those for `unit`."""
     finest = np.abs(rows).max(axis=1) / 127
     return finest, choose_power_scales(
-        rows, np.zeros(len(rows)), finest, SOURCE, OUTPUT_SCALE, unit
+        rows[:, None], np.zeros(len(rows)), finest, SOURCE, OUTPUT_SCALE, unit
     )
 
 
@@ -41,3 +41,16 @@ def test_a_faint_channel_is_no_coarser_than_its_neighbours(unit) -> None:
     rows[3] *= 1e-6
     _, scales = choose(rows, unit)
     assert scales[3] == scales.min() >= scales.max() / 64
+
+
+def test_rounding_errors_cancel_and_zeros_stay() -> None:
+    rng = np.random.default_rng(0)
+    weights = rng.normal(size=(8, 9, 32)) * (rng.random((8, 9, 32)) < 0.7)
+    scales = rng.uniform(0.05, 0.2, 8)
+    integers = round_in_balance(weights, scales)
+    errors = integers - weights / scales[:, None, None]
+    assert (integers == np.rint(integers)).all()
+    assert not integers[weights == 0].any()
+    assert np.abs(errors).max() < 1
+    assert np.abs(errors.sum(axis=(1, 2))).max() <= 0.5
+    assert np.median(np.abs(errors.sum(axis=1))) < 0.35  # plain rounding has about 0.5
