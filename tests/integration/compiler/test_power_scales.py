@@ -28,7 +28,7 @@ pytestmark = pytest.mark.skipif(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("run", [run_on_p4, run_on_s3])
-@pytest.mark.parametrize(("first", "options"), [(0, {}), (10, {"weights": "ram"}), (20, {})])
+@pytest.mark.parametrize(("first", "options"), [(0, {}), (10, {"weights": "ram"}), (1040, {})])
 def test_random_graphs_equal_tflm(run, first: int, options: dict[str, str], tmp_path: Path) -> None:
     model = merged([*map(random_power_graph, range(first, first + 10))])
     assert run(model, tmp_path, options) == []

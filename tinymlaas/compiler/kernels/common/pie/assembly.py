@@ -8,7 +8,7 @@ by a register.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import cache
 
@@ -74,13 +74,24 @@ def write_statement(lines: Sequence[str], **registers: object) -> str:
     emitted as raw bytes, so their registers are fixed. Do not use a7 or a15, which are the frame
     pointers of the two ABIs.
     """
+    return write_with_operands(lines, registers, unchanged=())
+
+
+def write_with_operands(
+    lines: Sequence[str], registers: Mapping[str, object], *, unchanged: Collection[str]
+) -> str:
+    """Return `write_statement`, but tell the compiler which registers stay `unchanged`.
+
+    gcc takes only 30 operands, and counts each of the others twice.
+    """
     variables = (
         f'  register uintptr_t {name} __asm("{name}");\n  {name} = (uintptr_t)({value});\n'
         for name, value in registers.items()
     )
     text = "".join(f"      {_quote(line)}\n" for line in lines)
-    operands = ", ".join(f'"+r"({name})' for name in registers)
-    return f'{"".join(variables)}  __asm volatile(\n{text}      : {operands} : : "memory");'
+    outputs = ", ".join(f'"+r"({name})' for name in registers if name not in unchanged)
+    inputs = ",".join(f' "r"({name})' for name in registers if name in unchanged)
+    return f'{"".join(variables)}  __asm volatile(\n{text}      : {outputs} :{inputs} : "memory");'
 
 
 def _quote(line: str) -> str:

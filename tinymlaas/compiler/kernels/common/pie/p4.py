@@ -131,6 +131,9 @@ def write_statement(lines: Sequence[str], **registers: object) -> str:
     # the unit, "PIE 128-bit store -> immediate scalar load hazard").
     translated.append("fence rw, rw")
     names = _allocate_registers(translated)
+    # What `_translate` adds to `values` ends as it began.
+    changed = _find_written(translated) - (values.keys() - registers.keys())
+    unchanged = {name for written, name in names.items() if written not in changed}
     translated = [_SCALAR.sub(lambda name: names[name[0]], line) for line in translated]
     operands = {name: values.get(written, 0) for written, name in names.items()}
 
@@ -140,10 +143,18 @@ def write_statement(lines: Sequence[str], **registers: object) -> str:
         return f".word {encode_p4_pie(line, version):#010x} # {line}"
 
     old, new = (
-        assembly.write_statement([encode(line, version) for line in translated], **operands)
+        assembly.write_with_operands(
+            [encode(line, version) for line in translated], operands, unchanged=unchanged
+        )
         for version in VERSIONS
     )
     return f"  if (TK_PIE_VERSION == {VERSIONS[0]}) {{\n{old}\n  }} else {{\n{new}\n  }}"
+
+
+def _find_written(lines: Sequence[str]) -> set[str]:
+    """Return the integer registers that `lines` may change: a result or an address comes first."""
+    writing_lines = (line for line in lines if not line.startswith(("b", "esp.srcmb")))
+    return {name for line in writing_lines for name in _SCALAR.findall(line)[:1]}
 
 
 def _list_unused_vectors(lines: Sequence[str]) -> list[str]:
@@ -163,11 +174,11 @@ def _allocate_registers(lines: Sequence[str]) -> dict[str, str]:
     """Return the P4's integer register for each one that `lines` name."""
     vector_lines = (line for line in lines if line.startswith(PREFIX))
     addresses = dict.fromkeys(_SCALAR.findall(" ".join(vector_lines)))
-    others = dict.fromkeys(n for n in _SCALAR.findall(" ".join(lines)) if n not in addresses)
+    scalars = dict.fromkeys(n for n in _SCALAR.findall(" ".join(lines)) if n not in addresses)
     left = (*_OTHER_REGISTERS, *_ADDRESS_REGISTERS[len(addresses) :])
     return {
         **{name: _ADDRESS_REGISTERS[index] for index, name in enumerate(addresses)},
-        **{name: left[index] for index, name in enumerate(others)},
+        **{name: left[index] for index, name in enumerate(scalars)},
     }
 
 
@@ -230,7 +241,7 @@ def _shift_exactly(
         yield f"esp.srcmb.s16.qacc {result}, {hold(bits)}, 1"
 
 
-def _split_shift(shift: int | Shift) -> list[int | str]:
+def _split_shift(shift: int | Shift) -> Sequence[int | str]:
     """Return the parts of a shift, as numbers up to 16, or as C expressions below 16."""
     if isinstance(shift, int):
         whole_digits, rest = divmod(shift, _DIGIT_BITS)
