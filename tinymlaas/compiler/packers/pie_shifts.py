@@ -158,9 +158,9 @@ def plan_shifts(layer: Weighted, *, on_p4: bool) -> ShiftedLayer | None:
     quant = layer.quant
     is_signed = quant.activation_min < quant.output_zero_point
     weights = rows_of(layer)
-    if (found := _find_shifts(quant, len(weights), is_signed=is_signed)) is None:
+    if (proof := _find_shifts(quant, len(weights), is_signed=is_signed)) is None:
         return None
-    shifts, rounding = found
+    shifts, rounding = proof
     bias = layer.bias - quant.input_zero_point * weights.sum(axis=1, dtype=np.int64) + rounding
     # A sum stays within this of its bias, also the sign's 1 and the half byte included.
     reach = 128 * np.abs(weights, dtype=np.int16).sum(axis=1, dtype=np.int64) + _HALF_BYTE + 1

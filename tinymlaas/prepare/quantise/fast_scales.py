@@ -1,6 +1,6 @@
 """Tries the scales that a vector unit rescales fastest, and keeps them if they lose no more.
 
-They are those of `power_scales`. The *usual* model has the finest scales for its weights.
+They are those of `power_scales`. The *baseline* has the usual, finest scales for its weights.
 """
 
 from __future__ import annotations
@@ -25,45 +25,45 @@ def try_fast_scales(
     graph: Graph,
     ranges: Ranges,
     judges: Judges,
-    usual: EvaluatedModel,
+    baseline: EvaluatedModel,
     unit: VectorUnit,
 ) -> EvaluatedModel:
-    """Return `graph` in int8 with fast scales if that is good enough, and else `usual`.
+    """Return `graph` in int8 with fast scales if that is good enough, and else `baseline`.
 
-    Each layer keeps the type that it has in `usual`.
+    Each layer keeps the type that it has in `baseline`.
     """
-    precisions = [layer.dtype for layer in usual.layers or ()]
+    precisions = [layer.dtype for layer in baseline.layers or ()]
     with choose_scales_for(unit):
         fast = quantise_and_repair(model, graph, ranges, Activations.INT8, judges, precisions)
-    if fast.model == usual.model:
-        return usual
-    if not is_good_enough(fast, usual):
-        return replace(usual, remarks=(*usual.remarks, Code.FAST_SCALES_LOSE()))
-    return replace(fast, layers=usual.layers, remarks=(*usual.remarks, Code.FAST_SCALES()))
+    if fast.model == baseline.model:
+        return baseline
+    if not is_good_enough(fast, baseline):
+        return replace(baseline, remarks=(*baseline.remarks, Code.FAST_SCALES_LOSE()))
+    return replace(fast, layers=baseline.layers, remarks=(*baseline.remarks, Code.FAST_SCALES()))
 
 
-def is_good_enough(fast: EvaluatedModel, usual: EvaluatedModel) -> bool:
-    """Return whether the model `fast` may take the place of `usual`.
+def is_good_enough(fast: EvaluatedModel, baseline: EvaluatedModel) -> bool:
+    """Return whether the model `fast` may take the place of `baseline`.
 
-    It must meet the user's limits that `usual` meets. Within the default limits, only a measurably
-    greater loss against the truth counts against it, and beyond them any measurably greater loss.
-    Unless the user accepts a loss, it must also not bring a doubt or a stop that `usual` lacks.
+    It must meet the user's limits that `baseline` meets. Within the default limits, only a
+    measurably greater loss against the truth counts against it, and beyond them any measurably
+    greater loss. Unless the user accepts a loss, it must also bring no new doubt or stop.
     """
-    criteria = usual.evaluator.criteria
-    broken, usually_broken = (
+    criteria = baseline.evaluator.criteria
+    broken, baseline_broken = (
         limits.check_user_limits(candidate.evaluation, criteria.limits).broken
-        for candidate in (fast, usual)
+        for candidate in (fast, baseline)
     )
-    if len(broken) > len(usually_broken):
+    if len(broken) > len(baseline_broken):
         return False
     if not fast.is_healthy and not criteria.accept_loss:
-        is_worse = (fast.damaged and not usual.damaged) or usual.is_healthy
-        if is_worse or _stops(fast) > _stops(usual):
+        is_worse = (fast.damaged and not baseline.damaged) or baseline.is_healthy
+        if is_worse or _stops(fast) > _stops(baseline):
             return False
     # Each is reported on the samples that show its loss, which may differ.
-    if fast.evaluator is not usual.evaluator:
+    if fast.evaluator is not baseline.evaluator:
         return fast.is_healthy
-    return not _loses_more(fast.evaluation, usual.evaluation, only_truth=fast.is_healthy)
+    return not _loses_more(fast.evaluation, baseline.evaluation, only_truth=fast.is_healthy)
 
 
 def _stops(model: EvaluatedModel) -> bool:

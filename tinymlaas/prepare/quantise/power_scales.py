@@ -73,7 +73,8 @@ def round_in_balance(weights: Array, scales: Array) -> Array:
     steps = weights.swapaxes(1, 2) / scales.astype(np.float64)[:, None, None]
     by_window = _cancel_errors(steps, np.rint(steps))
     by_channel = _cancel_errors(steps.reshape(len(steps), -1), by_window.reshape(len(steps), -1))
-    return by_channel.reshape(steps.shape).swapaxes(1, 2).clip(-_MAX_WEIGHT, _MAX_WEIGHT)
+    integers = by_channel.reshape(steps.shape).swapaxes(1, 2)
+    return np.asarray(integers.clip(-_MAX_WEIGHT, _MAX_WEIGHT))
 
 
 def _cancel_errors(steps: Array, integers: Array) -> Array:
@@ -87,4 +88,5 @@ def _cancel_errors(steps: Array, integers: Array) -> Array:
 def _limit_spread(shifts: Array, unit: VectorUnit) -> Array:
     """Return `shifts`, of which none is too long for the shortest among its 16 channels."""
     shortest = np.minimum.reduceat(shifts, np.arange(0, len(shifts), _LANES))
-    return np.minimum(shifts, shortest.repeat(_LANES)[: len(shifts)] + _MAX_SPREAD[unit])
+    longest = shortest.repeat(_LANES)[: len(shifts)] + _MAX_SPREAD[unit]
+    return np.asarray(np.minimum(shifts, longest))

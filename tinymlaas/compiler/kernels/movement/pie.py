@@ -29,9 +29,9 @@ def move(layer: MoveLayer, function: str, context: KernelContext) -> KernelCode:
     sources, _ = parameter_names(len(layer.regions), 1)
     lines = []
     for region in layer.regions:
-        found = _find_rows(region, layer.itemsize)
-        assert found is not None  # noqa: S101 - for the type checker
-        rows, size, source_step, target_step = found
+        layout = _find_rows(region, layer.itemsize)
+        assert layout is not None  # noqa: S101 - for the type checker
+        rows, size, source_step, target_step = layout
         source = f"{sources[region.source]} + {region.source_offset * layer.itemsize}"
         target = f"out + {region.target_offset * layer.itemsize}"
         lines.append(
