@@ -1,7 +1,8 @@
 """Shares one pool of threads among all webhooks, so that none waits for another's server.
 
-Each webhook has a *lane*. A lane is *slow* if its last attempt took long. Half of the threads, and
-half of the room for waiting attempts, are kept for the first attempts of lanes that are not slow.
+Each webhook has a *lane*. A lane is *slow* if its last attempt took long. Half of the threads are
+kept for the first attempts of lanes that are not slow. When the room for waiting attempts gets
+scarce, each lane holds only a few; for slow lanes that begins sooner.
 """
 
 from __future__ import annotations
@@ -16,8 +17,8 @@ from dataclasses import dataclass, field
 from tinymlaas.system.recent_values import RecentValues
 
 MAX_THREADS = 256
+THREADS_PER_LANE = 4
 MAX_HELD = 8192  # attempts that wait or run
-_THREADS_PER_LANE = 4
 _HELD_PER_LANE = 128
 _HELD_WHEN_SCARCE = 8
 _SLOW_SECONDS = 4.0
@@ -48,7 +49,7 @@ class Lanes:
         """Queue `call` in the lane `name`; return False if that has no room."""
         with self._lock:
             lane = self._lanes.setdefault(name, _Lane())
-            is_scarce = self._is_slow.get(name) or self._held >= MAX_HELD // 2
+            is_scarce = self._held >= MAX_HELD // (4 if self._is_slow.get(name) else 2)
             max_held = _HELD_WHEN_SCARCE if is_scarce else _HELD_PER_LANE
             if len(lane.waiting) + lane.running >= max_held:
                 return False
@@ -74,7 +75,7 @@ class Lanes:
 
     def _may_start(self, name: Hashable) -> bool:
         lane = self._lanes[name]
-        if not lane.waiting or lane.running >= _THREADS_PER_LANE:
+        if not lane.waiting or lane.running >= THREADS_PER_LANE:
             return False
         has_priority = not lane.running and not self._is_slow.get(name)
         return self._running < (self._max_threads if has_priority else self._max_threads // 2)

@@ -56,7 +56,8 @@ def test_any_number_of_slow_servers_takes_only_half_of_the_threads(
         for name in names:
             servers.lanes.offer(name, lambda: None)
         until(lambda: not servers.lanes._lanes)
-    for name in names:
-        assert sum(servers.hang(name) for _ in range(20)) == 8
+    held_counts = [sum(servers.hang(name) for _ in range(200)) for name in names]
+    # While there is room, a slow server gets enough of a burst to be kept busy.
+    assert held_counts == [128] * 16 + [8] * 24
     servers.check_healthy_lane()
     until(lambda: len(servers.called) == 8)
