@@ -29,7 +29,7 @@ from tinymlaas.devices import lwm2m
 from tinymlaas.farm import http_server
 from tinymlaas.farm.web.api import application, bodies, body_limits, export_routes, form_folders
 from tinymlaas.farm.web.status import site
-from tinymlaas.farm.webhooks import registry
+from tinymlaas.farm.webhooks import lanes, registry
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 from tinymlaas.models.tflite import tensor_lists
@@ -189,6 +189,10 @@ def _requests() -> Rows:
         ),
         "HTTP requests at a time": (
             f"{application.REQUESTS}, {application.REQUESTS_OF_A_TENANT} of one tenant"
+        ),
+        "webhook calls at a time": (
+            f"{lanes.THREADS_PER_LANE} for each webhook; {lanes.MAX_THREADS} for all, of which "
+            f"{lanes.MAX_THREADS // 2} for slow servers"
         ),
         "module that the scheduler exports": _size(export_routes.MAX_BYTES),
         "form of the status page": _size(site.MAX_FORM_BYTES),
