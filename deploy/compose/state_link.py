@@ -41,7 +41,8 @@ def restore_link(link: Path) -> None:
         UsageError: an engine has put a folder there that cannot be removed.
         OSError: the link cannot be made.
     """
-    if link.is_symlink() and not link.exists():
+    # A link that leads nowhere stays unless there is a better one: its disk may not be mounted.
+    if link.is_symlink() and not link.exists() and any(_list_owned_folders(link)):
         link.unlink()
     if link.is_symlink():
         owner = _read_owner(link)
@@ -66,8 +67,8 @@ def own_state(link: Path) -> Iterator[None]:
     if link.exists() and not is_borrowed:
         yield
         return
-    borrowed_folder = link.resolve() if is_borrowed else None
-    folder = _create_state(link, borrowed_folder)
+    former_target = link.readlink() if link.is_symlink() else None
+    folder = _create_state(link, link.resolve() if is_borrowed else None)
     link.unlink(missing_ok=True)
     link.symlink_to(folder)
     try:
@@ -75,8 +76,8 @@ def own_state(link: Path) -> Iterator[None]:
     except BaseException:
         link.unlink()
         shutil.rmtree(folder)
-        if borrowed_folder is not None:
-            link.symlink_to(borrowed_folder)
+        if former_target is not None:
+            link.symlink_to(former_target)
         raise
 
 

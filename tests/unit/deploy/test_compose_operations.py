@@ -181,6 +181,17 @@ def test_a_moved_clone_keeps_its_state_and_a_new_one_gets_none(first_state, link
     assert list(state_link.states_folder().iterdir()) == [moved_link.resolve()]
 
 
+def test_a_link_to_a_disk_that_is_not_mounted_outlasts_a_refused_start(tmp_path, monkeypatch):
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
+    own_link = tmp_path / "state"
+    own_link.symlink_to("disk/state")
+    with pytest.raises(UsageError), state_link.own_state(own_link):
+        raise UsageError("refused")
+    assert str(own_link.readlink()) == "disk/state"
+    with state_link.own_state(own_link):  # a restore goes on with a new state
+        assert own_link.resolve().parent == state_link.states_folder()
+
+
 def test_a_copy_of_a_clone_does_not_write_into_the_originals_state(first_state, link, tmp_path):
     copy = shutil.copytree(link.parent, tmp_path / "copy", symlinks=True) / "state"
     with state_link.own_state(copy):
