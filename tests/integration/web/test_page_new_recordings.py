@@ -6,6 +6,7 @@ import re
 import shutil
 from collections.abc import Callable, Iterable
 from functools import cache
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -219,6 +220,40 @@ def test_a_table_whose_classes_take_turns_is_told_to_be_one(page, tmp_path):
     copied.write_text("\n".join(table.read_text().splitlines()[:141]))
     result = run_test(page, copied)
     assert ("has learnt from" in result, "%" in result) == (True, False)
+
+
+def write_sensor_files(folder: Path, seed: int, takes: int) -> Path:
+    """Write each take as a file of an accelerometer and one of a gyroscope, with its own rate."""
+    generator = np.random.default_rng(seed)
+    for level, name in enumerate(("sit", "walk")):
+        (folder / name).mkdir(parents=True)
+        for take, (sensor, step_ms) in product(range(takes), (("acc", 20), ("gyr", 10))):
+            times = np.arange(0, 1000, step_ms)
+            tone = np.sin((1 + level) * times[:, None] / 80 + generator.uniform(0, 6, 3))
+            values = generator.normal(tone + 2 * level, 0.2)
+            lines = (
+                f"{ms},{x:.3f},{y:.3f},{z:.3f}" for ms, (x, y, z) in zip(times, values, strict=True)
+            )
+            content = "\n".join(("time_ms,x,y,z", *lines))
+            (folder / name / f"take{take}_{sensor}.csv").write_text(content)
+    return folder
+
+
+def test_a_link_joins_the_files_of_two_sensors_for_the_training_and_its_test(page, tmp_path):
+    click(page, "#task-train")
+    pick(page, "model", write_sensor_files(tmp_path / "phone", 0, 12))
+    quick = {"training-effort": "0.05", "training-window": str(READINGS)}
+    fill_in(page, **{"board-search": "nucleo-f446re"}, **quick)
+    page.execute_script("first.checked = true")
+    send_job(page)
+    follow_link(page, "reasons", "File pattern")
+    until(lambda: "{sensor:acc,gyr}" in read_value(page, "file_pattern"))
+    send_job(page)
+    assert shown(page, "standing").startswith("done"), text(page)
+    assert shown(page, "data-set-facts").startswith("24 takes")
+    until(lambda: read_value(page, "test-pattern"))
+    result = run_test(page, write_sensor_files(tmp_path / "tuesday", 1, 4))
+    assert re.search(r"100.0%\naccuracy on \d+ samples of tuesday", result), result
 
 
 def test_roles_that_fail_can_be_chosen_again_and_text_is_no_input(page, logs):

@@ -48,7 +48,7 @@ _HELP = {
     "features": "A TOML file with the features to compute from a sensor or a camera.",
     "heads": "A TOML file that describes a detector's raw heads, to decode their boxes.",
     "file_pattern": "How a file's path names its group and class. For anna/walk_1.csv, "
-    "write {group}/{label}_*",
+    "write {group}/{label}_* and, to join the files of two sensors, *_{sensor:acc,gyr}.csv",
 }
 _REPEATABLE = re.compile(r"[;.] [Rr]epeatable")
 _FLAG = re.compile(r"--[a-z][a-z0-9-]*")
