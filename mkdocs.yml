@@ -152,9 +152,7 @@ nav:
           - Codes of messages: reference/codes.md
       - Inputs:
           - Model formats: reference/model-formats.md
-          - Sample files: reference/sample-files.md
-          - Sensor logs and tables: reference/sensor-logs.md
-          - Inspect a data set: reference/data-sets.md
+          - Samples and data sets: reference/data-sets.md
           - Training: reference/training.md
           - Front ends and streams: reference/front-ends.md
           - Object detectors: reference/object-detectors.md

@@ -469,7 +469,7 @@ def run_samples(
 
     They are a file, a folder, an array, arrays by name, a DataFrame, or the pair ``(x, y)``.
     `quantised` says of integers of the input's own type whether they are quantised already; None
-    leaves that to the module and the file (see docs/reference/sample-files.md).
+    leaves that to the module and the file (see docs/reference/data-sets.md).
     A module that keeps state is reset before each sample, unless they are a `sequence`.
     A stream takes a recording, in which a
     `detector` finds hits. `columns` are those of a table that the model takes, by heading or by
