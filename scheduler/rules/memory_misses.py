@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.contract.codes import Code, fields_of
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import FAST_RAM
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import ReasonCode
@@ -72,9 +72,7 @@ def list_memory_needs(plan: Plan, limits: Limits) -> list[MemoryMiss]:
         flash_bytes = report.flash_bytes or report.estimated_flash_bytes or 0
         # For a core with 16-bit pointers, a compiler refuses such weights before it has any size.
         if not flash_bytes and row.build and row.summary and report.cause is ReasonCode.TOO_LARGE:
-            stated_sizes = (fields_of(reason).get("weight_bytes") for reason in report.reasons)
-            whole_sizes = (size for size in stated_sizes if isinstance(size, int))
-            flash_bytes = next(whole_sizes, row.summary.weight_bytes)
+            flash_bytes = row.summary.weight_bytes
         ram_bytes = report.ram_bytes or report.estimated_ram_bytes or 0
         misses.append(MemoryMiss(row, report, row.board, room, flash_bytes, ram_bytes))
     return sorted(misses, key=lambda miss: miss.excess)
@@ -98,7 +96,10 @@ def explain_memory_miss(plan: Plan, result: CompileResult) -> CompileResult:
         # On a board with an accelerator, it matters most why that was not used.
         if miss is not None and miss.report.cause is cause and not miss.board.accelerator:
             headline = [_describe_shortage(miss)] if cause is ReasonCode.TOO_LARGE else []
-            reasons = (*headline, *miss.report.reasons, *unquantised)
+            # Without any size, the report's reason counts the same weights in another way.
+            sizes = (miss.report.flash_bytes, miss.report.estimated_flash_bytes, miss.ram_bytes)
+            own_reasons = miss.report.reasons if any(sizes) or not headline else ()
+            reasons = (*headline, *own_reasons, *unquantised)
             return result.model_copy(update={"reasons": reasons})
     return result
 

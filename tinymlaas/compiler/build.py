@@ -55,9 +55,8 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.updatable.architecture import renumber
 from tinymlaas.compiler.updatable.layout import lay_out_block
 from tinymlaas.compiler.update_limits import find_conflicts
-from tinymlaas.contract.codes import Message
 from tinymlaas.contract.device import CapabilityClass, MemoryKind, Mve
-from tinymlaas.contract.errors import ReasonCode, TooBigToAddress, UnsupportedModel
+from tinymlaas.contract.errors import TooBigToAddress, UnsupportedModel
 from tinymlaas.contract.module.planned_sizes import stack_reserve
 from tinymlaas.targets import msp430_multiplier
 from tinymlaas.targets.core_record import CoreFamily
@@ -477,9 +476,9 @@ def _check_16_bit_limits(built: BuiltModule, target: CapabilityClass) -> None:
     if max(needed, largest) <= max_bytes:
         return
     if flash is not None and weights > flash:
-        reason = f"needs {weights:,} B of flash for weights: the board has {flash:,} B"
-        fields = {"weight_bytes": weights}  # the job's first reason then has the same size
-        raise TooBigToAddress(Message(reason, ReasonCode.TOO_LARGE.value, fields))
+        raise TooBigToAddress(
+            f"needs {weights:,} B of flash for weights: the board has {flash:,} B"
+        )
     if family_of(target.core) is CoreFamily.MSP430:
         raise TooBigToAddress(
             f"needs {needed:,} B of flash and RAM; 16-bit pointers reach {max_bytes}"

@@ -126,7 +126,7 @@ def test_a_way_to_fit_compiles_its_own_model_for_its_board(real_page, real_farm)
     give_own_model(page)
     open_job(page, job_id)
     assert "The model does not fit the board." in shown(page, "standing")
-    assert len(set(re.findall(r"needs ([\d,]+) B", shown(page, "reasons")))) == 1
+    assert shown(page, "reasons").count("needs") == 1
     assert "TINYMLAAS_" not in text(page)
     board = re.search("set Board to “(.*?)”", shown(page, "ways"))[1]
     follow_link(page, "ways", "Board")
