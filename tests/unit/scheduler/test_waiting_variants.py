@@ -148,7 +148,7 @@ def test_a_skipped_variant_with_much_less_flash_is_named(
     assert len(raced(world, "job", race=Race(limits=limits))) == len(world.outcomes) == 1
     note = (
         "acme specialise=off takes 100,000 B of flash instead of 151,000, in 1.40 times the cycles "
-        "(estimated): add --max-flash 125000"
+        "(estimated). To get it, add --max-flash 125000"
     )
     assert [each for each in notes(world, "job") if "--max-flash" in each] == [note] * named
 
