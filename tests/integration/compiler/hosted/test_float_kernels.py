@@ -82,7 +82,9 @@ def test_threads_share_large_layers(tmp_path, monkeypatch):
     branches = Branches(9)
     branches.draw_winograd((41, 50), 32)
     branches.draw_winograd((12, 12), 128)
-    for sides, channels, groups in ((45, 40, 1), (5, 300, 1), (70, 32, 32)):
+    x = branches.add_convolution(branches.add_input(2, 64, 19, 21), 64, 64, (3, 3))
+    branches.outputs.append(branches.add_node("Tanh", x))
+    for sides, channels, groups in ((45, 40, 1), (5, 300, 1), (70, 32, 32), (9, 400, 8)):
         x = branches.add_input(1, channels, sides, sides)
         y = branches.add_convolution(x, channels, channels, (2, 5), group=groups)
         branches.outputs.append(branches.add_node("Tanh", y))
@@ -90,7 +92,8 @@ def test_threads_share_large_layers(tmp_path, monkeypatch):
     branches.outputs.append(branches.add_node("Elu", branches.add_node("MatMul", *operands)))
     monkeypatch.setenv("OMP_NUM_THREADS", "3")
     check(branches, tmp_path, Core.X86_64, "-fopenmp")
-    assert (tmp_path / "model.c").read_text().count("#pragma omp") == len(branches.outputs)
+    bodies = [code.body.statements for _, _, code in compile_branches(branches).module.live_steps()]
+    assert sum("#pragma omp" in body for body in bodies) == len(branches.outputs)
 
 
 @pytest.mark.parametrize(

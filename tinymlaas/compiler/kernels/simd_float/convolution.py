@@ -45,13 +45,15 @@ _MIN_PREFETCHED_WEIGHTS = 16 << 10
 class Blocks:
     """How a layer's work is split: into `count` blocks of `pixels`, the last of which has the rest.
 
-    Each block is computed for `channels` at a time. Threads share the blocks if `is_shared`.
+    Each block is computed for `channels` of a group at a time. Threads share the blocks if
+    `is_shared`, and the parts of each block if `shares_channels`.
     """
 
     count: int
     pixels: int
     channels: int
-    is_shared: bool
+    is_shared: bool = False
+    shares_channels: bool = False
 
 
 def is_suited(layer: Convolution, context: KernelContext) -> bool:
@@ -159,8 +161,8 @@ def _split_into_blocks(g: Geometry, product: Product) -> Blocks:
     is_large = weights * g.pixels >= MIN_THREAD_SHARES * THREAD_SHARE_MACS
     if count >= MIN_THREAD_SHARES or not is_large:
         return Blocks(count, pixels, product.columns, is_shared=is_large)
-    channels = round_up(-(-product.columns // MIN_THREAD_SHARES), tile.columns)
-    return Blocks(count, pixels, min(channels, product.columns), is_shared=False)
+    channels = min(round_up(-(-g.out_channels // MIN_THREAD_SHARES), tile.columns), product.columns)
+    return Blocks(count, pixels, channels, shares_channels=channels < g.out_channels)
 
 
 def _count_new_inputs(g: Geometry) -> int:
