@@ -26,6 +26,7 @@ from tinymlaas.compiler.layers.float32 import (
     PoolF32Layer,
     QuantizeRowsLayer,
 )
+from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass, Core
@@ -101,6 +102,27 @@ class Layers:
             inputs = list(made)
         self.add(layer, inputs, shapes[1], "float32")
 
+    def product(self, turn: int) -> None:
+        """Add two products of int8 matrices. In odd turns they share the second matrix."""
+        rows, columns, depth = self.rng.integers((4, 8, 1), (14, 40, 70)).tolist()
+        is_shared = turn % 2
+        layer = MatMulLayer(
+            outer=(2,),
+            strides=((1,), (0 if is_shared else 1,)),
+            rows=rows,
+            columns=columns,
+            depth=depth,
+            turned=(turn % 3 == 1, turn % 4 < 2),
+            dtype=DType.INT8,
+            zero_points=tuple(self.rng.integers(-128, 128, 3).tolist()),
+            # Every second multiplier is a half, so that both roundings meet ties.
+            factor=(1 << 30 if is_shared else 1_500_000_001, -6 - depth.bit_length() + turn % 3),
+        )
+        assert simd_kernel(layer, "f", Core.X86_64) is not None
+        sizes = 2 * rows * depth, (2 - is_shared) * columns * depth
+        inputs = [self.given(self.rng.integers(-128, 128, size, np.int8)) for size in sizes]
+        self.add(layer, inputs, (2, rows, columns), "int8")
+
     def built(self, core: Core | None):
         ends = (tuple(self.inputs), tuple(self.outputs))
         program = Program(dict(enumerate(self.values)), tuple(self.steps), *ends)
@@ -142,6 +164,8 @@ def drawn(seed: int, turns: int) -> Layers:
                 turn += 1
     for _ in range(turns // 2):
         layers.integer(windows.transposed(layers.rng))
+    for turn in range(turns):
+        layers.product(turn)
     return layers
 
 

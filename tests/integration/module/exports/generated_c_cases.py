@@ -113,6 +113,7 @@ def _single_layers() -> Iterator[Case]:
             if dtype == "int8":
                 builds = _fixed_and_updatable([M4, M55, S3])
                 builds += product([M0, RV32, ESP32], [""])
+                builds += [(X86, "")] * name.startswith("BATCH_MATMUL")
                 large, _ = layer_cases.write(name, dtype, "large", 1)
                 yield Case(f"{name} {dtype} large", large, builds)
             if dtype != "uint8":

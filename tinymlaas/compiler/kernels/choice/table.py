@@ -104,6 +104,7 @@ from tinymlaas.compiler.kernels.matmul import generic as matmul_generic
 from tinymlaas.compiler.kernels.matmul import helium as matmul_helium
 from tinymlaas.compiler.kernels.matmul import pie as matmul_pie
 from tinymlaas.compiler.kernels.matmul import specialised as matmul_specialised
+from tinymlaas.compiler.kernels.matmul import vector as matmul_vector
 from tinymlaas.compiler.kernels.movement import fast as movement_fast
 from tinymlaas.compiler.kernels.movement import generic as movement_generic
 from tinymlaas.compiler.kernels.movement import pie as movement_pie
@@ -462,6 +463,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
         Kernel(GENERIC, from_template("reduction/reduce.c.j2")),
     ],
     MatMulLayer: [
+        Kernel(SIMD, matmul_vector.matmul, when=[is_int8]),
         Kernel(VECTOR_UNIT, matmul_pie.matmul, when=[is_int8]),
         Kernel(FAST, matmul_helium.matmul, when=[is_int8, has_helium]),
         Kernel(SPECIALISED, matmul_specialised.kernels),

@@ -232,7 +232,7 @@ def is_worth_simd(network: Sequence[Layer], context: KernelContext) -> bool:
     macs = sum(
         _count_simd_macs(layer) if isinstance(layer, Weighted) else macs_of(layer)
         for layer in network
-        if isinstance(layer, Weighted | ActivatedF32Layer | MatMulF32Layer | RecurrentF32Layer)
+        if isinstance(layer, Weighted | ActivatedF32Layer | MatMulLayer | RecurrentF32Layer)
     )
     macs *= context.switches.turns
     return context.target.core is not Core.HOST or macs >= _MIN_SIMD_MACS_ON_HOST

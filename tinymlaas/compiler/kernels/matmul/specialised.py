@@ -27,7 +27,7 @@ from tinymlaas.compiler.kernels.common.templates import from_template, render_ke
 from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.contract.tensors import DType
 
-_MAX_INNER_DIM = (1 << 30) // 255**2  # so that twice a sum fits
+MAX_INNER_DIM = (1 << 30) // 255**2  # so that twice a sum fits
 _BANDS = (2048, 512)  # the bytes of scratch for a band of columns, in the two variants
 _MIN_REGISTERS = 8
 # With so many registers, the int16 kernel has a tile of two rows.
@@ -43,9 +43,9 @@ def kernels(layer: MatMulLayer, function: str, context: KernelContext) -> Iterat
     includes = requant.HELIUM if context.isa.family is Family.MVE else ("<stdint.h>",)
     # The int8 kernel needs a shift to the right. An updatable module checks that at run time.
     shifts_right = context.updatable or layer.factor[1] < 0
-    if layer.dtype is DType.INT8 and shifts_right and layer.depth <= _MAX_INNER_DIM:
+    if layer.dtype is DType.INT8 and shifts_right and layer.depth <= MAX_INNER_DIM:
         yield from (replace(k, includes=includes) for k in _int8(layer, function, width, context))
-    if layer.dtype is DType.INT16 and layer.depth <= _MAX_INNER_DIM and not any(layer.zero_points):
+    if layer.dtype is DType.INT16 and layer.depth <= MAX_INNER_DIM and not any(layer.zero_points):
         yield from (replace(k, includes=includes) for k in _int16(layer, function, width, context))
 
 
