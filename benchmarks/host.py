@@ -20,6 +20,7 @@ import tempfile
 import time
 import zipfile
 from collections.abc import Callable, Iterator, Sequence
+from importlib import import_module
 from pathlib import Path
 from statistics import geometric_mean
 from types import SimpleNamespace
@@ -113,8 +114,7 @@ def _draw_feeds(session: ort.InferenceSession, rng: np.random.Generator) -> dict
 
 def quantise(model: Path, folder: Path) -> Path:
     """Return the int8 file that onnxruntime's quantiser makes of `model`."""
-    from onnxruntime import quantization
-
+    quantization = import_module("onnxruntime.quantization")
     logging.disable(logging.WARNING)
     session = ort.InferenceSession(model)
     rng = np.random.default_rng(1)
