@@ -150,11 +150,20 @@ class Life:
     def _has_only_a_hanging_module(self) -> bool:
         """Whether it has shown that. With `crashed` it is then paused, and otherwise runs on."""
         version = self.shared.hanging_version
-        if not version or self.running != NONE or self.shared.is_testing:
+        if not version or self.shared.is_testing:
+            return False
+        if self.running != NONE and not self.takes_hanging_image_for_factorys:
             return False
         if self.shared.knows_crashes:
             return self.is_paused
         return self.shared.version == version and self.device.hangs >= MAX_RESETS
+
+    @property
+    def takes_hanging_image_for_factorys(self) -> bool:
+        """Whether a lost journal has left a hanging update as the only image, which then stays."""
+        shared = self.shared
+        is_alone = self.running == LINKED and shared.version == shared.hanging_version
+        return is_alone and self.has_lost_journal and not shared.knows_crashes
 
     def may_lose(self, version: int) -> bool:
         """Whether the resets of this event allow the device to give up a good `version`."""
@@ -211,7 +220,8 @@ class Life:
         version = self.shared.answering_version
         require(not version or version in self.allowed, "a rejected or older module has returned")
         # An only module gets any number of tries, but with `crashed` a pause follows each.
-        if self.running == NONE and (self.is_paused or not self.shared.knows_crashes):
+        is_only_module = self.running == NONE or self.takes_hanging_image_for_factorys
+        if is_only_module and (self.is_paused or not self.shared.knows_crashes):
             self._hang_limit = max(self._hang_limit, self.device.hangs)
         other_resets = self.device.starts - self.device.hangs
         hang_limit = self._hang_limit + HANGS_A_RESET * other_resets

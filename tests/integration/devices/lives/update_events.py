@@ -249,7 +249,10 @@ def send_bad_image(life: Life) -> None:
         life.floor = life.running
     elif is_activated and (life.is_undisturbed or flaw != "hang in test"):
         life.floor = life.floor_in_slots = version
-    is_kept = life.running == NONE and life.device.find_image(image)
+    if life.takes_hanging_image_for_factorys:
+        life.factory_version = version
+    has_no_fallback = life.running == NONE or life.factory_version == version
+    is_kept = has_no_fallback and life.device.find_image(image)
     if is_kept and flaw in ("wrong answer", "rejected"):
         require(life.has_lost_journal, "a dropped image stays in its slot")
         life.require_fault(version, Fault.REJECTED if flaw == "rejected" else Fault.FAILED_SELFTEST)
