@@ -40,6 +40,7 @@ import numpy as np
 from core_workloads import WORKLOADS
 
 import tinymlaas
+from tinymlaas.contract.compiler_names import FAST_REGION
 from tinymlaas.contract.device import DeviceProfile, Fpu
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.front_ends.features import front_end
@@ -184,8 +185,16 @@ class Case:
         library = build_library(files, compiled, "net", target, cache=cache)
         sizes = link(library, "net", target, cache=cache)
         sample = [_draw_input(each.spec) for each in compiled.inputs]
+        has_slow_arena = FAST_REGION in {**board_options(board, self.options), **self.options}
         ran = run_module(
-            library, "net", target, compiled, [sample], cache=cache, layers=compiled.layers
+            library,
+            "net",
+            target,
+            compiled,
+            [sample],
+            cache=cache,
+            layers=compiled.layers,
+            slow_arena=has_slow_arena,
         )
         if ran.work is None:
             raise SystemExit(f"this machine cannot trace a module for {board.name}")

@@ -23,6 +23,7 @@ from tests.support.compiler import (
 )
 from tests.support.compiler.banded_models import BandedModel
 from tests.support.compiler.float_branches import draw_branches
+from tests.support.compiler.int8_graphs import PowerNetwork, random_power_graph
 from tests.support.compiler.kernels.forests import fit_forest
 from tests.support.compiler.memory import tall_networks
 from tests.support.compiler.onnx_networks import Net
@@ -34,6 +35,7 @@ from tests.support.compiler.operators.options import (
     FullyConnectedOptions,
     Pool2DOptions,
 )
+from tests.support.compiler.operators.random_cases import merged
 from tests.support.compiler.operators.schema import Model, T
 from tests.support.compiler.stream import networks as stream_networks
 from tests.support.models.tflite import layer_cases
@@ -242,6 +244,9 @@ def _rare_layers() -> Iterator[Case]:
 def _unusual_convolutions() -> Iterator[Case]:
     builds = _fixed_and_updatable([*_MICROCONTROLLERS, X86])
     yield Case("unusual convolutions", _odd_windows_and_scales(), builds)
+    picture = PowerNetwork(0, (1, 16, 16, 3)).conv(16, (3, 3), (2, 2)).finish()
+    powers = merged([picture, *map(random_power_graph, range(20))]).to_bytes()
+    yield Case("powers of two", powers, [(S3, ""), (P4, "")])
     yield Case("vectors of floats", draw_branches(0).file(), _fixed_and_updatable([X86]))
     yield Case("unusual global pool", _global_pool(), [(AVR, _LEAST_RAM), (MSP430, _LEAST_RAM)])
 
