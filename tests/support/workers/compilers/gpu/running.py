@@ -44,6 +44,7 @@ class GpuModule:
         task = CompileTask(name="m", model="m", format=summary.format, summary=summary, target=HOST)
         self.folder = folder
         self.compiled = plugin.compile(task, inspection.model, folder / "src")
+        assert not plugin.supports(task).reasons, "a job would be refused before it is compiled"
         (folder / "src/m.h").write_text(c_interface.generate_header("m", self.compiled))
         manifest = {"name": "m", **self.compiled.model_dump()}
         (folder / "manifest.json").write_text(json.dumps(manifest))
