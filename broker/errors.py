@@ -21,6 +21,9 @@ class BrokerUnavailable(BrokerError):
     """RabbitMQ does not answer, or refuses for now; the same request may work later."""
 
     retryable = True
+    hints: tuple[str, ...] = (
+        "try again later. If this lasts, run 'tinymlaas doctor' to check the farm",
+    )
 
 
 class BrokerBlocked(BrokerUnavailable):
@@ -37,9 +40,13 @@ class QueueRefused(BrokerUnavailable):
 class NotRouted(BrokerError):
     """RabbitMQ has no queue bound for a published message."""
 
+    hints = ("run 'tinymlaas doctor' to check the farm, or tell its operator",)
+
 
 class NotAllowed(BrokerError):
     """The RabbitMQ user lacks the permission for a request."""
+
+    hints = ("check the user and the tenant in your settings, or ask the farm's operator",)
 
 
 @contextlib.contextmanager

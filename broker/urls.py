@@ -145,7 +145,8 @@ def _parse_parameters(url: str) -> Any:
         parameters = pika.URLParameters(f"{url.partition('?')[0]}?{urlencode(query)}")
     except OSError as error:
         raise BrokerError(
-            f"TINYMLAAS_AMQP_URL: the files of its ssl_options cannot be used ({error.strerror})"
+            f"TINYMLAAS_AMQP_URL: the files of its ssl_options cannot be used ({error.strerror}). "
+            "Check their paths and permissions"
         ) from None
     except (ValueError, TypeError, IndexError, AttributeError, SyntaxError):
         form = "amqp://user:secret@host:port/%2F"

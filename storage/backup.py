@@ -83,7 +83,10 @@ def back_up(
     try:
         files.replace(folder / CHECKSUMS, "".join(lines).encode(), folder)
     except OSError as error:
-        raise StoreError(f"cannot write into {folder}: {error.strerror or error}") from error
+        raise StoreError(
+            f"cannot write into {folder}: {error.strerror or error}. Check the folder's "
+            "permissions and free space, or choose another path"
+        ) from error
     return CopyReport(
         store=name,
         folder=str(folder),
@@ -222,14 +225,17 @@ def _read_checksums(folder: Path) -> dict[Key, str]:
             "completed"
         ) from None
     except OSError as error:
-        raise StoreError(f"cannot read {path}: {error.strerror or error}") from error
+        raise StoreError(
+            f"cannot read {path}: {error.strerror or error}. Check the path and its permissions"
+        ) from error
     digests = {}
     for number, line in enumerate(lines, 1):
         digest, _, name = line.partition("  ")
         if not keys.is_key(name):
             raise UsageError(
                 f"line {number} of {path} names no object of a store: it is damaged, or was "
-                "written by a newer tinymlaas"
+                "written by a newer tinymlaas. Restore it with the version that wrote it, or use "
+                "another backup"
             )
         digests[Key(name)] = digest
     return digests

@@ -183,7 +183,10 @@ class DirectoryStore:
         except OSError as error:
             reason = error.strerror or str(error)
             prefix = "" if target == "." else f"{target} in "
-            raise StoreError(f"cannot {verb} {prefix}the store {self._root}: {reason}") from error
+            raise StoreError(
+                f"cannot {verb} {prefix}the store {self._root}: {reason}. Check that folder's "
+                "permissions and free space"
+            ) from error
 
 
 def _file_size_or_none(path: Path) -> int | None:

@@ -16,6 +16,10 @@ from tinymlaas.storage.keys import Key
 class ObjectUnusable(StoreError):
     """The store answers, but an object is missing or damaged. The message names its key."""
 
+    hints: tuple[str, ...] = (
+        "if a job made this stored object, submit that job again under a new id",
+    )
+
 
 class ObjectNotFound(ObjectUnusable):
     """The store has no object under this key."""
@@ -39,6 +43,9 @@ class StoreUnavailable(StoreError):
     """The store is unreachable or busy; the same call may succeed later."""
 
     retryable = True
+    hints: tuple[str, ...] = (
+        "try again later. If this lasts, run 'tinymlaas doctor' to check the farm",
+    )
 
 
 class CredentialsUnavailable(StoreUnavailable):

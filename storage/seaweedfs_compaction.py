@@ -87,7 +87,10 @@ def _read_volumes(master: str, bucket: str) -> dict[tuple[str, int], _Volume]:
             if volume["Collection"] == bucket
         }
     except (KeyError, TypeError, AttributeError):
-        raise StoreError(f"{MASTER_VARIABLE} does not name the master of a SeaweedFS") from None
+        raise StoreError(
+            f"{MASTER_VARIABLE} does not name the master of a SeaweedFS. Set it to the master's "
+            "address"
+        ) from None
 
 
 def _tls_context(certificate: str | None) -> ssl.SSLContext | None:
@@ -111,4 +114,7 @@ def _ask(master: str, path: str, seconds: float) -> Any:
         with opener.open(address.rstrip("/") + path, timeout=seconds) as answer:
             return json.load(answer)
     except (OSError, ValueError, http.client.HTTPException) as error:
-        raise StoreError(f"cannot ask the master in {MASTER_VARIABLE}: {error}") from None
+        raise StoreError(
+            f"cannot ask the master in {MASTER_VARIABLE}: {error}. Check that address, and that "
+            "the master runs"
+        ) from None

@@ -129,7 +129,8 @@ class Quota:
                 )
         if "jobs" in limits and used.jobs + unfinished >= limits["jobs"]:
             raise FarmBusy(
-                f"the unfinished jobs of tenant {tenant} use up this month's limit of jobs"
+                f"the unfinished jobs of tenant {tenant} use up this month's limit of jobs. Wait "
+                "for them, or ask the farm's operator for more"
             )
 
 
@@ -158,13 +159,17 @@ class Admission:
         """
         policy = self._policy
         if tenant in policy.removed:
-            raise NotAdmitted(f"tenant {tenant} was removed from this farm")
+            raise NotAdmitted(
+                f"tenant {tenant} was removed from this farm. Ask the farm's operator for access"
+            )
         if policy.tenants is not None and tenant not in policy.tenants:
-            raise NotAdmitted(f"tenant {tenant} is not known to this farm")
+            raise NotAdmitted(
+                f"tenant {tenant} is not known to this farm. Ask the farm's operator for access"
+            )
         if len(order) > policy.order_bytes and (size := _base_size(order)) > policy.order_bytes:
             raise NotAdmitted(
                 f"the request has {size:,} bytes without its files and class names; the limit is "
-                f"{policy.order_bytes:,}"
+                f"{policy.order_bytes:,}. Give fewer or shorter options"
             )
         if not again:
             self._check_capacity(tenant, order)

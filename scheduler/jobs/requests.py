@@ -216,7 +216,8 @@ def find_reply_queue(delivery: Delivery, queue_name: str | None) -> Reply | None
     """
     if queue_name is not None and not _may_use_reply_queue(delivery, queue_name):
         raise MalformedMessage(
-            f"the reply queue {queue_name} belongs to another tenant than the sender"
+            f"the reply queue {queue_name} belongs to another tenant than the sender. Name a reply "
+            "queue of your own tenant"
         )
     return _allowed_reply_queue(delivery, queue_name or delivery.reply_to)
 

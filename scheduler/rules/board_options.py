@@ -135,8 +135,8 @@ def _fast_ram_flags(device: DeviceProfile, ram_options: Mapping[str, str]) -> di
         )
     if int(ram_options.get(FAST_RAM, 0)) > smaller_regions[name]:
         raise UsageError(
-            f"option {FAST_RAM} is more than the {smaller_regions[name]:,} B of {name}, "
-            "the board's fast RAM"
+            f"option {FAST_RAM} is more than the {smaller_regions[name]:,} B of {name}, the "
+            "board's fast RAM. Give at most that size"
         )
     # Beside an external RAM, the fast one is the only RAM that the firmware has for itself.
     room = smaller_regions[name] // 2 if largest.name == EXTERNAL_RAM else smaller_regions[name]

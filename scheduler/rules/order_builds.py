@@ -164,7 +164,10 @@ def _header_detector_settings(order: CompileOrder, summary: ModelSummary) -> Hea
         return None
     scores_output = scores_index(summary.outputs)
     if scores_output is None or not is_continuous(summary.stream, summary.front_end):
-        raise UsageError("--detector needs a model with class scores, and --stream or --state")
+        raise UsageError(
+            "--detector needs a model with class scores, and --stream or --state. Add one of "
+            "these, or leave --detector out"
+        )
     # Called only for its check of the classes to ignore.
     order.detector.mask(summary.outputs[scores_output].size, order.classes or (), "--detector")
     return order.detector

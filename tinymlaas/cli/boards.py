@@ -112,5 +112,8 @@ def boards_check(
         terminal.write(sys.stderr, f"{file}:{mistake}")
     count = sum(not mistake.warning for mistake in mistakes)
     if count:
-        raise InvalidBoard(f"{file}: {count} mistake{'s' if count > 1 else ''} found")
+        raise InvalidBoard(
+            f"{file}: {count} mistake{'s' if count > 1 else ''} found. Correct the file, and check "
+            "it again"
+        )
     Output().line(f"ok: {file}")

@@ -363,7 +363,10 @@ def simulate(
 
     output = Output()
     if len(sensor or ()) > simulation.MAX_SENSORS:
-        raise UsageError(f"a simulated device has at most {simulation.MAX_SENSORS} sensors")
+        raise UsageError(
+            f"a simulated device has at most {simulation.MAX_SENSORS} sensors. Give fewer with "
+            "--sensor"
+        )
     simulated_devices = simulation.SimulatedFleet(
         simulation.parse_server_address(server),
         count,

@@ -45,7 +45,7 @@ def explain(error: Exception) -> Explanation:
     if isinstance(error, NotInstalled):
         return replace(_explanation("error", 1, *error.reasons), hints=(Code.RUN_DOCTOR(),))
     if isinstance(error, TinymlaasError):
-        return _explanation("error", error.exit_code, *error.reasons)
+        return replace(_explanation("error", error.exit_code, *error.reasons), hints=error.hints)
     if isinstance(error, UsageException):
         return _explanation("error", error.exit_code, error.format_message())
     if isinstance(error, OSError) and error.strerror:

@@ -315,7 +315,10 @@ def log(job: JobArgument, tenant: TenantOption = None, farm: FarmOption = None) 
     with _open_farm_client(tenant, farm) as client:
         log_text = client.log(job)
     if log_text is None:
-        raise Rejection(f"job {job} has no log: one is kept only if a build has failed")
+        raise Rejection(
+            f"job {job} has no log: one is kept only if a build has failed. 'tinymlaas status' "
+            "shows how the job stands"
+        )
     output = Output()
     for line in log_text.splitlines():
         # Write control characters as escapes; the slice removes the quotes that `ascii` adds.
@@ -430,7 +433,9 @@ def _open_farm_client(tenant: str | None, farm: str | None) -> Client | HttpClie
     from tinymlaas.client.jobs.http.client import HttpClient
 
     if tenant is not None:
-        raise UsageError("--tenant cannot be used over HTTP: your token selects the tenant")
+        raise UsageError(
+            "--tenant cannot be used over HTTP: your token selects the tenant. Leave --tenant out"
+        )
     return HttpClient(farm)
 
 

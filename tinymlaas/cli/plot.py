@@ -64,7 +64,10 @@ def save_figure(path: Path, drawn: Callable[[], Any]) -> None:
     except UsageError as error:  # `check_plot_path` had found no reason why
         raise Failure(*error.reasons) from None
     except Exception as error:  # any error of matplotlib; the module is still usable
-        raise Failure(f"cannot draw {path}: {type(error).__name__}: {error}") from error
+        raise Failure(
+            f"cannot draw {path}: {type(error).__name__}: {error}. Try another file for --plot, or "
+            "leave it out"
+        ) from error
 
 
 def _make_figure(result: CompileResult, title: str) -> Any:

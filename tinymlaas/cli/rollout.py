@@ -233,7 +233,10 @@ def start(
             "when you make it, with 'tinymlaas image --meaning'"
         )
     if ready_made and sign_with is not None:
-        raise UsageError("--sign-with needs a model: images and firmware are signed already")
+        raise UsageError(
+            "--sign-with needs a model: images and firmware are signed already. Leave --sign-with "
+            "out"
+        )
     with open_fleet(output) as fleet, output.progress():
         if firmware:
             file = read_input(firmware, "firmware", _MAX_IMAGE_BYTES)

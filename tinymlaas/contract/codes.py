@@ -231,7 +231,9 @@ class Code(Enum):
     TOO_FEW_SAMPLES = _Warns(
         "cannot tell whether {what} still found: {why}; give more such samples{how}"
     )
-    UNUSABLE_OBJECT = _Stops("a stored object cannot be used: {why}")
+    UNUSABLE_OBJECT = _Stops(
+        "a stored object cannot be used: {why}. Submit the job again under a new id"
+    )
     NEEDS_UNPACKING = _Stops(
         "{file}: the farm has not unpacked this file: give it to the tinymlaas command"
     )
@@ -385,7 +387,10 @@ class Code(Enum):
         "the new module seems worse on {basis}: {figures}. This test may favour the former module, "
         "so put new recordings into a test split to settle it"
     )
-    NOT_COMPARED = _Warns("the new module was not compared with the former one here: {why}")
+    NOT_COMPARED = _Warns(
+        "the new module was not compared with the former one here: {why}. Test it before it goes "
+        "to all devices"
+    )
     LIMITS_NOT_RECORDED = _Warns(
         "this module is of an earlier version, which did not record --min-accuracy, --limit, "
         "--max-error, --max-ram or --max-instructions. To have these limits checked, give them "
@@ -611,7 +616,7 @@ class Code(Enum):
     )
     GROUPS_ACROSS_SPLITS = _Warns(
         "the groups {groups} are in both the training and the test split. The figures on new "
-        "people, machines or recordings may be lower"
+        "people, machines or recordings may be lower. Keep each group in one split"
     )
     MANY_FALSE_ALARMS = _Warns(
         "the detector raises an alarm for {share:.1%} of new normal windows, not the {wanted:.0%} "
@@ -684,7 +689,9 @@ class Code(Enum):
         "a longer expiration or none"
     )
     ESTIMATED_TOO_LARGE = _Stops("needs {needed} {memory} of {available} (estimated)")
-    NO_CODE_GENERATOR = _Stops("no code generator for {core} (it has {known})")
+    NO_CODE_GENERATOR = _Stops(
+        "no code generator for {core} (it has {known}). Choose another compiler with --compiler"
+    )
     NO_SAMPLES_TO_JUDGE = _Stops(
         "its chip has its own arithmetic, and there are no samples to judge it: add --data"
     )
@@ -707,7 +714,8 @@ class Code(Enum):
     )
     CHOSEN_BY_DATA = _Warns(
         "{rejected} was tried first, but lost too much. This module was then chosen on the samples "
-        "that also measure its loss, so that loss may be slightly underestimated"
+        "that also measure its loss, so that loss may be slightly underestimated. Confirm it on "
+        "other samples"
     )
     GROUPS_KEPT_APART = (
         "{samples:,} samples of {file} were kept apart to measure the loss, in whole groups: "

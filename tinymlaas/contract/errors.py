@@ -43,7 +43,7 @@ class ReasonCode(StrEnum):
 class TinymlaasError(Exception):
     """Base of all errors a user may see; `reasons` are single lines of plain English.
 
-    `hints` say what to try if `tinymlaas.compile` gives no module.
+    `hints` say what to try: for a whole kind of error, or if `tinymlaas.compile` gives no module.
     """
 
     exit_code = 1

@@ -22,11 +22,19 @@ def loads(data: bytes, document_name: str) -> Any:
     try:
         return parse_unambiguous_json(data)
     except UnicodeDecodeError:
-        raise VerificationError(f"{document_name} is malformed: it is not UTF-8 text") from None
+        raise VerificationError(
+            f"{document_name} is malformed: it is not UTF-8 text. Get the file again from its "
+            "source"
+        ) from None
     except RecursionError:
-        raise VerificationError(f"{document_name} is malformed: it is nested too deeply") from None
+        raise VerificationError(
+            f"{document_name} is malformed: it is nested too deeply. Get the file again from its "
+            "source"
+        ) from None
     except ValueError as error:
-        raise VerificationError(f"{document_name} is malformed: {error}") from None
+        raise VerificationError(
+            f"{document_name} is malformed: {error}. Get the file again from its source"
+        ) from None
 
 
 def parse(data: bytes, kind: type[M], document_name: str) -> M:

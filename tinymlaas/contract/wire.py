@@ -88,7 +88,8 @@ def parse(data: bytes, kind: type[M], limit: int = MAX_BYTES, *, refuse_unknown:
         data = json.dumps(value).encode()
     if limit <= MAX_BYTES and measure(value).exceeds_limits:
         raise MalformedMessage(
-            f"the message has more than {MAX_VALUES:,} values, or more than {MAX_OBJECTS} objects"
+            f"the message has more than {MAX_VALUES:,} values, or more than {MAX_OBJECTS} objects. "
+            "Send a smaller message"
         )
     if not refuse_unknown:
         return validate_checked_json(data, kind)
@@ -158,15 +159,22 @@ def loads(data: bytes, limit: int = MAX_BYTES) -> Any:
         MalformedMessage: the data is too large or too deep, is not JSON, or repeats a key.
     """
     if len(data) > limit:
-        raise MalformedMessage(f"the message has {len(data):,} bytes; the limit is {limit:,}")
+        raise MalformedMessage(
+            f"the message has {len(data):,} bytes; the limit is {limit:,}. Send a smaller message"
+        )
     try:
         value = parse_unambiguous_json(data)
     except UnicodeDecodeError:
-        raise MalformedMessage("the message is not UTF-8 text") from None
+        raise MalformedMessage(
+            "the message is not UTF-8 text. Send JSON in UTF-8 (docs/reference/amqp.md)"
+        ) from None
     except RecursionError:
         raise _nesting_error() from None
     except ValueError as error:
-        raise MalformedMessage(f"the message is not JSON: {_truncate(str(error))}") from None
+        raise MalformedMessage(
+            f"the message is not JSON: {_truncate(str(error))}. Send JSON in UTF-8 "
+            "(docs/reference/amqp.md)"
+        ) from None
     if data.count(b"{") + data.count(b"[") > MAX_DEPTH:  # most messages have too few to be deep
         _check_depth(value)
     return value
@@ -220,7 +228,10 @@ def _check_depth(value: Any) -> None:
 
 
 def _nesting_error() -> MalformedMessage:
-    return MalformedMessage(f"the message is nested more than {MAX_DEPTH} levels deep")
+    return MalformedMessage(
+        f"the message is nested more than {MAX_DEPTH} levels deep. Send it with fewer levels "
+        "(docs/reference/amqp.md)"
+    )
 
 
 def format_error(error: ValidationError) -> str:

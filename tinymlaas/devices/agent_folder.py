@@ -77,7 +77,9 @@ class AgentFolder:
         except (FileNotFoundError, NotADirectoryError):
             return None
         except OSError as error:
-            raise Failure(f"cannot read {self.path / name}: {error.strerror or error}") from error
+            raise Failure(
+                f"cannot read {self.path / name}: {error.strerror or error}. Check its permissions"
+            ) from error
 
     def read_text(self, name: str) -> str:
         """Return a source file's text, which is empty if the file is missing."""

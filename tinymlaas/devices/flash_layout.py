@@ -79,7 +79,8 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
     if write_bytes > min(_MAX_WRITE_BYTES, *device.flash.pages):
         raise UsageError(
             f"{device.name} writes {write_bytes:,} bytes at once, but the agent at most "
-            f"{_MAX_WRITE_BYTES} and at most a page"
+            f"{_MAX_WRITE_BYTES} and at most a page. Choose another board, or correct write_bytes "
+            "in its profile"
         )
     page_offsets = list(accumulate(first_pages, initial=0))
     end = region.length - (region.length - page_offsets[-1]) % page

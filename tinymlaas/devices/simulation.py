@@ -189,7 +189,10 @@ def run(
             stderr = (
                 "a module has crashed; add --restart to reset only the crashed device and go on"
             )
-        raise Failure(f"the simulator has ended: {stderr or f'status {process.returncode}'}")
+        raise Failure(
+            f"the simulator has ended: {stderr or f'status {process.returncode}'}. Start it again; "
+            "if this repeats, report it as a bug"
+        )
 
 
 @contextlib.contextmanager
@@ -198,7 +201,9 @@ def _flash_folder(folder: Path | None) -> Iterator[Path]:
         try:
             folder.mkdir(parents=True, exist_ok=True)
         except OSError as error:
-            raise UsageError(f"--folder {folder}: {error.strerror}") from None
+            raise UsageError(
+                f"--folder {folder}: {error.strerror}. Choose another folder"
+            ) from None
         yield folder
         return
     with TemporaryDirectory() as temporary_folder:

@@ -117,7 +117,10 @@ class Port:
             await context._append_tokenmanaged_messagemanaged_transport(bind)
         except (OSError, OverflowError, UnicodeError) as error:
             reason = getattr(error, "strerror", None) or error
-            raise UsageError(f"cannot listen on UDP port {port} of {host}: {reason}") from None
+            raise UsageError(
+                f"cannot listen on UDP port {port} of {host}: {reason}. Stop the program that uses "
+                "it, or choose another address"
+            ) from None
         self.address = self._socket.address
         self.hostinfo = hostportjoin(*self.address[:2])
 

@@ -91,9 +91,14 @@ def read_policy(path: Path | None) -> tuple[Policy, TenantClasses]:
     try:
         policy_file = _PolicyFile.model_validate(load_toml(path.read_bytes()))
     except OSError as error:
-        raise UsageError(f"cannot read the policy {path}: {error.strerror or error}") from error
+        raise UsageError(
+            f"cannot read the policy {path}: {error.strerror or error}. Check the file's path and "
+            "permissions"
+        ) from error
     except NotToml as error:
-        raise UsageError(f"the policy {path} is not valid TOML: {error}") from error
+        raise UsageError(
+            f"the policy {path} is not valid TOML: {error}. Correct the file there"
+        ) from error
     except ValidationError as error:
         raise UsageError(*_format_validation_errors(path, error)) from error
     twice = _tenants_in_several_classes(policy_file)

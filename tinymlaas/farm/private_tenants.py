@@ -117,7 +117,10 @@ def update_tenants(
         if record != before:
             files.replace(path, record.model_dump_json(indent=1).encode(), state)
     except OSError as error:
-        raise Failure(f"cannot update {path}: {error.strerror or error}") from error
+        raise Failure(
+            f"cannot update {path}: {error.strerror or error}. Check the permissions of its "
+            "folder, and the disk's free space"
+        ) from error
     return record
 
 

@@ -219,7 +219,11 @@ class _KeyringCheck:
         self._read_at = time.monotonic()
         if not exists and self._read_at >= self._expected_at:
             fault = Fault(cause=Cause.KEYRING, summary="the keyring is missing")
-            raise StoreFault(f"the file that {KEYRING_VARIABLE} names does not exist", fault=fault)
+            raise StoreFault(
+                f"the file that {KEYRING_VARIABLE} names does not exist. Correct the path, or put "
+                "the keyring there",
+                fault=fault,
+            )
 
     @property
     def is_overdue(self) -> bool:

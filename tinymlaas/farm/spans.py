@@ -60,7 +60,8 @@ def open_tracing(
     except ValueError as error:  # the SDK does not say which of its many variables it was
         variable_names = ", ".join(sorted(name for name in os.environ if name.startswith("OTEL_")))
         raise UsageError(
-            f"cannot set up tracing: the value of one of {variable_names} is not supported: {error}"
+            f"cannot set up tracing: the value of one of {variable_names} is not supported: "
+            f"{error}. Correct that variable, or unset it"
         ) from error
 
 

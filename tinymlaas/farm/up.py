@@ -547,7 +547,10 @@ class _Farm:
             check_private_room(self.wanted.state.absolute())
             for server in self.private.servers:
                 if not server.running:
-                    raise Failure(f"{server.name} has ended: {server.inner.log_tail()}")
+                    raise Failure(
+                        f"{server.name} has ended: {server.inner.log_tail()}. Mend what that log "
+                        "says, and start the farm again"
+                    )
         needed = [self.scheduler, *self.workers]
         for member in needed:
             if settings_error := member.configuration_error():

@@ -36,7 +36,12 @@ def read_input(path: Path, file_kind: str, limit: int) -> bytes:
     except FileNotFoundError:
         raise UsageError(f"there is no file {path}") from None
     except OSError as error:
-        raise UsageError(f"cannot read the {file_kind} {path}: {error.strerror or error}") from None
+        raise UsageError(
+            f"cannot read the {file_kind} {path}: {error.strerror or error}. Check the path and "
+            "its permissions"
+        ) from None
     if too_large or len(data) > limit:
-        raise UsageError(f"the {file_kind} {path} is larger than {limit:,} bytes")
+        raise UsageError(
+            f"the {file_kind} {path} is larger than {limit:,} bytes. Give a smaller one"
+        )
     return data

@@ -85,9 +85,13 @@ def read_secret(name: str, environment: Mapping[str, str]) -> str:
             data = opened.read(_MAX_SECRET_BYTES + 1)
         secret = decode_text(data).strip() if len(data) <= _MAX_SECRET_BYTES else ""
     except OSError as error:
-        raise UsageError(f"cannot read {about}: {error.strerror}") from None
+        raise UsageError(
+            f"cannot read {about}: {error.strerror}. Check the path and its permissions"
+        ) from None
     except UnicodeError:
         secret = ""
     if not secret:
-        raise UsageError(f"{about} is empty, or is not text of up to 1 MiB")
+        raise UsageError(
+            f"{about} is empty, or is not text of up to 1 MiB. Put the secret alone into it"
+        )
     return secret

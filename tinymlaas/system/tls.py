@@ -182,9 +182,15 @@ def _load_ca_file(context: ssl.SSLContext, ca_file: CaFile) -> None:
             with path.open("rb") as file:
                 context.load_verify_locations(cadata=file.read(1 << 20))
     except (ssl.SSLError, ValueError):
-        raise UsageError(f"{ca_file.setting}: {path} holds no certificate in PEM or DER") from None
+        raise UsageError(
+            f"{ca_file.setting}: {path} holds no certificate in PEM or DER. Give the file of the "
+            "CA's certificate"
+        ) from None
     except OSError as error:
-        raise UsageError(f"{ca_file.setting}: cannot read {path}: {error.strerror}") from None
+        raise UsageError(
+            f"{ca_file.setting}: cannot read {path}: {error.strerror}. Check the path and its "
+            "permissions"
+        ) from None
 
 
 def _load_client_certificate(
@@ -201,12 +207,17 @@ def _load_client_certificate(
         try:
             Path(path).open("rb").close()
         except OSError as error:
-            raise UsageError(f"{name}: cannot read {path}: {error.strerror}") from None
+            raise UsageError(
+                f"{name}: cannot read {path}: {error.strerror}. Check the path and its permissions"
+            ) from None
     try:
         context.load_cert_chain(certificate, key, refuse_passphrase)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
-            raise UsageError(f"{key_setting} is not the key of {setting}") from None
+            raise UsageError(
+                f"{key_setting} is not the key of {setting}. Give the key that belongs to the "
+                "certificate"
+            ) from None
         raise UsageError(
             f"{setting} must name a certificate in PEM, with its key in the same file or "
             f"in {key_setting}"

@@ -126,7 +126,10 @@ def _validate(text: str) -> Path:
             )
     compilers = _compilers_in(_bin_folder(root))
     if not compilers:
-        raise UsageError(f"{VARIABLE} names {root}, which has none of {', '.join(COMPILERS)}")
+        raise UsageError(
+            f"{VARIABLE} names {root}, which has none of {', '.join(COMPILERS)}. Set it to the "
+            "folder of a toolchain, or unset it"
+        )
     for compiler in compilers:
         if not _is_below(compiler, (root, *_SYSTEM_FOLDERS)):
             raise UsageError(

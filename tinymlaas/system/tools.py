@@ -118,7 +118,10 @@ def _wait_for_child(
                 done = now_done
                 deadline = time.monotonic() + timeout
             if time.monotonic() >= deadline:
-                raise TimedOut(f"{name} did not finish within {timeout:g} s") from None
+                raise TimedOut(
+                    f"{name} did not finish within {timeout:g} s. Try again when the machine is "
+                    "less busy"
+                ) from None
             continue
         stdout, stderr = ((text or b"").decode(errors="replace") for text in (out, err))
         raise_if_machine_fault(name, child.returncode, stderr)

@@ -211,7 +211,10 @@ def test_a_removed_tenant_loses_access_jobs_and_data_and_others_keep_theirs(
 
     ask_for_job("leaver", 401)
     end = desk.end(unfinished)
-    assert (end.state, end.reasons) == ("rejected", ("tenant leaver was removed from this farm",))
+    assert (end.state, end.reasons) == (
+        "rejected",
+        ("tenant leaver was removed from this farm. Ask the farm's operator for access",),
+    )
     assert objects_of_leaver()
     run_command(cli, running, "store", "erase", "--tenant", "leaver", "--yes")
     assert objects_of_leaver() == []

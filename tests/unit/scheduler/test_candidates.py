@@ -136,7 +136,10 @@ def test_unknown_compiler_option_or_value_is_refused() -> None:
             {"Relu": DType.FLOAT32},
             1,
             Core.AVR,
-            ["no code generator for avr (it has cortex-m4)"],
+            [
+                "no code generator for avr (it has cortex-m4). Choose another compiler with "
+                "--compiler"
+            ],
         ),
         (
             compiler(),

@@ -164,7 +164,7 @@ def test_job_limits_apply_per_tenant_and_in_total() -> None:
     reasons = {event.data.job_id: event.data.reasons[0] for event in ends}
     assert reasons["2"].startswith("tenant a has 2 unfinished jobs, which is the limit")
     assert reasons["4"].startswith("the farm has reached its limit of unfinished jobs")
-    assert reasons["5"] == "tenant d is not known to this farm"
+    assert reasons["5"] == "tenant d is not known to this farm. Ask the farm's operator for access"
     world.run()
     assert list(states(world).values()).count(JobState.DONE) == 3
     world.submit(request("a", "again"))

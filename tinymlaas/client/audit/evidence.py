@@ -114,7 +114,7 @@ def make_evidence(
     (key, envelope) = checked.signed[0]
     content = read_input(module, "module", stored_zip.MAX_ARCHIVE_BYTES)
     if sha256(content) != archive.digest:
-        raise VerificationError(f"{module} has changed while it was read")
+        raise VerificationError(f"{module} has changed while it was read. Run the command again")
     builder = shlex.quote(builder_name(checked.builder) or checked.builder)
     trust = f"{_MODULE} --key {_KEY} --builder {builder}"
     record = read_record(archive)
@@ -163,7 +163,10 @@ def verify(path: Path, key: Path | None) -> Evidence:
     """
     members = stored_zip.read(read_input(path, "evidence", stored_zip.MAX_ARCHIVE_BYTES))
     if SIGNATURE not in members:
-        raise VerificationError(f"{path.name} is not an evidence file: it has no {SIGNATURE}")
+        raise VerificationError(
+            f"{path.name} is not an evidence file: it has no {SIGNATURE}. 'tinymlaas evidence "
+            "MODULE.zip' makes one"
+        )
     trust = key_trust(key) if key else default_trust(replace(from_environment(), keyring=None))
     keys = [e.key for e in trust.trusted if e.refusal is None and LOCAL_BUILDER in e.builders]
     index, signer = dsse.verify_envelope(members.pop(SIGNATURE), EVIDENCE_TYPE, keys)
@@ -177,7 +180,8 @@ def verify(path: Path, key: Path | None) -> Evidence:
     actual_digests = _member_digests(members)
     if changed := sorted({name for name, _ in signed.items() ^ actual_digests.items()}):
         raise VerificationError(
-            f"evidence files changed, added or removed after signing: {', '.join(changed)}"
+            f"evidence files changed, added or removed after signing: {', '.join(changed)}. Do not "
+            "trust this copy: get the file again from its maker"
         )
     return evidence.model_copy(update={"signer": signer.fingerprint})
 

@@ -423,7 +423,8 @@ def _find_tflite_signature(archive: Archive, store: ObjectStore) -> str | None:
         and len({x.static_digest for x in inspections}) > 1
     ):
         raise Rejection(
-            "it has no provenance to say which of several TFLite signatures it was built from"
+            "it has no provenance to say which of several TFLite signatures it was built from. "
+            "Compile the model again with --signature"
         )
     return inspections[0].signature if inspections else None
 

@@ -102,7 +102,10 @@ def _baseline_from_report(path: Path) -> _Baseline:
         document = json.loads(read_input(path, "baseline", MAX_FILE_BYTES))
         report = parse_stored(json.dumps(document).encode(), CheckReport)
     except (ValueError, RecursionError):
-        raise UsageError(f"{path} is not the output of 'tinymlaas check --json'") from None
+        raise UsageError(
+            f"{path} is not the output of 'tinymlaas check --json'. Give a file that this command "
+            "has written"
+        ) from None
     return _Baseline(path.name, {(row.model, row.board): row.now for row in report.rows})
 
 
@@ -118,7 +121,10 @@ def _load_baseline(
     git = Repository.find_containing(folder)
     if git is None:
         if base is not None:
-            raise UsageError(f"--base needs git, and {path.name} is not in a repository")
+            raise UsageError(
+                f"--base needs git, and {path.name} is not in a repository. For models outside "
+                "git, use --baseline"
+            )
         return _Baseline(notes=[f"{path.name} is not in a git repository"])
     watched = [path, *(file for entry in config.model for file in _paths(entry, folder).values())]
     watched += [weight_file for file in watched for weight_file in _external_weight_files(file)]

@@ -42,7 +42,10 @@ class DetectorEvaluator:
         for detect_settings in self._asked.values():
             for name in filter(None, (*detect_settings.recordings, detect_settings.events)):
                 if not (folder / name).exists():
-                    raise UsageError(f"[model.detect]: there is no file or folder {folder / name}")
+                    raise UsageError(
+                        f"[model.detect]: there is no file or folder {folder / name}. Correct the "
+                        "path"
+                    )
 
     def evaluate_job(self, key: tuple[str, str], job: Job) -> DetectionReport | None:
         """Measure the detector of a job's module; return None if it has no ``[model.detect]``.

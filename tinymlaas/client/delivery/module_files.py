@@ -34,7 +34,9 @@ def check_directory(directory: Path) -> None:
     while not existing_part.exists() and existing_part != existing_part.parent:
         existing_part = existing_part.parent
     if not existing_part.is_dir():
-        raise UsageError(f"cannot write into {directory}: {existing_part} is not a folder")
+        raise UsageError(
+            f"cannot write into {directory}: {existing_part} is not a folder. Choose another folder"
+        )
     if not os.access(existing_part, os.W_OK | os.X_OK):
         raise UsageError(
             f"cannot write into {directory}: permission denied. Choose another folder with -o"
@@ -107,7 +109,10 @@ def write_file(path: Path, content: bytes) -> None:
         if former_mode is not None:  # which the umask may have narrowed
             path.chmod(former_mode & 0o777)
     except OSError as error:
-        raise UsageError(f"cannot write {path}: {error.strerror or error}") from None
+        raise UsageError(
+            f"cannot write {path}: {error.strerror or error}. Check the folder's permissions and "
+            "free space, or choose another path"
+        ) from None
 
 
 def write_model(model: bytes, path: Path) -> None:
@@ -146,7 +151,10 @@ def write_module(archive: bytes, envelope: bytes, path: Path) -> None:
                 raise
             _move(folder / "envelope", envelope_path)
     except OSError as error:
-        raise Failure(f"cannot write {path}: {error.strerror or error}") from None
+        raise Failure(
+            f"cannot write {path}: {error.strerror or error}. Check the folder's permissions and "
+            "free space, or choose another path"
+        ) from None
 
 
 def move_module(path: Path, directory: Path) -> None:

@@ -272,7 +272,10 @@ def check_agent_board(board: str, module: Archive | None = None) -> None:
     device = catalog.get(board)
     # A `small` core is one whose int has 16 bits.
     if record_of(device.core).small:
-        raise UsageError(f"the agent needs a 32-bit core, and {device.name} has {device.core}")
+        raise UsageError(
+            f"the agent needs a 32-bit core, and {device.name} has {device.core}. Choose another "
+            "board with --board"
+        )
     if module is not None:
         if (core := module.manifest.target.core) != device.core:
             raise UsageError(
@@ -280,7 +283,10 @@ def check_agent_board(board: str, module: Archive | None = None) -> None:
                 "that board"
             )
     elif device.capability_class().custom_core:
-        raise UsageError(f"there are no images for {device.name}, which has a custom core")
+        raise UsageError(
+            f"there are no images for {device.name}, which has a custom core. Choose another board "
+            "with --board"
+        )
     elif record_of(device.core).source_only:
         raise UsageError(f"{device.name} takes only weights over the air: {_USE_THE_COMPONENT}")
 

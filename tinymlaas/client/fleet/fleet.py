@@ -268,7 +268,7 @@ class Fleet(Devices):
         if re.fullmatch("[0-9a-f]{64}", digest):
             with contextlib.suppress(ObjectNotFound):
                 return self._store.read_image(digest)
-        raise UnknownRollout(f"no rollout has the image {digest[:64]!a}")
+        raise UnknownRollout(f"no rollout has the image {digest[:64]!a}. Check the digest")
 
     def keys(self) -> FleetKeys:
         """Group the devices by the signing keys that they trust, and list the stored key lists."""
@@ -301,7 +301,10 @@ class Fleet(Devices):
         stored = self._store.key_lists()
         if data not in stored:
             if len(stored) >= _MAX_KEY_LISTS:
-                raise UsageError(f"a fleet has at most {_MAX_KEY_LISTS:,} key lists")
+                raise UsageError(
+                    f"a fleet has at most {_MAX_KEY_LISTS:,} key lists. Use the keys that the "
+                    "devices trust already"
+                )
             self._store.add_key_list(data)
         return self.keys()
 
@@ -348,7 +351,10 @@ class Fleet(Devices):
             if status.commands >= commands and status.has_ended:
                 return
             if timeout is not None and time.monotonic() - began > timeout:
-                raise NotFinished(f"rollout {rollout_id} is still {status.state}")
+                raise NotFinished(
+                    f"rollout {rollout_id} is still {status.state}. 'tinymlaas rollout watch' "
+                    "follows it further"
+                )
             time.sleep(2 * _POLL_SECONDS)
 
     def rollouts(self, most: int = 50, *, after: str | None = None) -> RolloutList:
@@ -360,7 +366,10 @@ class Fleet(Devices):
         numbers = sorted(self._store.read_inbox().rollouts, reverse=True)
         if after is not None:
             if not re.fullmatch(ROLLOUT, after.lower()):
-                raise UsageError(f"{after[:80]!a} is not the id of a rollout")
+                raise UsageError(
+                    f"{after[:80]!a} is not the id of a rollout. 'tinymlaas rollout list' shows "
+                    "the ids"
+                )
             numbers = [number for number in numbers if number < parse_number(after)]
         orders = self._read_orders(numbers[:most])
         return RolloutList(rollouts=tuple(self._status(o, None, 0).summary() for o in orders))

@@ -200,7 +200,10 @@ class Devices:
         owners: dict[str, str] = {}
         for name, device in devices.items():
             if not device.key:
-                raise UsageError(f"device {name[:120]!a} has no key to import")
+                raise UsageError(
+                    f"device {name[:120]!a} has no key to import. Give it a key, or leave the "
+                    "device out"
+                )
             if owners.setdefault(device.key, name) != name:
                 both = f"{owners[device.key][:120]!a} and {name[:120]!a}"
                 raise UsageError(f"{both} have the same key: each device needs its own")
@@ -331,9 +334,14 @@ class Devices:
                     label: value for label, value in (before.labels | new_labels).items() if value
                 }
                 if len(merged_labels) > MAX_LABELS:
-                    raise UsageError(f"{name} would have more than {MAX_LABELS} labels")
+                    raise UsageError(
+                        f"{name} would have more than {MAX_LABELS} labels. Give it fewer"
+                    )
                 if (count := count + (entry.enrolled is None)) > MAX_DEVICES:
-                    raise UsageError(f"a tenant has at most {MAX_DEVICES:,} devices")
+                    raise UsageError(
+                        f"a tenant has at most {MAX_DEVICES:,} devices. Give fewer, or remove "
+                        "unused ones with 'tinymlaas devices remove'"
+                    )
                 key = key_of(name, before)
                 identity = (identities or {}).get(name, before.identity)
                 if identity == name:
@@ -403,7 +411,10 @@ def _same_labels_for(
     if isinstance(names, str):
         raise UsageError("give the names of devices as a list")
     if len(names) > MAX_DEVICES:
-        raise UsageError(f"a tenant has at most {MAX_DEVICES:,} devices")
+        raise UsageError(
+            f"a tenant has at most {MAX_DEVICES:,} devices. Give fewer, or remove unused ones with "
+            "'tinymlaas devices remove'"
+        )
     # Each device gets a copy, so a short request could ask for gigabytes. As JSON, a label has six
     # characters besides its name and value.
     size = sum(len(label) + len(value) + 6 for label, value in labels.items())

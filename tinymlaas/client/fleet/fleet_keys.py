@@ -219,7 +219,10 @@ def publish_key_list(fleet: _Fleet, keys: Sequence[str], former_root: Path | Non
         _refuse_to_drop_unknown(user_keys, pending_device_keys, ids)
     revoked = _revoked_prefixes(user_keys, own_lists, fleet_keys)
     if root in trusted_keys:
-        raise UsageError("the root key signs key lists and the keyring, and must not sign images")
+        raise UsageError(
+            "the root key signs key lists and the keyring, and must not sign images. Give another "
+            "key for images"
+        )
     if key_list.any_revoked(ids, revoked):
         raise UsageError(
             "an earlier key list has revoked one of these keys, which cannot be undone. Name other "

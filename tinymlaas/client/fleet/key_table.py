@@ -132,9 +132,15 @@ def read(
             identity="" if cells[identity_column] == device else cells[identity_column],
         )
         if devices.setdefault(device, entry).key != entry.key:
-            raise UsageError(f"line {number}: {device} is there twice, with different keys")
+            raise UsageError(
+                f"line {number}: {device} is there twice, with different keys. Keep one of the two "
+                "lines"
+            )
         if devices[device].identity != entry.identity:
-            raise UsageError(f"line {number}: {device} is there twice, with different identities")
+            raise UsageError(
+                f"line {number}: {device} is there twice, with different identities. Keep one of "
+                "the two lines"
+            )
     note = (
         f"names from column {titles[name_column]!a}, {key_format} keys from {titles[key_column]!a}"
     )
@@ -160,11 +166,19 @@ def _parse_rows(data: bytes) -> list[Row]:
         for row in _split(text, separator):
             rows.append(row)
             if len(rows) > MAX_DEVICES + 1:
-                raise UsageError(f"a tenant has at most {MAX_DEVICES:,} devices")
+                raise UsageError(
+                    f"a tenant has at most {MAX_DEVICES:,} devices. Give fewer, or remove unused "
+                    "ones with 'tinymlaas devices remove'"
+                )
     except csv.Error as error:
-        raise UsageError(f"the key table is not valid CSV: {error}") from None
+        raise UsageError(
+            f"the key table is not valid CSV: {error}. Correct the file, or export it again as CSV"
+        ) from None
     if not rows or len(rows[0][1]) < 2:
-        raise UsageError("the key table needs a column of names and a column of keys")
+        raise UsageError(
+            "the key table needs a column of names and a column of keys. Name them with "
+            "--name-column and --key-column"
+        )
     return rows
 
 

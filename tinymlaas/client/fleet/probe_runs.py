@@ -101,7 +101,7 @@ def _load_linked_image(checked: CheckedModule, path: Path) -> tuple[Image, Layer
     if obstacle := image.find_module_obstacle(manifest):
         raise UsageError(
             "a debug probe runs the module's image, but no image can be made of this module: "
-            f"{obstacle}"
+            f"{obstacle}. Run it with 'tinymlaas harness' and --serial instead"
         )
     if checked.image_digest is not None and image_path.exists():
         data = read_input(image_path, "image", MAX_ARCHIVE_BYTES)

@@ -177,7 +177,10 @@ def verify(
                 f"{path} is not a module: 'tinymlaas compile MODEL --board NAME' makes one"
             )
         envelope_file = envelope_name(path.name)
-        raise VerificationError(f"the module is not signed: {envelope_file} is missing beside it")
+        raise VerificationError(
+            f"the module is not signed: {envelope_file} is missing beside it. Put that file there, "
+            "or fetch the module again"
+        )
     trust = _resolve_trusted_keys(demands, envelope)
     try:
         verified = verify_module(
@@ -263,7 +266,8 @@ def _resolve_trusted_keys(demands: SignaturePolicy, envelopes: bytes) -> Trust:
         return trust
     if threshold < trust.threshold:
         raise UsageError(
-            f"--threshold {threshold}: the keyring asks for {trust.threshold} or more signatures"
+            f"--threshold {threshold}: the keyring asks for {trust.threshold} or more signatures. "
+            "Give at least that number, or leave --threshold out"
         )
     return replace(trust, threshold=threshold)
 
@@ -412,7 +416,10 @@ def _check_folder_is_empty(folder: Path) -> None:
     try:
         empty = not folder.exists() or not any(folder.iterdir())
     except OSError as error:
-        raise UsageError(f"cannot write into {folder}: {error.strerror or error}") from None
+        raise UsageError(
+            f"cannot write into {folder}: {error.strerror or error}. Check the folder's "
+            "permissions and free space, or choose another path"
+        ) from None
     if not empty:
         raise UsageError(f"cannot write into {folder}: it is not empty; name a new or empty folder")
 

@@ -91,7 +91,10 @@ def board_of(archive: Archive, file: str | Path, name: str | None = None) -> Dev
     if name is not None:
         board = catalog.get(name)
         if board.core is not target.core:
-            raise UsageError(f"the module is for a {target.core}; {board.name} has a {board.core}")
+            raise UsageError(
+                f"the module is for a {target.core}; {board.name} has a {board.core}. Give a board "
+                "with the module's core, or compile the model for this board"
+            )
         return board
     # A capability class is what code generation needs to know of a board. Try a board that the
     # file's name ends with, then a part number in that name, then the only board of the class.

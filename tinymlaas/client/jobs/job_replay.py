@@ -39,13 +39,17 @@ def replay(access: JobAccess, key: EventKey, send: Send) -> None:
             order = parse(letter, CompileRequested).data
         except MalformedMessage as error:
             raise Rejection(
-                f"the request of job {key[1]} is a dead letter ({reason}) and malformed: {error}"
+                f"the request of job {key[1]} is a dead letter ({reason}) and malformed: {error}. "
+                "Submit the job anew"
             ) from None
         send(_order_for_resubmission(order))
 
     if not access.connection.use_dead_letter(lambda letter: _belongs_to_job(letter, key), resend):
         status = access.status(key, access.patience)
-        raise Rejection(f"job {key[1]} is {status.status}: only finished jobs can be replayed")
+        raise Rejection(
+            f"job {key[1]} is {status.status}: only finished jobs can be replayed. Wait until it "
+            "has ended"
+        )
 
 
 def _order_for_resubmission(

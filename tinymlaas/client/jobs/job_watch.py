@@ -99,7 +99,10 @@ class JobWatcher:
             self._asked_at = None
             return self._status_from_event(received)
         if self._deadline is not None and time.monotonic() >= self._deadline:
-            raise NotFinished(f"job {self._key[1]} has not ended yet; it keeps running")
+            raise NotFinished(
+                f"job {self._key[1]} has not ended yet; it keeps running. 'tinymlaas watch' "
+                "follows it further"
+            )
         if self._asked_at is not None and time.monotonic() - self._asked_at >= ANSWER_SECONDS:
             return self._status_without_scheduler()
         return None

@@ -166,7 +166,9 @@ def module_digest(job: JobStatus) -> str:
         raise NoModule(f"job {job.job_id} was {job.status}: there is no module", *job.reasons)
     match = _ARCHIVE.fullmatch(job.module or "")
     if match is None:
-        raise NoModule(f"the record of job {job.job_id} names no module")
+        raise NoModule(
+            f"the record of job {job.job_id} names no module. Submit the job again under a new id"
+        )
     return match.group(1)
 
 

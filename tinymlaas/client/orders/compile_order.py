@@ -397,5 +397,5 @@ def deadline_seconds(options: Options) -> float | None:
     if not isinstance(deadline, timedelta):
         return None
     if deadline <= timedelta():
-        raise UsageError("the deadline must be in the future")
+        raise UsageError("the deadline must be in the future. Give a longer one")
     return deadline.total_seconds()

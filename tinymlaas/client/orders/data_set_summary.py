@@ -70,7 +70,10 @@ def _save_index(path: Path, content: bytes) -> None:
         path.parent.mkdir(parents=True, exist_ok=True)
         files.replace(path, content, path.parent, files.ORDINARY_FILE)
     except OSError as error:
-        raise UsageError(f"cannot write {path}: {error.strerror or error}") from None
+        raise UsageError(
+            f"cannot write {path}: {error.strerror or error}. Check the folder's permissions and "
+            "free space, or choose another path"
+        ) from None
 
 
 @python_interface

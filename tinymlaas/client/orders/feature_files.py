@@ -47,7 +47,7 @@ def read_features(
         keys = _parse_toml(source) if isinstance(source, bytes) else source
         return parse_features(dict(keys) if isinstance(keys, Mapping) else keys)
     except NotToml as error:
-        raise UsageError(f"{name} is not TOML: {error}") from None
+        raise UsageError(f"{name} is not TOML: {error}. Correct the file there") from None
     except ValidationError as error:
         raise UsageError(f"{name}: {_describe_unknown_key(error) or format_error(error)}") from None
 
@@ -84,7 +84,8 @@ def _describe_unknown_key(error: ValidationError) -> str | None:
 def _parse_toml(data: bytes) -> Any:
     if len(data) > MAX_TOML_BYTES:
         raise UsageError(
-            f"the features are larger than {MAX_TOML_BYTES:,} bytes, the limit for their TOML file"
+            f"the features are larger than {MAX_TOML_BYTES:,} bytes, the limit for their TOML "
+            "file. Check that it is the right file"
         )
     keys = load_toml(data)
     # The keys may stand at the top of the file, or in a single table [features].
@@ -126,7 +127,9 @@ def compute_features(
     features = read_features(features)
     if isinstance(features, ImageFeatures):
         if columns is not None:
-            raise UsageError("columns do not apply to an image: they select from a sensor's log")
+            raise UsageError(
+                "columns do not apply to an image: they select from a sensor's log. Leave them out"
+            )
         return _compute_image_features(features, signal, feeds)
     definition = features.definition
     if recording := read_signal(signal, definition, columns):

@@ -33,11 +33,14 @@ def read_head_description(
         name = Path(source).name
         source = read_input(Path(source), "heads", MAX_BYTES)
     if isinstance(source, bytes) and len(source) > MAX_BYTES:
-        raise UsageError(f"{name} is larger than the limit of {MAX_BYTES:,} bytes")
+        raise UsageError(
+            f"{name} is larger than the limit of {MAX_BYTES:,} bytes. Check that it is the right "
+            "file"
+        )
     try:
         keys = load_toml(source) if isinstance(source, bytes) else source
         return HeadDescription.model_validate(dict(keys) if isinstance(keys, Mapping) else keys)
     except NotToml as error:
-        raise UsageError(f"{name} is not TOML: {error}") from None
+        raise UsageError(f"{name} is not TOML: {error}. Correct the file there") from None
     except ValidationError as error:
         raise UsageError(f"{name}: {format_error(error)}") from None

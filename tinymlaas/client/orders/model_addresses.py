@@ -88,13 +88,19 @@ class _DownloadFolder:
     def save(self, name: str, stream: IO[bytes]) -> Path:
         path = self.folder / name
         if ".." in path.parts or "\0" in name or not path.is_relative_to(self.folder):
-            raise UsageError(f"the name {name[:80]!r} leads out of its folder")
+            raise UsageError(
+                f"the name {name[:80]!r} leads out of its folder. Download the model yourself, and "
+                "give its file"
+            )
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("wb") as file:
             while piece := stream.read(_PIECE_BYTES):
                 self._left -= file.write(piece)
                 if self._left < 0:
-                    raise UsageError(f"it has more than {MAX_DOWNLOAD_BYTES >> 20} MiB")
+                    raise UsageError(
+                        f"it has more than {MAX_DOWNLOAD_BYTES >> 20} MiB. Give the address of a "
+                        "smaller model"
+                    )
         return path
 
 
@@ -144,7 +150,7 @@ def _download_from_s3(bucket: UserBucket, key: str, files: _DownloadFolder) -> P
     prefix = posixpath.join(key, "")
     folder = name or posixpath.basename(parent) or "model"
     if not (keys := bucket.list_keys(prefix)):
-        raise UsageError("there is no such object or folder, or it is empty")
+        raise UsageError("there is no such object or folder, or it is empty. Check the address")
     for object_key in keys:
         download(object_key, f"{folder}/{object_key.removeprefix(prefix)}")
     return files.folder / folder
@@ -187,14 +193,20 @@ def _get(first_url: SplitResult, name: str, files: _DownloadFolder) -> Path:
         except IncompleteAnswer as error:
             raise RetryableFailure(str(error)) from None
         url = _resolve_redirect(target, location)
-    raise UsageError(f"its server redirects more than {MAX_REDIRECTS} times")
+    raise UsageError(
+        f"its server redirects more than {MAX_REDIRECTS} times. Download the model yourself, and "
+        "give its file"
+    )
 
 
 def _resolve_redirect(base: str, location: str) -> SplitResult:
     with suppress(ValueError, UsageError):
         if (url := _parse_address(urljoin(base, location))).scheme == "https":
             return url
-    raise UsageError("its server redirects to an address that is not https://")
+    raise UsageError(
+        "its server redirects to an address that is not https://. Download the model yourself, and "
+        "give its file"
+    )
 
 
 def _explain_status(status: int) -> TinymlaasError:
@@ -218,7 +230,7 @@ def _find_login_headers(url: SplitResult) -> dict[str, str]:
         except OSError:
             entry = None
         except (netrc.NetrcParseError, UnicodeError):  # its text may quote a password
-            raise UsageError(f"{file} is malformed") from None
+            raise UsageError(f"{file} is malformed. Correct that file, or move it away") from None
         if entry is not None:
             # An entry is (login, account, password).
             login = f"{entry[0]}:{entry[2]}"

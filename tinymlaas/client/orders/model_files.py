@@ -300,7 +300,8 @@ def _describe_origin(path: Path | None, converted_from: bytes | None) -> Prepare
         return Prepared(converted_from=digest, address=address) if digest or address else None
     except ValidationError:
         raise UsageError(
-            f"the model's address has more than {MAX_ADDRESS_CHARS:,} characters before its query"
+            f"the model's address has more than {MAX_ADDRESS_CHARS:,} characters before its query. "
+            "Download the model yourself, and give its file"
         ) from None
 
 

@@ -35,4 +35,6 @@ def wrap_upload(stream: BinaryIO, name: str) -> UserFile:
 def check_job_file_size(file: UserFile, file_role: str) -> None:
     """Raise UsageError if `file` is too large for a job; `file_role` names it in the message."""
     if file.size > MAX_FILE_BYTES:
-        raise UsageError(f"the {file_role} is larger than {MAX_FILE_BYTES:,} bytes")
+        raise UsageError(
+            f"the {file_role} is larger than {MAX_FILE_BYTES:,} bytes. Give a smaller one"
+        )

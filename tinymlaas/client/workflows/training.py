@@ -389,7 +389,10 @@ def _follow_module(
 
     record = read_record(module.archive)
     if (report := record.training) is None:
-        raise UsageError(f"{path} was not made by 'tinymlaas train', so it has no design to keep")
+        raise UsageError(
+            f"{path} was not made by 'tinymlaas train', so it has no design to keep. Give a module "
+            "that it made, or leave --for out"
+        )
     if training_fields["window"] not in (None, report.design["window"]):
         raise UsageError(f"{path} has a window of {report.design['window']}: leave out --window")
     module_options = module.asked.build_options() | {
@@ -541,7 +544,10 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     archive = read_archive(path.read_bytes())
     record = read_record(archive)
     if record.training is None:
-        raise Failure("the module's record has no report of its training")
+        raise Failure(
+            "the module's record has no report of its training. Train again; if this repeats, "
+            "report it as a bug"
+        )
     report = done.result.training or record.training  # only the result has the preview
     model = write_trained_files(archive, path)
     has_features = bool(report.design.get("features"))

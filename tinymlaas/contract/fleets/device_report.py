@@ -260,7 +260,10 @@ def decode_report(data: bytes) -> DeviceReport:
     Raises:
         VerificationError: it is no report.
     """
-    problem = VerificationError("this is not a whole report of tinymlaas_updater_report")
+    problem = VerificationError(
+        "this is not a whole report of tinymlaas_updater_report. Send all the bytes that this "
+        "function has written"
+    )
     if not (_HEADER.size < len(data) <= MAX_REPORT_BYTES and data.startswith(_MAGIC)):
         raise problem
     _, sequence, count, *numbers, key_bytes, state_bytes = _HEADER.unpack_from(data)

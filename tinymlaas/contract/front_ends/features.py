@@ -180,7 +180,10 @@ def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: b
     definition = features.definition
     name = f"the model's input '{feeds.name[:80]}', {'×'.join(map(str, feeds.shape))},"
     if feeds.dtype not in _INPUT_DTYPES:
-        raise UsageError(f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16")
+        raise UsageError(
+            f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16. Export the "
+            "model with an input of one of these types"
+        )
     frames = feeds.size // definition.width
     axis, plane_spec, width = _delta_axis(features, feeds, name)
     settled: dict[str, Any] = {
@@ -198,7 +201,7 @@ def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: b
     if frames < definition.fewest_frames:
         raise UsageError(
             f"features: {name} has {frames} frames, and librosa's deltas need delta_window, "
-            f"{definition.delta_window}"
+            f"{definition.delta_window}. Lower delta_window"
         )
     settled["samples"] = _samples_per_clip(definition, frames, features.samples, name)
     return FrontEnd(features=features.model_copy(update=settled), frames=frames, feeds=feeds)
@@ -244,7 +247,7 @@ def _delta_axis(
     ):
         raise UsageError(
             f"features: {name} does not hold {planes} planes of {features.definition.plane} "
-            f"features on its {axis} axis"
+            f"features on its {axis} axis. Make the features match the model's input"
         )
     plane_shape = (
         (sizes[1:] if axis == "first" else sizes[:-1]) if len(sizes) > 2 else [feeds.size // planes]
@@ -270,7 +273,8 @@ def _infer_input_layout(features: Features, feeds: TensorSpec, width: int, name:
     if not fits or features.layout not in (None, *fits):
         layout_suffix = f", {features.layout}" if features.layout else ""
         raise UsageError(
-            f"features: {name} does not hold frames of {width} features{layout_suffix}"
+            f"features: {name} does not hold frames of {width} features{layout_suffix}. Make the "
+            "features match the model's input"
         )
     # A flat input has one frame after the other, unless the library returns the bands first.
     may_be_either = len(sizes) > 1 or features.like in ("librosa", "torchaudio")

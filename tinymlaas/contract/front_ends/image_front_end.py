@@ -167,7 +167,10 @@ def image_front_end(features: ImageFeatures, feeds: TensorSpec) -> ImageFrontEnd
     """
     name = f"the model's input '{feeds.name[:80]}', {'×'.join(map(str, feeds.shape))},"
     if feeds.dtype not in _INPUT_DTYPES:
-        raise UsageError(f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16")
+        raise UsageError(
+            f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16. Export the "
+            "model with an input of one of these types"
+        )
     interpretations = (
         _fitting_layouts(features, feeds) if features.input_width else sizes_by_layout(feeds.shape)
     )

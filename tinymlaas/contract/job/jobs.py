@@ -67,7 +67,7 @@ class Inspection(CodedModel):
         if features is None:
             return self
         if not summary.inputs:
-            raise UsageError("features: the model has no input")
+            raise UsageError("features: the model has no input. Leave --features out")
         if features.kind == "image":
             camera = image_front_end(features, summary.inputs[0])
             ram = target.capacity(MemoryKind.RAM) if target else None

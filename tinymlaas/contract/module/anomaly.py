@@ -85,7 +85,8 @@ def find_reconstruction_output(summary: ModelSummary) -> int:
     if len(summary.inputs) != 1 or not _holds_real_values(summary.inputs[0]):
         kinds = ", ".join(spec.dtype.value for spec in summary.inputs[:4]) or "none"
         raise UsageError(
-            f"--anomaly-score needs a model with one input, float32 or quantised; it has {kinds}"
+            f"--anomaly-score needs a model with one input, float32 or quantised; it has {kinds}. "
+            "Leave --anomaly-score out, or give such a model"
         )
     size = summary.inputs[0].size
     for number, output in enumerate(summary.outputs):

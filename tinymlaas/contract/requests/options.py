@@ -566,6 +566,6 @@ def unalias(raw_options: Mapping[str, Any]) -> dict[str, Any]:
         name = written.replace("-", "_")
         name = _ALIASES.get(name, name)
         if name in options_by_field:
-            raise UsageError(f"{name[:80]} is given twice, once as {written[:80]}")
+            raise UsageError(f"{name[:80]} is given twice, once as {written[:80]}. Give it once")
         options_by_field[name] = value
     return options_by_field

@@ -268,10 +268,13 @@ def load(
     if labels is not None and roles.labels is not None:
         counts.add(arrays.head(roles.labels).shape[0])
     if len(counts) != 1:
-        raise UsageError(f"{name}: its arrays hold different numbers of samples: {sorted(counts)}")
+        raise UsageError(
+            f"{name}: its arrays hold different numbers of samples: {sorted(counts)}. Give each "
+            "array one row for each sample"
+        )
     count = min(counts.pop(), MAX_SAMPLES_BYTES if limit is None else limit)
     if count == 0:
-        raise UsageError(f"{name}: holds no samples")
+        raise UsageError(f"{name}: holds no samples. Give a file with at least one")
     needed_bytes = count * sum(spec.nbytes for spec in specs)
     if needed_bytes > max_bytes:
         raise UsageError(

@@ -149,7 +149,7 @@ def _cut_logs(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name: str
         missing_text = (
             f"the {window_readings:,} readings of a window" if logs else "a row of numbers"
         )
-        raise UnfitLog(f"{name}: none of its logs has {missing_text}")
+        raise UnfitLog(f"{name}: none of its logs has {missing_text}. Give longer logs of numbers")
     arrays, unlabelled_reason = _join_labels([log.labels for log in logs])
     if LABELS in arrays and any(file.rows for file in files.files) and not tensors.any_labels:
         arrays[LABELS] = _read_numbers(arrays[LABELS], tensors.classes)

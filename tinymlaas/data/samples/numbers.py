@@ -100,7 +100,8 @@ def _to_input_dtype(
         )
     elif rows.dtype != dtype and (wrong := rows[numbers != rows]).size:
         raise UsageError(
-            f"{name}: '{spec.name}' holds {wrong.flat[0]}, but the input takes {dtype} only"
+            f"{name}: '{spec.name}' holds {wrong.flat[0]}, but the input takes {dtype} only. "
+            "Convert the samples to that type"
         )
     return numbers
 

@@ -41,7 +41,8 @@ class Resampler:
         if not 0 < target_rate / MAX_RATIO <= rate <= target_rate * MAX_RATIO:
             raise UsageError(
                 f"{name}: cannot be resampled from {rate:,.10g} Hz to {target_rate:,.10g} Hz: the "
-                f"rates may differ by a factor of at most {MAX_RATIO:,}"
+                f"rates may differ by a factor of at most {MAX_RATIO:,}. Give a recording with a "
+                "closer rate"
             )
         # Samples of both signals coincide once in a period, so blocks are made of whole periods.
         step = _find_step(float(rate), float(target_rate))

@@ -213,9 +213,14 @@ class UserFile:
         except FileNotFoundError:
             raise UsageError(f"there is no file {path}") from None
         except OSError as error:
-            raise UsageError(f"cannot read the {what} {path}: {error.strerror or error}") from None
+            raise UsageError(
+                f"cannot read the {what} {path}: {error.strerror or error}. Check the path and its "
+                "permissions"
+            ) from None
         if too_large or len(data) > limit:
-            raise UsageError(f"the {what} {path} is larger than {limit:,} bytes")
+            raise UsageError(
+                f"the {what} {path} is larger than {limit:,} bytes. Give a smaller one"
+            )
         if len(data) > _MAX_BYTES:
             raise UsageError(
                 f"the {what} {path} is a pipe with more than {_MAX_BYTES >> 20:,} MiB, which would "
@@ -238,7 +243,10 @@ class UserFile:
             for start in (lack.start, *lack.others[:_MAX_RANGES]):
                 excerpt = self._grow(excerpt, MissingRange(start, lack.size))
             if excerpt.held <= held_bytes:
-                raise CompilerCrashed(f"reading {self.name} repeatedly asks for the same part")
+                raise CompilerCrashed(
+                    f"reading {self.name} repeatedly asks for the same part. Please report this "
+                    "bug, with the file if you can"
+                )
         return answer, excerpt
 
     def head(self, size: int) -> bytes:
@@ -269,7 +277,7 @@ class UserFile:
         if self.data is not None or end <= start or excerpt.held + end - start > _MAX_BYTES:
             raise UsageError(
                 f"{self.name}: more than {_MAX_BYTES >> 20:,} MiB of it would have to be read at "
-                "once"
+                "once. Split it into smaller files"
             )
         # Join the pieces that touch the range, reading the gaps between them from the file.
         parts = []
@@ -293,7 +301,10 @@ class UserFile:
                 file.seek(part.start)
                 data = file.read(part.size)
         except OSError as error:
-            raise UsageError(f"cannot read {self.path}: {error.strerror or error}") from None
+            raise UsageError(
+                f"cannot read {self.path}: {error.strerror or error}. Check the path and its "
+                "permissions"
+            ) from None
         if not is_unchanged or len(data) != part.size:
             raise UsageError(f"{self.path} was changed while it was read: try again")
         return data

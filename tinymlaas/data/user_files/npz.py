@@ -211,9 +211,12 @@ class Npz:
             if not info.filename.endswith(_SUFFIX):
                 raise UsageError(
                     f"{self._name}: its member {printable(info.filename)} is not an array written "
-                    "by numpy.savez"
+                    "by numpy.savez. Save the arrays again with numpy.savez"
                 )
         return archive
 
     def _unreadable_error(self, reason: str) -> UsageError:
-        return UsageError(f"{self._name}: cannot be read as .npz: {one_line(reason)[:300]}")
+        return UsageError(
+            f"{self._name}: cannot be read as .npz: {one_line(reason)[:300]}. Check the file, or "
+            "save it again"
+        )

@@ -58,7 +58,10 @@ def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
                 with archive.open(member) as source, path.open("xb") as target:
                     shutil.copyfileobj(source, target)
     except (FileExistsError, NotADirectoryError):
-        raise UsageError(f"{name}: cannot be unpacked (two members have the same path)") from None
+        raise UsageError(
+            f"{name}: cannot be unpacked (two members have the same path). Unpack it yourself, and "
+            "give the folder"
+        ) from None
     except (*_UNREADABLE, OSError) as error:
         reason = getattr(error, "strerror", None) or str(error) or "it is truncated"
         advice = (

@@ -103,7 +103,10 @@ class PrivateServer(ABC):
         try:
             self._launch(self._state)
         except OSError as error:
-            raise Failure(f"cannot start {self._TITLE}: {error}") from error
+            raise Failure(
+                f"cannot start {self._TITLE}: {error}. Check the permissions and free space of the "
+                "farm's folder, or choose another with --state"
+            ) from error
 
     def stop(self) -> None:
         """Stop the server gracefully and unlock its state folder."""

@@ -63,7 +63,10 @@ class ServerProcess:
             with self._log_path.open("ab") as log:
                 self._process = self._spawn(log)
         except OSError as error:
-            raise Failure(f"cannot start {self._command[0]}: {error.strerror or error}") from error
+            raise Failure(
+                f"cannot start {self._command[0]}: {error.strerror or error}. Check that the "
+                "program is installed, and may be run"
+            ) from error
         self._watch.enter_context(guardian.guard_process_group(self._process.pid))
 
     def _spawn(self, log: IO[bytes]) -> subprocess.Popen[bytes]:
@@ -86,14 +89,17 @@ class ServerProcess:
         deadline = time.monotonic() + seconds
         while True:
             if not self.running:
-                raise NeverReady(f"{self._name} ended while starting: {self.log_tail()}")
+                raise NeverReady(
+                    f"{self._name} ended while starting: {self.log_tail()}. Mend what that log "
+                    "says, and start the farm again"
+                )
             try:
                 return probe()
             except NotReady as error:
                 if time.monotonic() > deadline:
                     raise NeverReady(
                         f"{self._name} was not ready within {seconds:.0f} s ({error}): "
-                        f"{self.log_tail()}"
+                        f"{self.log_tail()}. Mend what that log says, and start the farm again"
                     ) from error
             time.sleep(_POLL_SECONDS)
 

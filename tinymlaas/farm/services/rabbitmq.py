@@ -133,7 +133,10 @@ class RabbitMQ(PrivateServer):
             self._run_rabbitmqctl("await_startup")
             result = self._run_rabbitmqctl(command, *arguments)
         if result.returncode:
-            raise Failure(f"rabbitmqctl {command} failed: {result.stderr[-300:]}")
+            raise Failure(
+                f"rabbitmqctl {command} failed: {result.stderr[-300:]}. Start the farm again; if "
+                "that fails too, see RabbitMQ's log"
+            )
         return result.stdout
 
     def _run_rabbitmqctl(self, *words: str) -> subprocess.CompletedProcess[str]:

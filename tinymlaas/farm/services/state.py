@@ -61,7 +61,10 @@ def lock_state_folder(folder: Path) -> Iterator[None]:
         files.make_secret_folder(folder)
         lock = os.open(folder / _LOCK, os.O_RDWR | os.O_CREAT, 0o600)
     except OSError as error:
-        raise Failure(f"cannot use the folder {folder}: {error.strerror or error}") from error
+        raise Failure(
+            f"cannot use the folder {folder}: {error.strerror or error}. Choose another with "
+            "--state"
+        ) from error
     try:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

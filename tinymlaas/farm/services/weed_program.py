@@ -59,7 +59,10 @@ def find_program() -> str:
     if configured_path := os.environ.get(PROGRAM_VARIABLE):
         program = shutil.which(os.path.expanduser(configured_path))
         if program is None:
-            raise Failure(f"{PROGRAM_VARIABLE} is {configured_path!r}, which is not a program")
+            raise Failure(
+                f"{PROGRAM_VARIABLE} is {configured_path!r}, which is not a program. Set it to the "
+                "path of the weed program"
+            )
         return os.path.abspath(program)
     python_folder = str(Path(sys.executable).parent)
     program = shutil.which(
@@ -129,5 +132,7 @@ def _read_output(program: str, *arguments: str) -> str:
             [program, *arguments], capture_output=True, check=False, timeout=_TIMEOUT_SECONDS
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise Failure(f"cannot run {program}: {error}") from error
+        raise Failure(
+            f"cannot run {program}: {error}. Check that the program is installed, and may be run"
+        ) from error
     return (process.stdout + process.stderr).decode(errors="replace")

@@ -79,7 +79,10 @@ def _connect_if_allowed(allowed: AllowedHosts, target: AllowedUrl) -> socket.soc
     if not all(
         allowed.allows_address(target, ipaddress.ip_address(candidate)) for candidate in addresses
     ):
-        raise UsageError(f"{target.host} has an address that {HOSTS_VARIABLE} does not allow")
+        raise UsageError(
+            f"{target.host} has an address that {HOSTS_VARIABLE} does not allow. Use another host, "
+            "or ask the farm's operator to allow it"
+        )
     *earlier_addresses, last = addresses[:_MAX_ADDRESSES_TRIED]
     for address in earlier_addresses:
         with contextlib.suppress(OSError):

@@ -182,7 +182,9 @@ def test_thousand_malformed_messages_are_answered_or_dead_lettered(desk: Desk, s
     assert desk.farm.schedulers[0].running
     assert desk.end(desk.submit(stub.order("a", "after"))).state is JobState.DONE
     unknown = desk.end(desk.submit(stub.order("nobody", "stranger")))
-    assert unknown.reasons == ("tenant nobody is not known to this farm",)
+    assert unknown.reasons == (
+        "tenant nobody is not known to this farm. Ask the farm's operator for access",
+    )
 
 
 @pytest.mark.slow

@@ -279,7 +279,9 @@ def test_a_removed_tenants_jobs_are_rejected_and_its_webhook_is_not_called(place
         return {}
 
     until(record)
-    assert record()["reasons"] == ["tenant gone was removed from this farm"]
+    assert record()["reasons"] == [
+        "tenant gone was removed from this farm. Ask the farm's operator for access"
+    ]
     compile_model(place.http("acme"), "later", SHARED_MODEL)
     until(lambda: any(b'"later"' in call.body for call in place.receiver.at("/acme")))
     assert not place.receiver.at("/gone")

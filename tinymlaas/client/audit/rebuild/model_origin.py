@@ -86,7 +86,10 @@ def find_built_model(
     original_digest = record.origin.model if record.origin else record.compressed_from or digest
     embedded_model = archive.members.get(MODEL_PATH) or archive.members.get(TRAINED_MODEL_PATH)
     if embedded_model is not None and sha256(embedded_model) != digest:
-        raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
+        raise UsageError(
+            f"{MODEL_PATH} is not the model that the module was built from. Get the module again "
+            "from its maker"
+        )
     files = _open_named_files(source_files, record, is_former=not has_record(archive))
     # The user's model must be the built model itself, or the original that the step began with.
     given_model = None

@@ -246,7 +246,10 @@ def _anomaly_score(
     if parameters.normal_samples is None:
         return None
     if (threshold := record.anomaly_threshold) is None:
-        raise UsageError("the module's record lacks the threshold of its anomaly score")
+        raise UsageError(
+            "the module's record lacks the threshold of its anomaly score. Compile the model again "
+            "to get a complete record"
+        )
     threshold = threshold.model_copy(update={"output": find_reconstruction_output(summary)})
     return AnomalyScore(samples=parameters.normal_samples, known=threshold)
 

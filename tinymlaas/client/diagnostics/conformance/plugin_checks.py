@@ -317,8 +317,8 @@ class _ConformanceSuite:
         ):
             if lower_bound > measured:  # a module that fits would be rejected
                 raise Failure(
-                    f"the compiler's estimate promises at least {lower_bound:,} B of {memory}; "
-                    f"it takes {measured:,} B"
+                    f"the compiler's estimate promises at least {lower_bound:,} B of {memory}; it "
+                    f"takes {measured:,} B. Lower that bound in the compiler's estimate"
                 )
             if abs(estimated - measured) > ESTIMATE_ERROR * measured:
                 notes.append(f"{memory}: {estimated:,} B estimated, {measured:,} B taken")

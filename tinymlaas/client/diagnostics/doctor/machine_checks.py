@@ -309,7 +309,9 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
     """Return whether the environment's farm can be used, and the findings on it and its pools."""
     url = settings.api_url()
     if url is not None and test.tenant is not None:
-        raise UsageError("--tenant cannot be used over HTTP: your token selects the tenant")
+        raise UsageError(
+            "--tenant cannot be used over HTTP: your token selects the tenant. Leave --tenant out"
+        )
     if url is None and importlib.util.find_spec("pika") is None:
         lack = "pika is not installed"
         remedy = extras.install_command("client")

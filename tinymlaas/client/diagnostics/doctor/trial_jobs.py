@@ -321,16 +321,25 @@ class _PoolTester:
         if status.status is not JobState.DONE or status.chosen is None:
             raise Failure(f"job {status.job_id} ended as {status.status}", *status.reasons)
         if status.quantisation is None:
-            raise Failure(f"job {status.job_id}: pool {PREPARE_POOL} did not quantise the model")
+            raise Failure(
+                f"job {status.job_id}: pool {PREPARE_POOL} did not quantise the model. Check the "
+                "logs of the farm's scheduler and workers"
+            )
         module = self._load(status)
         winner = status.candidates[status.chosen]
         provenance = module.verified.statement.predicate
         # The name is new and signed, so the module was built after this test began.
         if provenance.build_definition.external_parameters.name != self._name:
-            raise Failure(f"job {status.job_id} returned the module of another job")
+            raise Failure(
+                f"job {status.job_id} returned the module of another job. Check the logs of the "
+                "farm's scheduler and workers"
+            )
         builder = provenance.run_details.builder.id
         if builder != pool_builder(pool):
-            raise Failure(f"job {status.job_id} was built by {builder_name(builder)} instead")
+            raise Failure(
+                f"job {status.job_id} was built by {builder_name(builder)} instead. Check the logs "
+                "of the farm's scheduler and workers"
+            )
         if winner.status is CandidateStatus.VERIFIED:
             achievement = f"built and verified a module for {status.board}"
         else:

@@ -79,7 +79,10 @@ def write_features(
         try:
             return _write_clips(clips, feature_settings, target, progress or Silent())
         except OSError as error:
-            raise Failure(f"cannot write {target}: {error.strerror or error}") from None
+            raise Failure(
+                f"cannot write {target}: {error.strerror or error}. Check the folder's permissions "
+                "and free space, or choose another path"
+            ) from None
 
 
 def _write_clips(
@@ -120,7 +123,9 @@ class _ClipFeatures:
         from tinymlaas.data.samples import open_training_split
 
         if not folder.is_dir():
-            raise UsageError(f"{folder} is not a folder of recordings")
+            raise UsageError(
+                f"{folder} is not a folder of recordings. Give the folder that holds them"
+            )
         self._definition = features.definition
         self._name = folder.resolve().name
         self._is_motion = features.kind == "motion"

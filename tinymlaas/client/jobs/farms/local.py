@@ -119,7 +119,9 @@ class LocalFarm:
             return self.store.get(self._to_shared_key(key))
         record = self._engine.records.read_job_record(rest[0], rest[1])
         if record is None:
-            raise ObjectNotFound(f"there is no record of job {rest[1]}")
+            raise ObjectNotFound(
+                f"there is no record of job {rest[1]}. 'tinymlaas jobs' lists the jobs"
+            )
         return record.to_json()
 
     def has(self, key: keys.Key) -> bool:

@@ -366,7 +366,9 @@ class HttpClient(JobClient):
                 )
             if signed := dsse.signed_by(download("/provenance"), [signers[stem]]):
                 return dsse.join_envelopes(signed)
-            raise ObjectNotFound(f"key {stem[:16]}… has not signed the module")
+            raise ObjectNotFound(
+                f"key {stem[:16]}… has not signed the module. Give a key that has signed it"
+            )
 
         return read
 

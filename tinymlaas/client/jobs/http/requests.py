@@ -250,11 +250,16 @@ class Requests:
         explained = self._route.explain_answer(answer.status, answer.headers, body)
         explanation = explained or f"it answers {format_status(answer.status)}"
         if answer.status in (*_TEMPORARY_STATUSES, *_GATEWAY_STATUSES):
-            return FarmUnavailable(f"the farm at {self.url} is unavailable: {explanation}")
+            return FarmUnavailable(
+                f"the farm at {self.url} is unavailable: {explanation}. Try again later"
+            )
         if location := answer.headers.get("Location"):
             explanation += f"; it points to {location[:200]}"
         if explained:
-            return Failure(f"the request does not reach the farm at {self.url}: {explanation}")
+            return Failure(
+                f"the request does not reach the farm at {self.url}: {explanation}. Check the "
+                "address, and your proxy's settings"
+            )
         if answer.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
             explanation += (
                 "; if that is an ingress, it must pass /v1/ on without a sign-in of its own"

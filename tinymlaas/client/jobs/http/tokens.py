@@ -83,7 +83,10 @@ class TokenSource:
     def _renew(self) -> None:
         token = _clean_token(self._fetch())
         if not token:
-            raise UsageError(f"{self.name} is empty, or is not one word of ASCII text")
+            raise UsageError(
+                f"{self.name} is empty, or is not one word of ASCII text. Set it to the token that "
+                "the farm's operator gave you"
+            )
         self._token = token
 
 
@@ -179,11 +182,11 @@ def _request_github_token(audience: str) -> str:
         if status < HTTPStatus.MULTIPLE_CHOICES:
             return str(json.loads(body)["value"])
     except IncompleteAnswer as error:
-        raise FarmUnavailable(f"{failed}: {error}") from None
+        raise FarmUnavailable(f"{failed}: {error}. Try again later") from None
     except (ValueError, KeyError, TypeError):
         raise UsageError(f"{failed}: check {_GITHUB_URL}") from None
     if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in (408, 429):
-        raise FarmUnavailable(f"{failed}: it answers {status}")
+        raise FarmUnavailable(f"{failed}: it answers {status}. Try again later")
     raise UsageError(
         f"{failed}: it answers {status}; the workflow needs the permission 'id-token: write'"
     )

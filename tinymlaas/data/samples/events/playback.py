@@ -232,7 +232,8 @@ class Player:
             is_clip = source.folder is not None
             if not is_clip and marked.seconds < self.hop_seconds:
                 raise UsageError(
-                    f"{source.path}: is shorter than one hop of the module, one call's audio"
+                    f"{source.path}: is shorter than one hop of the module, one call's audio. Give "
+                    "a longer recording"
                 )
             silence = [quantised(np.zeros(spec.shape, np.float32), spec)]
             if source.part and source.part.first:

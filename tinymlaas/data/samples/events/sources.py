@@ -105,7 +105,7 @@ def find_recordings(
             sources_by_path[Path(path.name)] = RecordingSource(Path(path.name), data=path)
             continue
         if not path.exists():
-            raise UsageError(f"there is no recording or folder {path}")
+            raise UsageError(f"there is no recording or folder {path}. Check the path")
         if path.suffix.lower() in file_types.OTHER_AUDIO.suffixes and not path.is_dir():
             raise UsageError(f"{path} is not WAV, FLAC or Ogg: {_ffmpeg_conversion_hint(path)}")
         root = path if cleanup is None else cleanup.enter_context(unpack_if_zipped(path))

@@ -265,5 +265,7 @@ def _number_objects(classes: Sequence[str]) -> dict[str, int]:
 
 def _as_rows(rows: Sequence[Array], path: Path) -> Array:
     if len(rows) > MAX_BOXES:
-        raise UsageError(f"{path}: has more than {MAX_BOXES:,} boxes for one picture")
+        raise UsageError(
+            f"{path}: has more than {MAX_BOXES:,} boxes for one picture. Leave that picture out"
+        )
     return np.array(rows, np.float64).reshape(-1, 5)

@@ -160,7 +160,10 @@ def _join_bundle(data: bytes, name: str, signal: ColumnSelection, *, gaps: bool)
     logs = []
     for file in split_bundle(data, name):
         if not file.name:
-            raise UsageError(f"{name}: its recording has no file of the sensor {file.sensor}")
+            raise UsageError(
+                f"{name}: its recording has no file of the sensor {file.sensor}. Add that file to "
+                "the index, or leave the recording out"
+            )
         try:
             table = _parse_table(file.data or b"\n", file.name, own_signal, gaps=gaps)
         except NotATable as error:

@@ -358,7 +358,10 @@ def _picture_file_bytes(path: Path) -> int:
     try:
         size = path.stat().st_size
     except OSError as error:
-        raise UsageError(f"cannot read the picture {path}: {error.strerror or error}") from None
+        raise UsageError(
+            f"cannot read the picture {path}: {error.strerror or error}. Check the path and its "
+            "permissions"
+        ) from None
     if size > MAX_PICTURE_BYTES:
         raise UsageError(f"{path}: is larger than {MAX_PICTURE_BYTES >> 20} MiB: scale it down")
     return size

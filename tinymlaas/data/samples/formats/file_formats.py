@@ -380,7 +380,9 @@ def line_of_label(arrays: Arrays, label: str | int | None) -> int | None:
 
 def _unreadable_error(name: str, reason: str) -> UsageError:
     kind = "npy" if name.casefold().endswith(".npy") else "npz"
-    return UsageError(f"{name}: cannot be read as .{kind}: {reason}")
+    return UsageError(
+        f"{name}: cannot be read as .{kind}: {reason}. Check the file, or save it again"
+    )
 
 
 def read_any_table(
@@ -579,7 +581,9 @@ def _cut_windows(
         readings_text = (
             f"{leftover:,} readings" if leftover < length else "fewer readings in each group"
         )
-        raise UnfitLog(f"{name}: has {readings_text}, and a window takes {length:,}")
+        raise UnfitLog(
+            f"{name}: has {readings_text}, and a window takes {length:,}. Give a longer recording"
+        )
     remark = f"{name}: {len(values):,} readings were cut into windows of {length:,}"
     if leftover:
         remark += (

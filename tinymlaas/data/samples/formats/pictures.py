@@ -177,7 +177,10 @@ class PictureFiles(Pictures):
             or len(offsets) != self._count + 1
             or not fits
         ):
-            raise UsageError(f"{self._name}: '{name}' does not match its pictures")
+            raise UsageError(
+                f"{self._name}: '{name}' does not match its pictures. Give one entry for each "
+                "picture"
+            )
         content = np.asarray(self._arrays.get(array))
         placed = []
         for row in rows.tolist():

@@ -208,7 +208,9 @@ def to_array(source: Any, name: str) -> Array:
         if all(isinstance(cell, int | float | np.number | np.bool_) for cell in array.flat):
             return array.astype(np.float64)  # a DataFrame with columns of several types
     if array.dtype.kind not in "biufUS":
-        raise UsageError(f"samples: '{name}' is not an array of numbers but {array.dtype}")
+        raise UsageError(
+            f"samples: '{name}' is not an array of numbers but {array.dtype}. Convert it to numbers"
+        )
     return array
 
 

@@ -204,7 +204,9 @@ class SoundFiles:
                 yield sound
         except OSError as error:
             reason = error.strerror or error
-            raise UsageError(f"cannot read the recording {path}: {reason}") from None
+            raise UsageError(
+                f"cannot read the recording {path}: {reason}. Check the path and its permissions"
+            ) from None
 
     def _decode(self, path: Path, content: bytes, name: str) -> Decoded:
         if path not in self._batch:

@@ -238,7 +238,8 @@ def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str
     output_name = array.removeprefix(naming.OF_OUTPUT)
     if output_name not in names:
         raise UsageError(
-            f"{name}: '{array}' matches no output of the model, which has {join_names(names)}"
+            f"{name}: '{array}' matches no output of the model, which has {join_names(names)}. "
+            "Rename the array"
         )
     return names.index(output_name)
 

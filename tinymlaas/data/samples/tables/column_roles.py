@@ -85,7 +85,8 @@ def assign_column_roles(
         data = [_find_column(table, input_heading, name) for input_heading in signal.columns]
         if signal.width and len(data) % signal.width:
             raise UnfitLog(
-                f"{name}: --columns names {len(data)} columns, but a reading has {signal.width}"
+                f"{name}: --columns names {len(data)} columns, but a reading has {signal.width}. "
+                "Name one column for each value of a reading"
             )
         spare_columns = [column for column in range(len(names)) if column not in data]
         label = _find_label_column(names, spare_columns, sure=_has_axis_y(table, log=True))

@@ -246,7 +246,10 @@ def order_and_resample(
             f"the heading '{heading[:40]}'"
         )
     if not np.isfinite(values).all():
-        raise UnfitLog(f"{finding}, not {rate:g} Hz, and missing values cannot be resampled")
+        raise UnfitLog(
+            f"{finding}, not {rate:g} Hz, and missing values cannot be resampled. Fill them in "
+            "first"
+        )
     values = resample(values, timing.rate, rate, name)
     nearest = np.rint(np.arange(len(values)) / ratio).astype(np.intp).clip(max=len(rows) - 1)
     return values, rows[nearest], [*remarks, f"{finding}, so it was resampled to {rate:g} Hz"]

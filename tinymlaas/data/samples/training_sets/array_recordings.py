@@ -73,7 +73,9 @@ def read_array_recordings(
         x = x * np.float32(resolution)
     labels, reason = _read_truth(arrays, roles, options, name)
     if labels is not None and len(labels) != len(x):
-        raise UsageError(f"{name}: has {len(x):,} rows, but {len(labels):,} labels")
+        raise UsageError(
+            f"{name}: has {len(x):,} rows, but {len(labels):,} labels. Give one label for each row"
+        )
     groups = read_groups(arrays, roles.groups, len(x), len(x)) if roles.groups else None
     # Treat the array as a log, so that the index cuts it as it cuts any table.
     log = Log(
@@ -165,7 +167,9 @@ def _read_rows(
     is_window = x.shape[1] >= MIN_ROW_WINDOW or len(head.shape) > 2
     axes = axes or (1 if is_window else x.shape[1])
     if x.shape[1] % axes:
-        raise UsageError(f"{name}: a row has {x.shape[1]:,} values, which are not {axes} axes")
+        raise UsageError(
+            f"{name}: a row has {x.shape[1]:,} values, which are not {axes} axes. Correct --axes"
+        )
     return x, axes
 
 

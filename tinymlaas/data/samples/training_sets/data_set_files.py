@@ -255,7 +255,10 @@ def apply_index(
         else:
             unused += rows[name]
     if not files:
-        raise UsageError(f"{unused[0].location}: neither this row nor any other is used")
+        raise UsageError(
+            f"{unused[0].location}: neither this row nor any other is used. Check the index's file "
+            "names and splits"
+        )
     is_audio = file_types.SOUND.has_suffix(files[0].name)
     if odd := next((x for x in files if file_types.SOUND.has_suffix(x.name) != is_audio), None):
         raise UsageError(f"{odd.rows[0].location}: use only sound files, or only logs")

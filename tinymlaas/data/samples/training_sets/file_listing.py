@@ -97,7 +97,9 @@ def open_folder(
         if isinstance(files, FileList) and files.files[0].rows:
             return _to_folder(choose_takes(files, split, training=training), split, choice)
         if choice.index:
-            raise UsageError(f"{path}: has arrays of samples, and --index is for recordings")
+            raise UsageError(
+                f"{path}: has arrays of samples, and --index is for recordings. Leave --index out"
+            )
     split = replace(split, without=frozenset((*labels.lists, *labels.tracks)))
     folder = open_split(split, purpose, choice, notes)
     if not isinstance(folder, Folder | LogFolder):
@@ -149,7 +151,10 @@ def choose_takes(files: FileList, split: Split, *, training: bool) -> FileList:
         if any(row.is_used for row in rows) if rows else file.split in read_splits:
             selection.append(replace(file, rows=rows))
     if not selection:
-        raise UsageError(f"{files.root}: all its takes of that split are marked as copies")
+        raise UsageError(
+            f"{files.root}: all its takes of that split are marked as copies. Give a data set with "
+            "original takes in that split"
+        )
     read_text, unread_text = (
         " or ".join(sorted(x or "none" for x in part))
         for part in (read_splits, names - read_splits)
@@ -209,7 +214,11 @@ def to_sound_folder(files: FileList) -> Folder:
         if piece.row.is_used
     ]
     if not clips:
-        raise UsageError(f"{files.root}: no row has any of its sound", *notes.summarise()[:1])
+        raise UsageError(
+            f"{files.root}: no row has any of its sound. Check the start and end times in the "
+            "index",
+            *notes.summarise()[:1],
+        )
     labelled = [(entry, row) for entry, row in clips if row.label] or clips
     all_notes = [*files.notes, *folder.notes, *notes.summarise()]
     if len(labelled) < len(clips):
@@ -364,7 +373,7 @@ def open_splits(
         splits = [replace(split, without=without) for split in splits]
         return [(split, open_split(split, "data set", choice, [])) for split in splits]
     if not path.exists():
-        raise UsageError(f"there is no file or folder {path}")
+        raise UsageError(f"there is no file or folder {path}. Check the path")
     only_split = Split("", path.parent)
     if is_sound_file(path):
         return [

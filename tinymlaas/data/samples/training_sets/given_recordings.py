@@ -235,7 +235,10 @@ def _read_objects(source: Any, groups: Any, options: ReadOptions) -> DataSet:
     if groups is not None:
         groups = objects.to_array(groups, "groups")
         if groups.shape[:1] != (count,) or groups.size != count:
-            raise UsageError(f"x has {count:,} rows, and `groups` has the shape {groups.shape}")
+            raise UsageError(
+                f"x has {count:,} rows, and `groups` has the shape {groups.shape}. Give one group "
+                "for each row"
+            )
         groups = groups.ravel()
     if is_list_of_recordings(x):
         return _read_list(x, y, groups, options)
@@ -288,7 +291,10 @@ def _read_list(x: Any, y: Any, groups: Array | None, options: ReadOptions) -> Da
     arrays = [_to_numbers(recording, "x") for recording in x]
     truth = [None] * len(arrays) if y is None else [y] if np.isscalar(y) else list(y)
     if len(truth) != len(arrays):
-        raise UsageError(f"x has {len(arrays):,} recordings, and y {len(truth):,} labels")
+        raise UsageError(
+            f"x has {len(arrays):,} recordings, and y {len(truth):,} labels. Give one label for "
+            "each recording"
+        )
     if sum(recording.size for recording in arrays) > whole.MAX_VALUES:
         raise UsageError(f"x has more than {whole.MAX_VALUES:,} values: give fewer")
     longest = max(arrays, key=np.size)
@@ -298,7 +304,10 @@ def _read_list(x: Any, y: Any, groups: Array | None, options: ReadOptions) -> Da
         readings = to_steps(array, axes, name := f"x[{index}]")
         labels = None if recording_truth is None else objects.to_array(recording_truth, "y").ravel()
         if labels is not None and len(labels) not in (1, len(readings)):
-            raise UsageError(f"{name} has {len(readings):,} steps, and y[{index}] {len(labels):,}")
+            raise UsageError(
+                f"{name} has {len(readings):,} steps, and y[{index}] {len(labels):,}. Give one "
+                "label for each step"
+            )
         labels = None if labels is None else np.broadcast_to(labels, len(readings))
         group = np.broadcast_to(name if groups is None else groups[index], len(readings))
         log = Log(name, readings, labels, group, has_row_labels=True)

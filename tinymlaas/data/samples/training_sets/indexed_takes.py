@@ -155,7 +155,10 @@ class LogIndexer:
             parts = np.split(positions, np.flatnonzero(np.diff(positions) > 1) + 1)
             runs = [range(part[0], part[-1] + 1) for part in parts if len(part)]
         if not runs and self._is_exact and row.is_used:
-            raise UsageError(f"{row.location}: {self._log.name} has no readings there")
+            raise UsageError(
+                f"{row.location}: {self._log.name} has no readings there. Correct that row's start "
+                "and end"
+            )
         if not runs and row.is_used:
             self._add_note("has labels where it has no readings")
         return [Piece(run.start, run.stop, row) for run in runs]
@@ -167,7 +170,10 @@ class LogIndexer:
         first_line = row.first_row or 1
         last_line = row.last_row or final_line
         if self._is_exact and max(first_line, last_line - 1) > final_line:
-            raise UsageError(f"{row.location}: {self._log.name} ends with row {final_line:,}")
+            raise UsageError(
+                f"{row.location}: {self._log.name} ends with row {final_line:,}. Correct that "
+                "row's start and end"
+            )
         order, lines = self._sorted_lines
         inside = order[lines.searchsorted(first_line) : lines.searchsorted(last_line, "right")]
         groups = self._log.groups
@@ -194,7 +200,10 @@ class LogIndexer:
         start = 0.0 if row.start is None else row.start - origin
         end = length if row.end is None else row.end - origin
         if self._is_exact and end > length + max(END_TOLERANCE_SECONDS, period):
-            raise UsageError(f"{row.location}: {self._log.name} ends after {length:.6g} seconds")
+            raise UsageError(
+                f"{row.location}: {self._log.name} ends after {length:.6g} seconds. Correct that "
+                "row's start and end"
+            )
         if not self._is_exact and len(rows) == 1 and end - start >= _WHOLE_FILE_SHARE * length:
             return range(self._count)  # the times tell where the clip was cut from a longer one
         if seconds is None:

@@ -38,7 +38,9 @@ def summarise_data_set(
         data_set = read_data_set(path, options)
     except HasPictures:
         if options.index is not None or save_index is not None:
-            raise UsageError(f"{path} has pictures, and --index is only for recordings") from None
+            raise UsageError(
+                f"{path} has pictures, and --index is only for recordings. Leave --index out"
+            ) from None
         return _summarise_pictures(path, options)
     try:
         data_set = remove_copies(data_set)
@@ -61,7 +63,9 @@ def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
     with unpack_if_zipped(path) as unpacked:
         for split, folder in open_splits(unpacked, options.folder_choice, notes):
             if not isinstance(folder, PictureFolder):
-                raise UsageError(f"{path}: has pictures in only some of its splits")
+                raise UsageError(
+                    f"{path}: has pictures in only some of its splits. Give the folder of one split"
+                )
             blanks = [""] * len(folder.paths)
             labels, groups = (blanks if x is None else x for x in (folder.labels, folder.groups))
             pairs = zip(labels, groups, strict=True)

@@ -82,7 +82,10 @@ def open_training_split(folder: Path, options: ReadOptions, *, is_audio: bool) -
     with suppress(HasPictures):
         files = list_data_set(folder, options.folder_choice, [])
     if not isinstance(files, FileList) or files.is_audio != is_audio:
-        raise UsageError(f"{folder} has no {'sound' if is_audio else 'CSV'} files")
+        raise UsageError(
+            f"{folder} has no {'sound' if is_audio else 'CSV'} files. Give the folder that holds "
+            "the recordings"
+        )
     split = choose_split(folder, [], training=True)
     files = choose_takes(files, split, training=True)
     prefix = "" if split.folder == folder else f"{split.name}/"

@@ -427,7 +427,10 @@ def read_arrays(
         notes = notes + read.notes
         resolution = resolution or read.resolution
     if len({member.readings.shape[1] for member in recordings}) > 1:
-        raise UsageError(f"{files[0][1].name}: its splits have different numbers of axes")
+        raise UsageError(
+            f"{files[0][1].name}: its splits have different numbers of axes. Give all splits the "
+            "same columns"
+        )
     data_set = replace(
         number_classes_and_groups(recordings), has_stated_groups=has_groups, index=index
     )

@@ -275,14 +275,18 @@ def _read(path: Path) -> bytes:
         return path.read_bytes()
     except OSError as error:
         reason = error.strerror or error
-        raise UsageError(f"cannot read the access file {path}: {reason}") from None
+        raise UsageError(
+            f"cannot read the access file {path}: {reason}. Check the file's path and permissions"
+        ) from None
 
 
 def _parse(content: bytes, path: Path) -> AccessFile:
     try:
         return AccessFile.model_validate(load_toml(content), context=path.parent)
     except NotToml as error:
-        raise UsageError(f"the access file {path} is not valid TOML: {error}") from None
+        raise UsageError(
+            f"the access file {path} is not valid TOML: {error}. Correct the file there"
+        ) from None
     except ValidationError as error:
         raise UsageError(f"the access file {path}: {format_error(error)}") from None
 

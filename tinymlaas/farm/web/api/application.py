@@ -169,13 +169,18 @@ class Api:
             rules = self._tokens.oidc
             if grant is None:
                 if not rules:
-                    raise BadToken("the token is not known")
+                    raise BadToken(
+                        "the token is not known. Check it, or ask the farm's operator for a new one"
+                    )
                 grant = await to_thread.run_sync(
                     lambda: self._providers.grant(token, rules, self._tokens.readded),
                     limiter=self._oidc_limiter,
                 )
             if grant.tenant in self._removed:
-                raise BadToken(f"tenant {grant.tenant} was removed from this farm")
+                raise BadToken(
+                    f"tenant {grant.tenant} was removed from this farm. Ask the farm's operator "
+                    "for access"
+                )
             return grant
         except BadToken as error:
             invalid = {_CHALLENGE: f'{_BEARER}, error="invalid_token"'}  # RFC 6750, 3.1

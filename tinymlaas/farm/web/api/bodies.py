@@ -118,7 +118,7 @@ def collect_fields(kind: type[Model], pairs: Iterable[tuple[str, Any]]) -> dict[
                 value,
             ]
         elif name in fields:
-            raise UsageError(f"{name[:80]} is given twice in the request")
+            raise UsageError(f"{name[:80]} is given twice in the request. Give it once")
         else:
             fields[name] = value
     return fields
@@ -259,7 +259,8 @@ def _check_size(size: int) -> None:
     if size > MAX_BODY_BYTES:
         raise HttpError(
             HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
-            f"the body has more than {MAX_BODY_BYTES >> 20} MiB: the limit for a file is 64 MiB",
+            f"the body has more than {MAX_BODY_BYTES >> 20} MiB: the limit for a file is 64 MiB. "
+            "Send smaller files",
         )
 
 
@@ -294,11 +295,14 @@ async def _parse_body_fields(
             return fields
     except TimeoutError:
         raise HttpError(
-            HTTPStatus.REQUEST_TIMEOUT, "the request body took too long to arrive"
+            HTTPStatus.REQUEST_TIMEOUT,
+            "the request body took too long to arrive. Send it again, over a faster connection if "
+            "you can",
         ) from None
     except OSError as error:
         raise RetryableFailure(
-            f"the scheduler cannot keep the upload in its TMPDIR: {error.strerror}"
+            f"the scheduler cannot keep the upload in its TMPDIR: {error.strerror}. Try again "
+            "later, or tell the farm's operator"
         ) from None
 
 
@@ -346,12 +350,14 @@ async def _parse_form(
 ) -> FormData:
     """Parse a form. The files of a repeated one of the `folder_fields` become one ZIP file."""
     if len(request.headers["content-type"]) > MAX_CONTENT_TYPE_CHARS:
-        raise UsageError(f"Content-Type has more than {MAX_CONTENT_TYPE_CHARS:,} characters")
+        raise UsageError(
+            f"Content-Type has more than {MAX_CONTENT_TYPE_CHARS:,} characters. Send a shorter one"
+        )
     parser = _Parser(request, pieces, folder_fields, opened)
     try:
         form = await parser.parse()
     except (MultiPartException, FormParserError) as error:
-        raise UsageError(f"the form is malformed: {error}") from None
+        raise UsageError(f"the form is malformed: {error}. Send it as curl -F does") from None
     opened.push_async_callback(form.close)
     if parser.is_inside_folder_file:
         raise UsageError("the form is malformed: it ends in the middle of a file. Send it again")
@@ -401,6 +407,10 @@ def _parse_json(text: str | bytes, subject: str) -> Any:
             json.dumps(value, ensure_ascii=False).encode()  # raises for an unpaired surrogate
         return value
     except UnicodeEncodeError:
-        raise UsageError(f"{subject} has an escape \\uD800 to \\uDFFF without its pair") from None
+        raise UsageError(
+            f"{subject} has an escape \\uD800 to \\uDFFF without its pair. Send valid Unicode text"
+        ) from None
     except (ValueError, RecursionError) as error:
-        raise UsageError(f"{subject} is not JSON: {error}") from None
+        raise UsageError(
+            f"{subject} is not JSON: {error}. Correct it, and send the request again"
+        ) from None

@@ -68,7 +68,10 @@ def check_fields(fields: Any, route_fields: Collection[str], files: Collection[s
 
 def _check_devices(name: str, items: dict[str, Any] | list[Any]) -> None:
     if len(items) > MAX_DEVICES:
-        raise UsageError(f"{name}: a tenant has at most {MAX_DEVICES:,} devices")
+        raise UsageError(
+            f"{name}: a tenant has at most {MAX_DEVICES:,} devices. Give fewer, or remove unused "
+            "ones with 'tinymlaas devices remove'"
+        )
     for device_fields in items.values() if isinstance(items, dict) else ():
         if (
             isinstance(device_fields, dict)

@@ -78,13 +78,19 @@ def as_http_error(error: Exception) -> HttpError:
     if isinstance(error, HttpError):
         return error
     if isinstance(error, Busy):
-        return HttpError(HTTPStatus.TOO_MANY_REQUESTS, "too many requests at a time")
+        return HttpError(
+            HTTPStatus.TOO_MANY_REQUESTS,
+            "too many requests at a time. Wait a moment, and try again",
+        )
     if isinstance(error, RequestValidationError):
         # A location begins with "body", "query" or "path", which is left out.
         mistakes = [(mistake["loc"][1:], mistake["msg"]) for mistake in error.errors()]
         return HttpError(HTTPStatus.BAD_REQUEST, format_error_list(mistakes))
     if isinstance(error, HTTPException | ClientDisconnect):
-        return HttpError(HTTPStatus.BAD_REQUEST, "the request's body cannot be read")
+        return HttpError(
+            HTTPStatus.BAD_REQUEST,
+            "the request's body cannot be read. Check its syntax, and send it again",
+        )
     if isinstance(error, TinymlaasError):
         return _from_tinymlaas_error(error)
     return HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, "see the scheduler's log")

@@ -458,7 +458,10 @@ def get_order(call: Call, id: Id) -> Response:
     """Show what an ended job was asked to do."""
     order = call.client.order(id)
     if order is None:
-        raise HttpError(HTTPStatus.NOT_FOUND, f"there is no record of job {id}")
+        raise HttpError(
+            HTTPStatus.NOT_FOUND,
+            f"there is no record of job {id}. Check the id, and ask again when the job has ended",
+        )
     return as_json(order)
 
 

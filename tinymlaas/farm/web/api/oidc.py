@@ -62,7 +62,9 @@ class OidcVerifier:
         try:
             unverified = jwt.decode_complete(token, options={"verify_signature": False})
         except jwt.PyJWTError:
-            raise BadToken("the token is not known") from None
+            raise BadToken(
+                "the token is not known. Check it, or ask the farm's operator for a new one"
+            ) from None
         issuer = unverified["payload"].get("iss")
         reason = "its issuer is not trusted"
         for rule in (trusted_rule for trusted_rule in rules if trusted_rule.issuer == issuer):
@@ -79,7 +81,10 @@ class OidcVerifier:
                 reason = "the farm's rule for it is from before its tenant was removed"
             else:
                 return token_grant
-        raise BadToken(f"the OIDC token is refused: {reason}")
+        raise BadToken(
+            f"the OIDC token is refused: {reason}. Ask the farm's operator to check its rules for "
+            "sign-in"
+        )
 
     def _verify(self, token: str, header: Mapping[str, Any], rule: OidcRule) -> dict[str, Any]:
         algorithm = header.get("alg")

@@ -67,7 +67,9 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
     files = _list_files(earlier)
     for field in order.keep:
         if field not in files:
-            raise UsageError(f"keep: job {id} had no file in the field {field}")
+            raise UsageError(
+                f"keep: job {id} had no file in the field {field}. Leave that field out of keep"
+            )
         if getattr(order, field):
             raise UsageError(f"{field}: send a file or name it in keep, but not both")
     if not order.model and "model" not in order.keep:
@@ -133,7 +135,11 @@ def find_order(call: Call, job_id: str) -> CompileOrder:
     """Return the order of a job. Raises HttpError if it is not known."""
     order, _ = call.client.order_and_candidates(job_id)
     if order is None:
-        raise HttpError(HTTPStatus.NOT_FOUND, f"the request of job {job_id} is not known")
+        raise HttpError(
+            HTTPStatus.NOT_FOUND,
+            f"the request of job {job_id} is not known. Check the id, or submit the job anew with "
+            "its files",
+        )
     return order
 
 

@@ -129,7 +129,9 @@ class RequestContext:
     def farm(self) -> ApiServices:
         """The farm's services for a route. Raises RetryableFailure while the scheduler starts."""
         if self.services is None:
-            raise RetryableFailure("the scheduler is waiting for RabbitMQ and the store")
+            raise RetryableFailure(
+                "the scheduler is waiting for RabbitMQ and the store. Try again in a moment"
+            )
         return self.services
 
     @cached_property
@@ -227,7 +229,7 @@ class ScopedRoute(APIRoute):
         """Reject repeated or unexpected query parameters, which FastAPI would ignore."""
         pairs = request.query_params.multi_items()
         if pairs and not self.dependant.query_params:
-            raise UsageError(f"{pairs[0][0][:80]}: this request takes no query")
+            raise UsageError(f"{pairs[0][0][:80]}: this request takes no query. Leave it out")
         for parameter in self.dependant.query_params if pairs else ():
             kind = parameter.field_info.annotation
             if isinstance(kind, type) and issubclass(kind, Model):
@@ -272,7 +274,9 @@ class _EventStream(ClosingStream):
         async def end_when_stopping() -> None:
             while not (started and context.stopping.done()):
                 await asyncio.sleep(_STOP_POLL_SECONDS)
-            last = _error_event(RetryableFailure("this scheduler is stopping"), context)
+            last = _error_event(
+                RetryableFailure("this scheduler is stopping. Try again in a moment"), context
+            )
             await send_until_ended({"type": "http.response.body", "body": last})
 
         watcher = asyncio.create_task(end_when_stopping())

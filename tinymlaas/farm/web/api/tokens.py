@@ -216,7 +216,10 @@ def from_environment(environment: Mapping[str, str]) -> Tokens:
         grant = Grant(tenant=match[1], name=f"entry-{number}", scopes=SCOPES)
         first = grants.setdefault(sha256(match[2].encode()), grant).tenant
         if first != match[1]:
-            raise UsageError(f"{TOKENS_VARIABLE}: {first} and {match[1]} have the same token")
+            raise UsageError(
+                f"{TOKENS_VARIABLE}: {first} and {match[1]} have the same token. Give each tenant "
+                "its own"
+            )
     file = environment.get(ACCESS_VARIABLE, "").strip()
     readded = _parse_readded(environment.get(READDED_VARIABLE, ""))
     return Tokens(grants, Path(file) if file else None, readded)

@@ -274,7 +274,10 @@ class Records:
             Busy, StoreError: see `read_end`.
         """
         if not queue.scheduler:
-            raise NoScheduler("no scheduler is answering: compilers cannot be listed without one")
+            raise NoScheduler(
+                "no scheduler is answering: compilers cannot be listed without one. Try again "
+                "later, or tell the farm's operator"
+            )
         compilers = []
         for pool in (pool_load for pool_load in queue.pools if pool_load.pool != PREPARE_POOL):
             stored = self._read_pool_description(pool.pool)
