@@ -97,7 +97,7 @@ def read_policy(path: Path | None) -> tuple[Policy, TenantClasses]:
         ) from error
     except NotToml as error:
         raise UsageError(
-            f"the policy {path} is not valid TOML: {error}. Correct the file there"
+            f"the policy {path} is not valid TOML: {error}. Correct the file"
         ) from error
     except ValidationError as error:
         raise UsageError(*_format_validation_errors(path, error)) from error

@@ -35,7 +35,7 @@ from tinymlaas.sandbox import decoder, encoder, error_transfer
 CLOCK = Code.OTHER_CLOCK(actual_mhz=16.0, profile_mhz=64)
 ENTRY = {
     "code": "other-clock",
-    "text": "the board ran at 16 MHz; its profile says 64 MHz",
+    "text": "the board ran at 16 MHz; its profile says 64 MHz. To make them agree, give --clock",
     "fields": {"actual_mhz": 16.0, "profile_mhz": 64},
     "level": "warns",
 }

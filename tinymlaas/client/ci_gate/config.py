@@ -180,7 +180,7 @@ def read_config(path: Path) -> Config:
     try:
         config = Config.model_validate(load_toml(read_input(path, "configuration", MAX_FILE_BYTES)))
     except NotToml as error:
-        raise UsageError(f"{path.name} is not TOML: {error}. Correct the file there") from None
+        raise UsageError(f"{path.name} is not TOML: {error}. Correct the file") from None
     except ValidationError as error:
         raise UsageError(f"{path.name}: {format_error(error)}") from None
     if not config.model:

@@ -47,7 +47,7 @@ def read_features(
         keys = _parse_toml(source) if isinstance(source, bytes) else source
         return parse_features(dict(keys) if isinstance(keys, Mapping) else keys)
     except NotToml as error:
-        raise UsageError(f"{name} is not TOML: {error}. Correct the file there") from None
+        raise UsageError(f"{name} is not TOML: {error}. Correct the file") from None
     except ValidationError as error:
         raise UsageError(f"{name}: {_describe_unknown_key(error) or format_error(error)}") from None
 

@@ -41,6 +41,6 @@ def read_head_description(
         keys = load_toml(source) if isinstance(source, bytes) else source
         return HeadDescription.model_validate(dict(keys) if isinstance(keys, Mapping) else keys)
     except NotToml as error:
-        raise UsageError(f"{name} is not TOML: {error}. Correct the file there") from None
+        raise UsageError(f"{name} is not TOML: {error}. Correct the file") from None
     except ValidationError as error:
         raise UsageError(f"{name}: {format_error(error)}") from None

@@ -186,7 +186,8 @@ def test_one_empty_recording_is_left_out_but_not_many(tmp_path):
     write(tmp_path / "a/phone.m4a")
     data = read(tmp_path)
     assert [int(each.labels[0]) for each in data.recordings] == [0, 0, 1, 1, 1]
-    assert "a/0.wav: the WAV file holds no samples, so the file was left out" in data.notes
+    note = "a/0.wav: the WAV file holds no samples, so the file was left out. Record it again"
+    assert note in data.notes
     assert any("a/phone.m4a" in each for each in data.notes)
     (tmp_path / "b/5.wav").write_bytes(b"")
     with pytest.raises(UsageError, match="holds no samples"):

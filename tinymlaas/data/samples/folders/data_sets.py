@@ -36,6 +36,8 @@ _SPLIT_IN_NAME = re.compile(
 _NUMBERS_IN_REMARK = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
 # The remarks which say that data was lost.
 _DATA_LEFT_OUT = re.compile(r"left out damaged|so the file was left out")
+# The last sentence of an error, which is its next step. A colon would follow a file's name.
+_NEXT_STEP = re.compile(r"\. [A-Z][^:]*$|$")
 _MAX_NOTES = 20
 _MAX_NAMED_FILES = 8
 # One file in this many may be unreadable. A data set of very few files can spare none.
@@ -262,6 +264,11 @@ def find_subfolder(folder: Path, file: Path) -> str | None:
     return first if deeper else None
 
 
+def describe_left_out_file(error: UsageError) -> str:
+    """Return the note on a file that is left out because of `error`, with its next step last."""
+    return _NEXT_STEP.sub(r", so the file was left out\g<0>", error.reasons[0], count=1)
+
+
 class BadFiles:
     """Decides whether a data set can do without the files that cannot be read.
 
@@ -287,7 +294,7 @@ class BadFiles:
             raise error
         if len(self._errors) > max(self._count // _FILES_PER_BAD_FILE, 1):
             raise self._errors[0]
-        return f"{error.reasons[0]}, so the file was left out"
+        return describe_left_out_file(error)
 
 
 class FileNotes:

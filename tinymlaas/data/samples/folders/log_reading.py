@@ -13,7 +13,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.data.samples import naming
-from tinymlaas.data.samples.folders.data_sets import FileNotes
+from tinymlaas.data.samples.folders.data_sets import FileNotes, describe_left_out_file
 from tinymlaas.data.samples.folders.file_labels import to_labels
 from tinymlaas.data.samples.folders.sensor_files import (
     SensorFile,
@@ -207,7 +207,7 @@ def read_log_file(
     try:
         arrays = parse_log(file, signal, signal.width or size, gaps=gaps)
     except EmptyTable as error:
-        notes.add(name, f"{error.reasons[0]}, so the file was left out")
+        notes.add(name, describe_left_out_file(error))
         return None
     if not isinstance(arrays, InMemoryArrays) or (rows := arrays.get(naming.ANONYMOUS)) is None:
         raise UsageError(f"{name}: is not a table or array of numbers: move it out of the folder")

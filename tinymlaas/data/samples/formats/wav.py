@@ -89,9 +89,7 @@ class Wav:
         ) as sound:
             mono = read_mean(sound, count)
         if self.subtype in _SUBTYPES[_FLOAT].values() and not np.isfinite(mono).all():
-            raise UsageError(
-                f"{self.name}: the WAV file holds NaN or infinity. Export it again, or leave it out"
-            )
+            raise UsageError(f"{self.name}: the WAV file holds NaN or infinity. Export it again")
         return mono
 
 
@@ -137,11 +135,10 @@ def open_uncompressed(file: SeekableFile, size: int, name: str) -> Wav | None:
     subtype = _SUBTYPES[codec].get(width)
     if not (rate and subtype) or block != channels * width or channels > _MAX_CHANNELS:
         raise UsageError(
-            f"{name}: the WAV file is damaged: its format makes no sense. Export it again, or "
-            "leave it out"
+            f"{name}: the WAV file is damaged: its format makes no sense. Export it again"
         )
     if length < block:
-        raise UsageError(f"{name}: the WAV file holds no samples. Leave it out, or record it again")
+        raise UsageError(f"{name}: the WAV file holds no samples. Record it again")
     frames = length // block
     return Wav(file, name, rate, channels, subtype, width, used_width or width, start, frames)
 
@@ -167,15 +164,12 @@ def _find_samples(file: SeekableFile, size: int, name: str) -> tuple[bytes, int,
         elif kind == b"data" and len(format_chunk) >= _FORMAT.size:
             length = rf64_length if length == _SEE_DS64 else length
             if not length and _is_chunk(file.read(_CHUNK.size), size - offset):
-                raise UsageError(
-                    f"{name}: the WAV file holds no samples. Leave it out, or record it again"
-                )
+                raise UsageError(f"{name}: the WAV file holds no samples. Record it again")
             # A recorder that was stopped, or wrote to a pipe, leaves 0 or too much here.
             return format_chunk, offset, min(length or size, size - offset)
         offset += length + length % 2
     raise UsageError(
-        f"{name}: the WAV file is damaged or cut short: it has no samples. Export it again, or "
-        "leave it out"
+        f"{name}: the WAV file is damaged or cut short: it has no samples. Export it again"
     )
 
 

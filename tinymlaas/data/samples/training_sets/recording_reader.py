@@ -16,7 +16,12 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import NO_COLUMN, USUAL_LABELS
 from tinymlaas.contract.results.data_set_summary import ColumnUse
-from tinymlaas.data.samples.folders.data_sets import BadFiles, FileNotes, is_for_testing
+from tinymlaas.data.samples.folders.data_sets import (
+    BadFiles,
+    FileNotes,
+    describe_left_out_file,
+    is_for_testing,
+)
 from tinymlaas.data.samples.folders.file_labels import are_class_folders
 from tinymlaas.data.samples.folders.index_files import IndexFile, IndexRow
 from tinymlaas.data.samples.folders.log_reading import (
@@ -479,7 +484,7 @@ def _describe_loss(error: UsageError) -> str:
     """Return the note on a file that is left out because of `error`."""
     if isinstance(error, UnexpectedColumns):
         return f"{error.reasons[0]}, and mark the file as used in an index; it was left out"
-    return f"{error.reasons[0]}, so the file was left out"
+    return describe_left_out_file(error)
 
 
 def _open_log(file: DataFile, table: Table | None = None) -> LogFile:

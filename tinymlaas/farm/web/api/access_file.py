@@ -285,7 +285,7 @@ def _parse(content: bytes, path: Path) -> AccessFile:
         return AccessFile.model_validate(load_toml(content), context=path.parent)
     except NotToml as error:
         raise UsageError(
-            f"the access file {path} is not valid TOML: {error}. Correct the file there"
+            f"the access file {path} is not valid TOML: {error}. Correct the file"
         ) from None
     except ValidationError as error:
         raise UsageError(f"the access file {path}: {format_error(error)}") from None
