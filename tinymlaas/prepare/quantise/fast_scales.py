@@ -15,6 +15,7 @@ from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.data.evaluate import limits
 from tinymlaas.models.graph import Graph
 from tinymlaas.models.graph.float_run import Ranges
+from tinymlaas.prepare.quantise.evaluator import Evaluator
 from tinymlaas.prepare.quantise.repair import EvaluatedModel, Judges, quantise_and_repair
 from tinymlaas.prepare.quantise.scales import choose_scales_for
 from tinymlaas.prepare.quantise.source_model import FloatModel
@@ -37,12 +38,12 @@ def try_fast_scales(
         fast = quantise_and_repair(model, graph, ranges, Activations.INT8, judges, precisions)
     if fast.model == baseline.model:
         return baseline
-    if not is_good_enough(fast, baseline):
+    if not is_good_enough(fast, baseline, judges.calibration):
         return replace(baseline, remarks=(*baseline.remarks, Code.FAST_SCALES_LOSE()))
     return replace(fast, layers=baseline.layers, remarks=(*baseline.remarks, Code.FAST_SCALES()))
 
 
-def is_good_enough(fast: EvaluatedModel, baseline: EvaluatedModel) -> bool:
+def is_good_enough(fast: EvaluatedModel, baseline: EvaluatedModel, calibration: Evaluator) -> bool:
     """Return whether the model `fast` may take the place of `baseline`.
 
     It must meet the user's limits that `baseline` meets. Within the default limits, only a
@@ -50,12 +51,13 @@ def is_good_enough(fast: EvaluatedModel, baseline: EvaluatedModel) -> bool:
     greater loss. Unless the user accepts a loss, it must also bring no new doubt or stop.
     """
     criteria = baseline.evaluator.criteria
-    broken, baseline_broken = (
-        limits.check_user_limits(candidate.evaluation, criteria.limits).broken
-        for candidate in (fast, baseline)
-    )
-    if len(broken) > len(baseline_broken):
-        return False
+    for limit in criteria.limits:
+        broken, baseline_broken = (
+            limits.check_user_limits(candidate.evaluation, [limit]).broken
+            for candidate in (fast, baseline)
+        )
+        if len(broken) > len(baseline_broken):
+            return False
     if not fast.is_healthy and not criteria.accept_loss:
         is_worse = (fast.damaged and not baseline.damaged) or baseline.is_healthy
         if is_worse or _stops(fast) > _stops(baseline):
@@ -63,6 +65,13 @@ def is_good_enough(fast: EvaluatedModel, baseline: EvaluatedModel) -> bool:
     # Each is reported on the samples that show its loss, which may differ.
     if fast.evaluator is not baseline.evaluator:
         return fast.is_healthy
+    # The samples of `--data` are reported even if only the others show the damage.
+    if fast.damaged and fast.evaluator is not calibration:
+        evaluation, baseline_evaluation = (
+            calibration(candidate.outputs[calibration.taken]) for candidate in (fast, baseline)
+        )
+        if _loses_more(evaluation, baseline_evaluation, only_truth=False):
+            return False
     return not _loses_more(fast.evaluation, baseline.evaluation, only_truth=fast.is_healthy)
 
 
@@ -71,15 +80,17 @@ def _stops(model: EvaluatedModel) -> bool:
 
 
 def _loses_more(evaluation: Evaluation, other: Evaluation, *, only_truth: bool) -> bool:
-    """Return whether a mean loss of `evaluation` lies above the interval of that of `other`."""
+    """Return whether a loss of `evaluation` lies above the interval of that of `other`.
+
+    One of many classes or values may do so by chance, so for those its whole interval must.
+    """
     other_losses = {
-        (metric.output, metric.name): metric.loss
-        for metric in other.all_metrics
-        if metric.part is None
+        (metric.output, metric.name, metric.part): metric.loss for metric in other.all_metrics
     }
     for metric in evaluation.all_metrics:
-        other_loss = other_losses.get((metric.output, metric.name))
-        counts = metric.part is None and (metric.original is not None or not only_truth)
-        if counts and metric.loss and other_loss and metric.loss.value > other_loss.high:
-            return True
+        other_loss = other_losses.get((metric.output, metric.name, metric.part))
+        if metric.loss and other_loss and (metric.original is not None or not only_truth):
+            loss = metric.loss.value if metric.part is None else metric.loss.low
+            if loss > other_loss.high:
+                return True
     return False
