@@ -6,6 +6,8 @@ import struct
 import subprocess
 from pathlib import Path
 
+import pytest
+
 import tinymlaas.module.verify
 
 # Results from a chip with version 2.2 of the unit, in Espressif's esp-emulator (b6a3fa9),
@@ -35,7 +37,15 @@ RESULTS = [
     (0x0000139B, 0x46027656, 5, 0xEFED502D, 0xBB73B454),  # zero.q q7
     (0x0000021B, 0x2BB8BEE5, 7, 0xCDC1485E, 0xDFDE6AC5),  # zero.qacc
     (0xDFA3009F, 0xFFC9D8C3, 1, 0xADD5E5C5, 0xA562AB11),  # srcmb.s16.qacc q0, x14, trunc
+    # The chip had the mode 7, which the model lacks, and rounded down.
+    (0x5FA1049F, 0xC9EF9007, 0, 0x28CFCA5B, 0xBBDC4555),  # srcmb.s8.qacc q1, x10, trunc
 ]
+# The same for shifts by each lane's own byte, which round down. The second number is its register.
+LANE_SHIFTS = [
+    (0x8D04221B, 1, 0x40B3DB5F, 0xCAFC34F7, 0xBE032685),  # srcmb.s8.q.qacc q0, q1, rdn
+    (0x890C221B, 5, 0x63D32A42, 0x574D9420, 0xFA7A29BC),  # srcmb.s8.q.qacc q0, q5, trunc, rdn
+]
+_MODE_FROM_REGISTER = 0x700000  # as in our kernels' words; the chip's words name the mode
 _HARNESS = Path(tinymlaas.module.verify.__file__).with_name("harness")
 _PROGRAM = """#include <stdio.h>
 #include <stdlib.h>
@@ -72,11 +82,30 @@ def hash_bytes(data: bytes) -> int:
     return digest
 
 
-def test_single_instructions_give_what_a_chip_gave(tmp_path: Path) -> None:
-    (tmp_path / "main.c").write_text(_PROGRAM)
-    subprocess.run(["gcc", "-w", f"-I{_HARNESS}", "main.c"], cwd=tmp_path, check=True)
+@pytest.fixture(scope="module")
+def program(tmp_path_factory) -> Path:
+    folder = tmp_path_factory.mktemp("model")
+    (folder / "main.c").write_text(_PROGRAM)
+    subprocess.run(["gcc", "-w", f"-I{_HARNESS}", "main.c"], cwd=folder, check=True)
+    return folder / "a.out"
+
+
+def test_single_instructions_give_what_a_chip_gave(program: Path) -> None:
     cases = (struct.pack("=II", word, mode) + draw_state(seed) for word, seed, mode, *_ in RESULTS)
-    output = subprocess.check_output(tmp_path / "a.out", input=b"".join(cases))
+    output = subprocess.check_output(program, input=b"".join(cases))
     states = (output[start : start + 192] for start in range(0, len(output), 192))
     hashes = [(hash_bytes(state[:128]), hash_bytes(state[128:])) for state in states]
     assert hashes == [result[3:] for result in RESULTS]
+
+
+@pytest.mark.parametrize(("word", "register", "seed", "vectors_hash", "sums_hash"), LANE_SHIFTS)
+def test_each_lane_is_shifted_as_on_a_chip(program, word, register, seed, vectors_hash, sums_hash):
+    state = bytearray(draw_state(seed))
+    lanes = slice(16 * register, 16 * register + 16)
+    shifts = state[lanes]
+    # The model refuses longer shifts, which leave only the sign too.
+    state[lanes] = (min(shift, 31) for shift in shifts)
+    header = struct.pack("=II", word | _MODE_FROM_REGISTER, 0)
+    result = bytearray(subprocess.check_output(program, input=header + state))
+    result[lanes] = shifts
+    assert (hash_bytes(result[:128]), hash_bytes(result[128:])) == (vectors_hash, sums_hash)

@@ -5,7 +5,8 @@
  * - the words: binutils-gdb, include/opcode/esp/;
  * - the effects: the reference in esp-dl, tools/agents/skills/esp32p4-pie-simd;
  * - that SRCMB leaves the shifted sums in QACC: esp-nn, esp_nn_conv_tile_requant_riscv_pie.h, and
- *   the results from a chip in esp-emulator, test_apps/smoke/main/pie.
+ *   the results from a chip in esp-emulator, test_apps/smoke/main/pie;
+ * - that SRCMB.S8.Q shifts each lane by its own byte: those results too.
  *
  * Other tasks may change some of the unit's state, because ESP-IDF does not keep it at a task
  * switch. So here q3 and the rounding mode change after every instruction, and an unaligned
