@@ -77,3 +77,16 @@ def test_the_note_counts_the_weights_of_a_loop(cli):
     predicted = int(_NOTE.search(usual.out)[1].replace(",", ""))
     cycles = moved.json["candidates"][moved.json["chosen"]]["cycles"]
     assert predicted == pytest.approx(cycles, rel=0.1)
+
+
+def test_weights_beyond_the_p4s_ram_name_a_psram_that_helps(cli):
+    board = "ESP32-P4NRW32"
+    n = Net(1, 512)
+    (cli.home / "wide.onnx").write_bytes(n.model(n.dense("x", 800, 512)))
+    options = ("--compiler=native", "--option=objective=latency", "--first", "--json")
+    usual = cli("compile", "wide.onnx", f"--board={board}", *options)
+    assert "add +psram=SIZE" in usual.out
+    moved = cli("compile", "wide.onnx", f"--board={board}+psram", "--option=weights=ram", *options)
+    before, after = (each.json["candidates"][each.json["chosen"]] for each in (usual, moved))
+    assert after["cycles"] < before["cycles"] / 1.1
+    assert "add +psram" not in moved.out
