@@ -143,7 +143,7 @@ def _rename_entry_points(
     if network.objects:
         raise UnsupportedModel(
             f"{network.compiler} gives object code with the function {min(clashes.values())}, so "
-            "--features, --stream and --state cannot be built around it"
+            "--features, --stream and --state cannot be built around it. Try another --compiler"
         )
     new = {key: f"{name}_net{old.removeprefix(name)}" for key, old in clashes.items()}
     macros = "".join(f"#define {clashes[key]} {new[key]}\n" for key in clashes).encode()

@@ -48,11 +48,17 @@ def extract_tflite(data: bytes, name: str) -> bytes | None:
         )
     elements, closed = arrays[0].groups()
     if not closed:
-        raise InvalidModel(f"{name}: the C array of its TFLite model has no end: it is truncated")
+        raise InvalidModel(
+            f"{name}: the C array of its TFLite model has no end: it is truncated. "
+            "Give the whole array, or the .tflite file"
+        )
     try:
         return bytes(_parse_byte(literal[0]) for literal in _ELEMENT.finditer(elements))
     except ValueError as error:
-        raise InvalidModel(f"{name}: the C array of its TFLite model holds {error}") from None
+        raise InvalidModel(
+            f"{name}: the C array of its TFLite model holds {error}. "
+            "Give the whole array, or the .tflite file"
+        ) from None
 
 
 def _begins_a_model(elements: bytes) -> bool:

@@ -36,7 +36,8 @@ def check_format(data: bytes, name: str, limits: ModelLimits = DEFAULT_LIMITS) -
         raise InvalidModel(f"{name}: the file is empty: {GIVE_MODEL}")
     if len(data) > limits.file_bytes:
         raise InvalidModel(
-            f"{name}: {len(data)} bytes; the limit for a model is {limits.file_bytes}"
+            f"{name}: {len(data)} bytes; the limit for a model is {limits.file_bytes}. "
+            "Use a smaller model"
         )
     try:
         if data[4:8] == IDENTIFIER:

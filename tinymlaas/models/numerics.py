@@ -139,19 +139,20 @@ def _check_structure(
     if not reference or len(reference) != len(actual_samples):
         raise Failure(
             f"the module answered {len(actual_samples)} samples of {len(reference)} "
-            "that it was given"
+            "that it was given. Please report this bug"
         )
     for expected, actual in zip(reference, actual_samples, strict=True):
         if not outputs == len(expected) == len(actual):
             raise Failure(
                 f"the module has {len(actual)} outputs, the reference {len(expected)}, "
-                f"the model {outputs}"
+                f"the model {outputs}. Please report this bug"
             )
         for index, (expected_output, other) in enumerate(zip(expected, actual, strict=True)):
             if (expected_output.shape, expected_output.dtype) != (other.shape, other.dtype):
                 raise Failure(
                     f"output {index} of the module is {other.dtype}{list(other.shape)}, "
-                    f"the reference's {expected_output.dtype}{list(expected_output.shape)}"
+                    f"the reference's {expected_output.dtype}{list(expected_output.shape)}. "
+                    "Please report this bug"
                 )
 
 

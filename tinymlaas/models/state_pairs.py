@@ -113,7 +113,8 @@ def resolve_user_pairs(summary: ModelSummary, names: Mapping[str, str]) -> Pairs
         ):
             raise UsageError(
                 f"--state: output {_describe(state_output)} cannot be the next value of input "
-                f"{_describe(state_input)}: they differ in size, type or scale"
+                f"{_describe(state_input)}: they differ in size, type or scale. "
+                "Pair each output with the input that it feeds"
             )
     for side, specs, indices in zip(
         ("input", "output"),
@@ -122,10 +123,14 @@ def resolve_user_pairs(summary: ModelSummary, names: Mapping[str, str]) -> Pairs
         strict=True,
     ):
         if len(set(indices)) < len(indices):
-            raise UsageError(f"--state: an {side} is named twice: each can be in only one pair")
+            raise UsageError(
+                f"--state: an {side} is named twice: each can be in only one pair. "
+                "Leave out one of its pairs"
+            )
         if len(indices) == len(specs):
             raise UsageError(
-                f"--state: the module would have no {side} left: at least one must not be state"
+                f"--state: the module would have no {side} left: at least one must not be state. "
+                "Leave out a pair"
             )
     return tuple(pairs)
 

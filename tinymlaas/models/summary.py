@@ -164,13 +164,19 @@ def check_within_limits(summary: ModelSummary, limits: ModelLimits = DEFAULT_LIM
     )
     for quantity, needed, limit in bounds:
         if needed > limit:
-            raise UnsupportedModel(f"the model needs {needed} {quantity}; the limit is {limit}")
+            raise UnsupportedModel(
+                f"the model needs {needed} {quantity}; the limit is {limit}. Use a smaller model"
+            )
     boundary = (*summary.inputs, *summary.outputs)
     if any(len(spec.shape) > limits.rank for spec in boundary):
-        raise UnsupportedModel(f"an input or output has more than {limits.rank} dimensions")
+        raise UnsupportedModel(
+            f"an input or output has more than {limits.rank} dimensions. "
+            "Export the model with fewer dimensions"
+        )
     if sum(map(_stored_bytes, boundary)) > limits.activation_bytes:
         raise UnsupportedModel(
-            f"inputs and outputs take more than {limits.activation_bytes} bytes together"
+            f"inputs and outputs take more than {limits.activation_bytes} bytes together. "
+            "Use a smaller model"
         )
     size = len(summary.model_dump_json().encode())
     if size > limits.summary_bytes:

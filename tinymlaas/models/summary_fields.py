@@ -34,5 +34,8 @@ def module_dtype(tensor_label: str, name: str) -> DType:
     """
     if name not in set(DType):
         supported_types = ", ".join(DType)
-        raise UnsupportedModel(f"{tensor_label} is {name}; modules support only {supported_types}")
+        raise UnsupportedModel(
+            f"{tensor_label} is {name}; modules support only {supported_types}. "
+            "Export the model with one of these types"
+        )
     return DType(name)

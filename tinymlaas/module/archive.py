@@ -44,7 +44,10 @@ def write_archive(manifest: ModuleManifest, members: Mapping[str, bytes]) -> byt
             archive too large; a number in the manifest that JSON cannot hold.
     """
     if MANIFEST_PATH in members:
-        raise Failure(f"cannot pack the archive: {MANIFEST_PATH} is not an allowed member")
+        raise Failure(
+            f"cannot pack the archive: {MANIFEST_PATH} is not an allowed member. "
+            "Please report this bug"
+        )
     full_manifest = manifest.model_copy(update={"files": file_digests(members)})
     return stored_zip.write({**members, MANIFEST_PATH: encode_manifest(full_manifest)})
 
@@ -58,7 +61,9 @@ def read_archive(data: bytes) -> Archive:
     members = stored_zip.read(data)
     manifest_bytes = members.pop(MANIFEST_PATH, None)
     if manifest_bytes is None:
-        raise VerificationError(f"the archive has no {MANIFEST_PATH}")
+        raise VerificationError(
+            f"the archive has no {MANIFEST_PATH}. Fetch or compile the module again"
+        )
     manifest = decode_manifest(manifest_bytes)
     if reasons := find_mismatches(manifest, members):
         raise VerificationError(*reasons)
@@ -110,7 +115,7 @@ def encode_manifest(manifest: ModuleManifest) -> bytes:
         text = json.dumps(value, sort_keys=True, indent=1, ensure_ascii=False, allow_nan=False)
         return text.encode() + b"\n"
     except ValueError as error:
-        raise Failure(f"cannot write the manifest: {error}") from error
+        raise Failure(f"cannot write the manifest: {error}. Please report this bug") from error
 
 
 def decode_manifest(data: bytes) -> ModuleManifest:
@@ -121,7 +126,10 @@ def decode_manifest(data: bytes) -> ModuleManifest:
             version.
     """
     if len(data) > MAX_MANIFEST_BYTES:
-        raise VerificationError(f"{MANIFEST_PATH} is larger than {MAX_MANIFEST_BYTES} bytes")
+        raise VerificationError(
+            f"{MANIFEST_PATH} is larger than {MAX_MANIFEST_BYTES} bytes. "
+            "Fetch or compile the module again"
+        )
     value = strict_json.loads(data, MANIFEST_PATH)
     version = value.get("format") if isinstance(value, dict) else None
     if isinstance(version, int) and version > MODULE_FORMAT:

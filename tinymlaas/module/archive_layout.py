@@ -79,14 +79,16 @@ def pack(manifest: ModuleManifest, members: Mapping[str, bytes]) -> bytes:
         if not in_folder and path not in (RECORD_PATH, SBOM_PATH, NOTICE_PATH, SOURCE_LIST_PATH):
             raise Failure(
                 f"cannot pack {path!a}: it lies in none of {', '.join(FOLDERS)}, "
-                "the folders of a module archive"
+                "the folders of a module archive. Please report this bug"
             )
     for path in (
         header_path(manifest.name),
         simulator_library(manifest.name, manifest.target.core),
     ):
         if path not in members:
-            raise Failure(f"cannot pack module {manifest.name}: {path} is missing")
+            raise Failure(
+                f"cannot pack module {manifest.name}: {path} is missing. Please report this bug"
+            )
     return write_archive(manifest, members)
 
 
@@ -105,4 +107,7 @@ def write_to_new_folder(files: Mapping[str, bytes], folder: Path) -> None:
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(content)
     except OSError as error:
-        raise Failure(f"cannot write into {folder}: {error.strerror or error}") from error
+        raise Failure(
+            f"cannot write into {folder}: {error.strerror or error}. "
+            "Check the folder's permissions and free space"
+        ) from error

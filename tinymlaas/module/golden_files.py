@@ -88,7 +88,9 @@ def read_golden_files(members: Mapping[str, bytes]) -> GoldenFiles:
     """
     data = members.get(GOLDEN_INDEX)
     if data is None:
-        raise VerificationError(f"the archive has no {GOLDEN_INDEX}: it cannot be run again")
+        raise VerificationError(
+            f"the archive has no {GOLDEN_INDEX}: it cannot be run again. Compile the model again"
+        )
     index = strict_json.parse(data, GoldenIndex, GOLDEN_INDEX)
     outputs = index.outputs if PROVEN_FILE.format(0) in members else ()
     proven = (
@@ -106,10 +108,14 @@ def read_golden_files(members: Mapping[str, bytes]) -> GoldenFiles:
 def _read_raw_tensor(members: Mapping[str, bytes], vector: VectorFile, samples: int) -> RawTensor:
     raw = members.get(vector.file)
     if raw is None:
-        raise VerificationError(f"the archive lacks the golden file {vector.file[:100]!a}")
+        raise VerificationError(
+            f"the archive lacks the golden file {vector.file[:100]!a}. "
+            "Fetch or compile the module again"
+        )
     size = samples * prod(vector.shape) * vector.dtype.itemsize
     if len(raw) != size:
         raise VerificationError(
-            f"golden file {vector.file[:100]!a} has {len(raw)} bytes, not {size}"
+            f"golden file {vector.file[:100]!a} has {len(raw)} bytes, not {size}. "
+            "Fetch or compile the module again"
         )
     return RawTensor(vector.dtype, vector.shape, raw)

@@ -65,7 +65,7 @@ def encode_golden(
         if len(arrays) != len(specs):
             raise Failure(
                 f"cannot store the test vectors: got {len(arrays)} golden {side}s "
-                f"for a module of {len(specs)} {side}s"
+                f"for a module of {len(specs)} {side}s. Please report this bug"
             )
         vector_files = []
         for i, (array, spec) in enumerate(zip(arrays, specs, strict=True)):
@@ -114,7 +114,7 @@ def _array_to_bytes(array: Array, spec: TensorSpec, samples: int) -> bytes:
     if array.dtype != np.dtype(spec.dtype.value) or array.shape != shape:
         raise Failure(
             f"golden tensor {spec.name!a} is {array.dtype} {array.shape}, "
-            f"not {spec.dtype.value} {shape}"
+            f"not {spec.dtype.value} {shape}. Please report this bug"
         )
     return array.astype(_stored_dtype(spec.dtype), order="C").tobytes()
 
@@ -125,5 +125,7 @@ def _raw_to_array(vector: RawTensor, samples: int) -> Array:
             (samples, *vector.shape), _stored_dtype(vector.dtype), vector.data
         )
     except ValueError as error:  # more dimensions or elements than numpy allows
-        raise VerificationError(f"{GOLDEN_INDEX} is malformed: {error}") from None
+        raise VerificationError(
+            f"{GOLDEN_INDEX} is malformed: {error}. Fetch or compile the module again"
+        ) from None
     return array.astype(vector.dtype.value)  # a writable copy in native byte order

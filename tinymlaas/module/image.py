@@ -241,7 +241,9 @@ def decode(data: bytes) -> Image:
     """
     head = data[SIGNATURE_BYTES:HEADER_BYTES]
     if len(head) != _HEADER.size or not head.startswith(_MAGIC):
-        raise VerificationError("this is not a module image")
+        raise VerificationError(
+            "this is not a module image. Give a file that 'tinymlaas image' has written"
+        )
     if not head.startswith(_STARTS):
         raise VerificationError(
             "the image has a newer format than this version reads. Upgrade tinymlaas"
@@ -258,10 +260,10 @@ def decode(data: bytes) -> Image:
     ]
     content = data[HEADER_BYTES:]
     if sha256(content) != digest.hex():
-        raise VerificationError("the image was changed after it was signed")
+        raise VerificationError("the image was changed after it was signed. Make the image again")
     of_weights = image_format == _WEIGHTS
     if of_weights and len(content) < CODE_ID_BYTES:
-        raise VerificationError("the image of weights does not name its code")
+        raise VerificationError("the image of weights does not name its code. Make the image again")
     try:
         target = CapabilityClass(
             core=Core(core.rstrip(b"\0").decode()), fpu=_FPUS[fpu], mve=_MVES[mve], dsp=bool(dsp)
@@ -297,7 +299,9 @@ def scales(image: Image) -> str:
         end = start + len(scale_pairs) * _TENSOR.size
         steps = _decode_steps(image.content[end : image.selftest - HEADER_BYTES])
     except struct.error:
-        raise VerificationError("the image's table of tensors cannot be read") from None
+        raise VerificationError(
+            "the image's table of tensors cannot be read. Make the image again"
+        ) from None
     return format_scales(scale_pairs, image.inputs, steps)
 
 
@@ -322,7 +326,9 @@ def decode_tensors(image: Image) -> list[ArenaTensor]:
             offset, size, kind, scale, zero_point = _TENSOR.unpack_from(image.content, row_offset)
             dtype = DTYPES[kind]
         except (struct.error, IndexError):
-            raise VerificationError("the image's table of tensors cannot be read") from None
+            raise VerificationError(
+                "the image's table of tensors cannot be read. Make the image again"
+            ) from None
         spec = TensorSpec(
             name=f"input{index}" if index < image.inputs else f"output{index - image.inputs}",
             shape=(1, size // dtype.itemsize),

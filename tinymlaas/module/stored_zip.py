@@ -38,7 +38,7 @@ def write(members: Mapping[str, bytes]) -> bytes:
     """
     fault = _find_name_problem(list(members)) or _find_size_problem(members)
     if fault:
-        raise Failure(f"cannot pack the archive: {fault}")
+        raise Failure(f"cannot pack the archive: {fault}. Use a smaller model")
     return _pack(members)
 
 
@@ -49,17 +49,27 @@ def read(data: bytes) -> dict[str, bytes]:
         VerificationError: `data` is anything else; the reason says what.
     """
     if len(data) > MAX_ARCHIVE_BYTES:
-        raise VerificationError(f"the archive is larger than {MAX_ARCHIVE_BYTES} bytes")
+        raise VerificationError(
+            f"the archive is larger than {MAX_ARCHIVE_BYTES} bytes. "
+            "Fetch or compile the module again"
+        )
     # zipfile makes an object for each entry, and an archive has room for millions.
     if data.count(_DIRECTORY_ENTRY) > _MAX_DIRECTORY_ENTRIES:
-        raise VerificationError(f"the archive has more than {MAX_MEMBERS} members")
+        raise VerificationError(
+            f"the archive has more than {MAX_MEMBERS} members. Fetch or compile the module again"
+        )
     try:
         members = _unpack(data)
     except Exception as error:  # a forged file can cause almost any exception in zipfile
         reason = one_line(str(error))[:200] or "it is truncated"
-        raise VerificationError(f"the archive is damaged: {reason}") from None
+        raise VerificationError(
+            f"the archive is damaged: {reason}. Fetch or compile the module again"
+        ) from None
     if _pack(members) != data:
-        raise VerificationError("the archive is damaged: it is not packed as tinymlaas packs it")
+        raise VerificationError(
+            "the archive is damaged: it is not packed as tinymlaas packs it. "
+            "Fetch or compile the module again"
+        )
     return members
 
 

@@ -83,7 +83,10 @@ def read_constants(archive: Archive) -> bytes:
 
 def _read_member(archive: Archive, path: str) -> bytes:
     if path not in archive.members:
-        raise VerificationError(f"the archive has no {path}: no weights can be made for it")
+        raise VerificationError(
+            f"the archive has no {path}: no weights can be made for it. "
+            "Compile the model with --updatable"
+        )
     return archive.members[path]
 
 
@@ -158,7 +161,10 @@ def _list_thresholds(
     outputs = [tensor.spec for tensor in manifest.outputs]
     if (detector := record.detector) and (score_output := scores_index(outputs)) is not None:
         if detector.pause > _MAX_PAUSE_HOPS:
-            raise UsageError(f"--detector: an image holds a pause of at most {_MAX_PAUSE_HOPS:,}")
+            raise UsageError(
+                f"--detector: an image holds a pause of at most {_MAX_PAUSE_HOPS:,}. "
+                "Give a shorter one"
+            )
         # The mask has a bit for each ignored class. It is split, as a float holds only 24 bits.
         mask = detector.mask(outputs[score_output].size, record.classes, "--detector")
         thresholds |= {

@@ -93,7 +93,9 @@ def decode_weights(image: Image) -> Weights:
         VerificationError: it is an image of code, or its tables are damaged.
     """
     if image.code_id is None:
-        raise VerificationError("this image holds code, and not only weights")
+        raise VerificationError(
+            "this image holds code, and not only weights. Give an image of weights"
+        )
     # Offsets count from the start of the image, so zeros stand in for the header.
     data = bytes(HEADER_BYTES) + image.content
     try:
@@ -105,7 +107,9 @@ def decode_weights(image: Image) -> Weights:
     except struct.error:
         names = None
     if names is None or len(names) != name_count:
-        raise VerificationError("the image's class names and thresholds cannot be read")
+        raise VerificationError(
+            "the image's class names and thresholds cannot be read. Make the image again"
+        )
     constants = (
         # The constants end where the next table begins. An absent table has the offset 0.
         data[image.setup : names_at or thresholds_at or image.tensors] if image.setup else b""

@@ -73,7 +73,10 @@ class PlainProcess:
         self._thread.start()
         start_event.wait()
         if self._failed is not None:
-            raise MachineFault(f"no process can be started: {self._failed}")
+            raise MachineFault(
+                f"no process can be started: {self._failed}. "
+                "Check the machine's load and free memory"
+            )
 
     @property
     def is_usable(self) -> bool:

@@ -156,7 +156,9 @@ def _read_text_or_mistake(path: Path, longest: int = _MAX_FILE_BYTES) -> tuple[s
         # TOML is UTF-8, but PowerShell's > saves the output of `boards show --toml` as UTF-16.
         return decode_text(content), None
     except OSError as error:
-        raise UnknownBoard(f"{path}: {error.strerror or error}") from None
+        raise UnknownBoard(
+            f"{path}: {error.strerror or error}. Check the file's path and permissions"
+        ) from None
     except UnicodeError as error:
         return "", Problem(1, "", f"{error}: save it as UTF-8")
 

@@ -140,7 +140,9 @@ class CoreRecord:
             ToolchainError: there is no such variant of the core, or it lacks its `cpu`.
         """
         if self.small and not target.cpu:
-            raise ToolchainError(f"a board with an {self.name} core must name its cpu")
+            raise ToolchainError(
+                f"a board with an {self.name} core must name its cpu. Correct the board's profile"
+            )
         flags = tuple(flag.format(cpu=target.cpu) for flag in self.flags)
         if self.family is CoreFamily.CORTEX_M:
             return (*flags, *(self._march_flags if self.mve else self._mcpu_flags)(target))
@@ -156,7 +158,10 @@ class CoreRecord:
         if target.fpu is Fpu.NONE:
             return f"-mcpu={name}", "-mfloat-abi=soft"
         if target.fpu not in self.fpus:
-            raise ToolchainError(f"there is no {self.name} with a {target.fpu} precision FPU")
+            raise ToolchainError(
+                f"there is no {self.name} with a {target.fpu} precision FPU. "
+                "Correct the board's profile"
+            )
         return f"-mcpu={name}", f"-mfpu={self.fpus[target.fpu]}", f"-mfloat-abi={target.float_abi}"
 
     def _march_flags(self, target: CapabilityClass) -> tuple[str, ...]:
@@ -168,7 +173,8 @@ class CoreRecord:
         vector = {Mve.NONE: "", Mve.INTEGER: "+mve", Mve.FLOAT: "+mve.fp"}[target.mve]
         if target.mve is Mve.FLOAT and target.fpu is Fpu.NONE:
             raise ToolchainError(
-                f"a {self.name} with floating-point MVE has an FPU; the profile has none"
+                f"a {self.name} with floating-point MVE has an FPU; the profile has none. "
+                "Correct the board's profile"
             )
         abi = target.float_abi if scalar or vector else FloatAbi.SOFT
         architecture = f"-march=armv8.1-m.main+dsp{vector}{scalar}"

@@ -166,7 +166,8 @@ def _add_region(profile: DeviceProfile, window: _Window, size: int) -> DevicePro
         internal_ram = max(rams, key=lambda region: region.length)
         if size <= internal_ram.length:
             raise UnknownBoard(
-                f"an external RAM must be larger than the chip's {internal_ram.length:,} B"
+                f"an external RAM must be larger than the chip's {internal_ram.length:,} B. "
+                "Give a larger size"
             )
         changes = {"ram_wait_states": waits, "fast_ram": internal_ram.name}
     name = _region_name(window.kind)

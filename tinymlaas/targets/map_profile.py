@@ -117,7 +117,8 @@ class MapFile:
         chip = derivation.profile
         if record_of(chip.core).small or chip.core.hosted:
             raise InvalidBoard(
-                f"{self._path}: a map file is read only for a 32-bit microcontroller"
+                f"{self._path}: a map file is read only for a 32-bit microcontroller. "
+                "Give a board that 'tinymlaas boards' lists"
             )
         notes: dict[str, str] = {}
         flash, ram = self._choose_esp_regions(chip) or self._choose_regions(chip, notes)
@@ -191,7 +192,10 @@ class MapFile:
             if not any(overlap(region.span, other.span) for other in disjoint_regions):
                 disjoint_regions.append(region)
         if ram[0] not in disjoint_regions:
-            raise InvalidBoard(f"{self._path}: {flash[0].name} and {ram[0].name} overlap")
+            raise InvalidBoard(
+                f"{self._path}: {flash[0].name} and {ram[0].name} overlap. "
+                "Give the board's name or profile instead"
+            )
         return [candidate for candidate in flash if candidate in disjoint_regions], [
             candidate for candidate in ram if candidate in disjoint_regions
         ]

@@ -54,7 +54,10 @@ class _Project:
             self._ini.read_string(read_text(path, _MAX_FILE_BYTES), path.name)
         except configparser.Error as error:
             reason = one_line(" ".join(str(error).split()))[:200]
-            raise InvalidBoard(f"{path} is not a valid platformio.ini: {reason}") from None
+            raise InvalidBoard(
+                f"{path} is not a valid platformio.ini: {reason}. "
+                "Correct the file, or give the board's name"
+            ) from None
 
     def environments(self) -> list[str]:
         return [section[4:] for section in self._ini.sections() if section.startswith("env:")]
@@ -80,7 +83,10 @@ class _Project:
             text = text[: variable.start()] + value + text[variable.end() :]
             if len(text) > _MAX_VALUE_CHARS:
                 break
-        raise InvalidBoard(f"{self.path}: the variables in {key} refer to each other without end")
+        raise InvalidBoard(
+            f"{self.path}: the variables in {key} refer to each other without end. "
+            "Correct the file, or give the board's name"
+        )
 
     def _get_unexpanded(self, section: str, key: str) -> str:
         """Return an option's unexpanded text from `section`, those it extends, or ``[env]``."""
@@ -107,7 +113,9 @@ class _Environment:
         self.section = f"env:{name}"
         self.board = project.get(self.section, "board")
         if not _BOARD_ID.fullmatch(self.board):
-            raise InvalidBoard(f"{project.path}: [{self.section}] names no board")
+            raise InvalidBoard(
+                f"{project.path}: [{self.section}] names no board. Add a line board = NAME"
+            )
         self.manifest = self._load_board_manifest()
 
     def _load_board_manifest(self) -> dict[str, object]:
@@ -131,7 +139,10 @@ class _Environment:
                 except (ValueError, RecursionError):
                     manifest = None
                 if not isinstance(manifest, dict):
-                    raise InvalidBoard(f"{file} is not a board's manifest in JSON")
+                    raise InvalidBoard(
+                        f"{file} is not a board's manifest in JSON. "
+                        "Correct the file, or give the board's name"
+                    )
                 return manifest
         return {}
 
@@ -147,7 +158,10 @@ class _Environment:
             # Numbers may have C's suffixes, as in 16000000L. A 0 counts as not given.
             return (read(text.rstrip("ULul")) or None) if text else None
         except ValueError as error:
-            raise InvalidBoard(f"{self.project.path}: board_{table}.{key}: {error}") from None
+            raise InvalidBoard(
+                f"{self.project.path}: board_{table}.{key}: {error}. "
+                "Correct the file, or give the board's name"
+            ) from None
 
     def builds_without_fpu(self) -> bool:
         """Return whether the framework sets no float ABI, so that gcc's default is used: soft."""
@@ -254,7 +268,9 @@ def _parse_memory_size(text: str) -> int:
 def _choose_environment(project: _Project, name: str | None) -> str:
     names = project.environments()
     if not names:
-        raise InvalidBoard(f"{project.path} has no section [env:NAME]")
+        raise InvalidBoard(
+            f"{project.path} has no section [env:NAME]. Add one, or give the board's name"
+        )
     selected_names = [name] if name else project.items("platformio", "default_envs") or names
     if len(selected_names) != 1 or selected_names[0] not in names:
         names_text = ", ".join(names[:12])

@@ -34,7 +34,10 @@ class _Config:
     def get_number(self, symbol: str) -> int:
         text = self.values.get(symbol) or "0"
         if not _NUMBER.fullmatch(text):
-            raise InvalidBoard(f"{self.path}: CONFIG_{symbol} is not a number of a usual size")
+            raise InvalidBoard(
+                f"{self.path}: CONFIG_{symbol} is not a number of a usual size. "
+                "Correct it, or give the board's name"
+            )
         return int(text, 0)
 
 
@@ -55,7 +58,10 @@ def read(path: Path, user_overrides: Overrides) -> Derived:
     table_chip = _look_up_soc(soc)
     core = _detect_core(config, table_chip)
     if core is None:
-        raise InvalidBoard(f"{path}: the core of {soc[:60]} is not one that tinymlaas builds for")
+        raise InvalidBoard(
+            f"{path}: the core of {soc[:60]} is not one that tinymlaas builds for. "
+            "Give a board that 'tinymlaas boards' lists"
+        )
     # A chip may have two different cores, and the table describes only one. On RISC-V a difference
     # does not show that: there the core's name follows from the extensions that the build enables.
     if table_chip is not None and table_chip.profile.core is not core and not config.is_on("RISCV"):

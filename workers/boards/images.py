@@ -78,7 +78,10 @@ def fetch_signed_image(store: ObjectStore, settings: Settings, module: str) -> R
                 store.get(keys.module_envelope(module, fingerprint)).rstrip(b"\n") + b"\n"
             )
     if not envelopes:
-        raise VerificationError("no key in the keyring of the board's worker has signed the module")
+        raise VerificationError(
+            "no key in the keyring of the board's worker has signed the module. "
+            "Give that worker the farm's current keyring"
+        )
     archive_bytes = store.get(keys.module_archive(module))
     verified = verify_module(
         archive_bytes, b"".join(envelopes), trust.trusted, threshold=trust.threshold

@@ -147,7 +147,9 @@ def _run_build(
     if expected is not None:  # a user's folder of compilers may change while a worker runs
         description = compiler.describe()
         if (description.version, description.build) != expected:
-            raise CompilerVersionChanged(f"{job.compiler} has changed since this worker started")
+            raise CompilerVersionChanged(
+                f"{job.compiler} has changed since this worker started. Restart the worker"
+            )
     files = fetch_model_files(job, tools.store)
     stages = Stages(
         job, compiler, tools.store, tools.toolchain_cache, tools.progress, tools.pool, limits

@@ -256,10 +256,19 @@ def _read_config(folder: Path) -> CommandConfig:
     try:
         return CommandConfig.model_validate(load_toml(path.read_bytes()))
     except OSError as error:
-        raise UsageError(f"no compiler in {folder}: cannot read {CONFIG_FILE}: {error}") from None
+        raise UsageError(
+            f"no compiler in {folder}: cannot read {CONFIG_FILE}: {error}. "
+            "Correct the compiler's folder (docs/models/add-a-compiler.md)"
+        ) from None
     except NotToml as error:
-        raise UsageError(f"{path}: not TOML: {error}") from None
+        raise UsageError(
+            f"{path}: not TOML: {error}. "
+            "Correct the compiler's folder (docs/models/add-a-compiler.md)"
+        ) from None
     except ValidationError as error:
         first = error.errors()[0]
         field_path = ".".join(str(part) for part in first["loc"])
-        raise UsageError(f"{path}: {field_path}: {first['msg']}") from None
+        raise UsageError(
+            f"{path}: {field_path}: {first['msg']}. "
+            "Correct the compiler's folder (docs/models/add-a-compiler.md)"
+        ) from None

@@ -354,7 +354,9 @@ def _measure_without_board(*_: object) -> BoardTimes:
 
     A worker that owns a board uses `OwnedBoard.run_timing_task` instead.
     """
-    raise Failure("the task needs a physical board, but its worker owns no board")
+    raise Failure(
+        "the task needs a physical board, but its worker owns no board. Please report this bug"
+    )
 
 
 def _load_file(file: ModelFile, tools: BuildTools) -> UserFile:

@@ -270,7 +270,10 @@ class BaseWorker(ABC):
             and self._store_health.is_cut_off
             and self._given_back.count(task.action) < DELIVERIES
         ):
-            raise StoreUnavailable(f"worker {self._who.worker} is cut off from the store")
+            raise StoreUnavailable(
+                f"worker {self._who.worker} is cut off from the store. "
+                "Check its connection to the store"
+            )
 
     def _has_news(self) -> bool:
         """Return whether more has changed since the last heartbeat than that its task is over."""

@@ -229,7 +229,7 @@ def test_signers_disagreeing_on_module_or_parameters_are_refused() -> None:
     ):
         mixed = dsse.join_envelopes([ENVELOPE, other])
         reason = refusal(envelope=mixed, trusted=BOTH, threshold=2)
-        assert reason == "the signed statements are about different modules or parameters"
+        assert reason.startswith("the signed statements are about different modules or parameters.")
         assert refusal(envelope=mixed, trusted=BOTH, threshold=1) == reason
 
 

@@ -55,7 +55,9 @@ def analyse_streaming(
         UsageError: there is no such axis, or it is shorter than `hop`.
     """
     if not free:
-        raise UsageError("--stream: the model has no input to slide a window over")
+        raise UsageError(
+            "--stream: the model has no input to slide a window over. Leave out --stream"
+        )
     main_input = max((inputs[position] for position in free), key=lambda spec: spec.size)
     main_input = inputs[free[0]] if request.frame else main_input
     axis = request.axis
@@ -63,7 +65,10 @@ def analyse_streaming(
     name = ascii(main_input.name)[:_MAX_NAME_CHARS]
     subject = f"input {name} ({'×'.join(map(str, shape)) or 'scalar'})"
     if not shape or (axis or 0) >= len(shape):
-        raise UsageError(f"--stream: {subject} has no axis {axis or 0} for time; they count from 0")
+        raise UsageError(
+            f"--stream: {subject} has no axis {axis or 0} for time; they count from 0. "
+            "Give an axis that it has"
+        )
     if (
         main_input.dtype.itemsize > 1
         and main_input.quantization
@@ -71,7 +76,7 @@ def analyse_streaming(
     ):
         raise UsageError(
             f"--stream: {subject} is {DType.INT16} with a zero point other than 0, "
-            "which cannot be streamed"
+            "which cannot be streamed. Quantise it again as int8, or leave out --stream"
         )
 
     stride = _features_per_flat_frame(main_input, request, subject)
@@ -173,7 +178,10 @@ def _frame_axes(spec: TensorSpec, request: StreamRequest, about: str, stride: in
     length = spec.size * stride / (request.frame or 1)
     axes = [axis for axis, size in enumerate(spec.shape) if size == length]
     if not axes:
-        raise UsageError(f"features: no axis of {about} counts {frames}, as --stream needs")
+        raise UsageError(
+            f"features: no axis of {about} counts {frames}, as --stream needs. "
+            "Check the features' frames against the model's input"
+        )
     if request.axis not in (None, *axes):
         raise UsageError(
             f"features: axis {request.axis} of {about} does not count {frames}: "

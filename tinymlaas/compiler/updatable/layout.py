@@ -66,7 +66,10 @@ def lay_out_block(
         packing = constant.packing
         match = _PATH.match(constant.name, len(entry))
         if packing is None or match is None:
-            raise Failure(f"the constant {constant.name} of an updatable module has no packer")
+            raise Failure(
+                f"the constant {constant.name} of an updatable module has no packer. "
+                "Please report this bug"
+            )
         path = (match[1] + (f"_t{match[2]}" if match[2] else "")).lstrip("_")
         arrays = packed.setdefault((path, packing.packer, packing.parameters), {})
         if packing.key not in arrays:
@@ -98,6 +101,6 @@ def lay_out_block(
     if encode_constants(layout, program) != content:
         raise Failure(
             "internal error: a weight packer does not reproduce the constants that its kernel was "
-            "written with"
+            "written with. Please report this bug"
         )
     return Block(layout, offsets, bytes(content))

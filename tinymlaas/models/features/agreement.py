@@ -49,7 +49,8 @@ def layouts(user_features: Array, width: int) -> list[Array]:
     """
     if user_features.dtype.kind not in "fiu" or not user_features.size:
         raise UsageError(
-            f"your features must be real numbers, not {user_features.size} of {user_features.dtype}"
+            f"your features must be real numbers, not {user_features.size} of "
+            f"{user_features.dtype}. Give them as an array of floats"
         )
     if not np.isfinite(user_features).all():
         raise UsageError("your features hold NaN or infinity: choose a clip without pure silence")

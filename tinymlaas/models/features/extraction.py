@@ -77,7 +77,8 @@ def extract_features(definition: Definition, signal: Array) -> Array:
     ):  # padding would make a frame of [samples, channels]
         raise UsageError(
             f"features: {samples:,} samples are too few for a frame (the signal has the shape "
-            f"{list(signal.shape)}, and time is its {'last but one' if trailing else 'last'} axis)"
+            f"{list(signal.shape)}, and time is its {'last but one' if trailing else 'last'} "
+            "axis). Give a longer signal"
         )
     if frames < definition.fewest_frames:
         raise UsageError(

@@ -68,7 +68,8 @@ def open_graph(
     except (RuntimeError, ValueError) as error:
         raise UnsupportedModel(
             "the model cannot be quantised, because LiteRT cannot run it: "
-            f"{first_line(error)[:300]}"
+            f"{first_line(error)[:300].rstrip('.')}. "
+            "Check that the model runs in LiteRT, and export it again"
         ) from error
 
 

@@ -35,14 +35,14 @@ def read(data: bytes) -> Graph:
     root = tflite_model.open_root(data)
     buffers = tflite_model.constant_bytes(data)
     if not stored:
-        raise InvalidModel("the TFLite file holds no subgraph")
+        raise InvalidModel("the TFLite file holds no subgraph. Export the model again")
     try:
         graphs = [
             _read_subgraph(subgraph, root.Subgraphs(n), buffers)
             for n, subgraph in enumerate(stored)
         ]
     except (struct.error, IndexError, TypeError, ValueError) as error:
-        raise InvalidModel(f"the TFLite file is damaged: {error}") from None
+        raise InvalidModel(f"the TFLite file is damaged: {error}. Export the model again") from None
     for graph, stored_graph in zip(graphs, stored, strict=True):
         for operator, stored_operator in zip(graph.operators, stored_graph.operators, strict=True):
             # An operator that calls the main subgraph, or one that does not exist, gets no
@@ -60,7 +60,9 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
     def tensors(numbers: tuple[int, ...], *, optional: bool = False) -> list[Tensor]:
         for number in numbers:
             if not (0 <= number < len(stored.tensors) or (optional and number == -1)):
-                raise InvalidModel("the TFLite file names a tensor that is not in it")
+                raise InvalidModel(
+                    "the TFLite file names a tensor that is not in it. Export the model again"
+                )
             if number not in by_number:
                 by_number[number] = _read_tensor(number, stored.tensors[number], buffers)
         return [by_number[number] for number in numbers]
@@ -88,7 +90,9 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
 def _read_tensor(number: int, stored: tflite_model.TfliteTensor, buffers: list[bytes]) -> Tensor:
     """Build tensor `number` of a subgraph, with its quantisation and any constant contents."""
     if stored.sparse:
-        raise UnsupportedModel(f"tensor {stored.name!a} must not be stored sparse")
+        raise UnsupportedModel(
+            f"tensor {stored.name!a} must not be stored sparse. Convert the model without sparsity"
+        )
     x = Tensor(stored.shape, name=stored.name, variable=stored.variable, number=number)
     if stored.type not in _NUMERIC:
         x.dtype = np.dtype(object)

@@ -43,7 +43,8 @@ def check_onnx(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> None:
                 _check_attributes(message)
             case "TensorShapeProto" if len(message.dim) > limits.rank:
                 raise InvalidModel(
-                    f"a tensor has {len(message.dim)} dimensions; the limit is {limits.rank}"
+                    f"a tensor has {len(message.dim)} dimensions; the limit is {limits.rank}. "
+                    "Export the model with fewer dimensions"
                 )
     from tinymlaas.models.onnx.deprecated import replace_deprecated_nodes  # which loads NumPy
     from tinymlaas.models.onnx.fused_normalisation import replace_fused_normalisations
@@ -67,24 +68,32 @@ def _check_tensor(tensor: Any, limits: ModelLimits) -> None:
         if len(tensor.string_data) != prod(tensor.dims):
             raise InvalidModel(
                 f"damaged ONNX model: {tensor_label} of shape {tuple(tensor.dims)} has "
-                f"{len(tensor.string_data)} strings"
+                f"{len(tensor.string_data)} strings. Export the model again"
             )
         return
     try:
         numpy_helper.to_array(tensor)
     except Exception as error:  # all errors of the library come from the file
         raise InvalidModel(
-            f"damaged ONNX model: {tensor_label} of shape {tuple(tensor.dims)}: {first_line(error)}"
+            f"damaged ONNX model: {tensor_label} of shape {tuple(tensor.dims)}: "
+            f"{first_line(error).rstrip('.')}. Export the model again"
         ) from error
 
 
 def _check_dims(tensor_label: str, dims: Any, limits: ModelLimits) -> None:
     if len(dims) > limits.rank:
-        raise InvalidModel(f"{tensor_label} has {len(dims)} dimensions; the limit is {limits.rank}")
+        raise InvalidModel(
+            f"{tensor_label} has {len(dims)} dimensions; the limit is {limits.rank}. "
+            "Export the model with fewer dimensions"
+        )
     if any(dim < 0 for dim in dims):
-        raise InvalidModel(f"damaged ONNX model: {tensor_label} has a negative dimension")
+        raise InvalidModel(
+            f"damaged ONNX model: {tensor_label} has a negative dimension. Export the model again"
+        )
     if prod(dims) > limits.tensor_bytes:
-        raise InvalidModel(f"{tensor_label} has more than {limits.tensor_bytes} elements")
+        raise InvalidModel(
+            f"{tensor_label} has more than {limits.tensor_bytes} elements. Use a smaller model"
+        )
 
 
 def _check_sparse_tensor(sparse: Any, limits: ModelLimits) -> None:
@@ -100,7 +109,8 @@ def _check_sparse_tensor(sparse: Any, limits: ModelLimits) -> None:
     rank = len(sparse.dims)
     if sparse.indices.data_type != TensorProto.INT64 or len(stored) != 1:
         raise InvalidModel(
-            f"damaged ONNX model: {tensor_label} has no list of values and int64 indices"
+            f"damaged ONNX model: {tensor_label} has no list of values and int64 indices. "
+            "Export the model again"
         )
     indices = numpy_helper.to_array(sparse.indices)
     # ONNX allows one flat index for each value, or one row of coordinates.
@@ -110,10 +120,14 @@ def _check_sparse_tensor(sparse: Any, limits: ModelLimits) -> None:
         ends = np.array(sparse.dims)
     else:
         raise InvalidModel(
-            f"damaged ONNX model: {tensor_label} has indices of shape {indices.shape}"
+            f"damaged ONNX model: {tensor_label} has indices of shape {indices.shape}. "
+            "Export the model again"
         )
     if ((indices < 0) | (indices >= ends)).any():
-        raise InvalidModel(f"damaged ONNX model: {tensor_label} has an index outside its shape")
+        raise InvalidModel(
+            f"damaged ONNX model: {tensor_label} has an index outside its shape. "
+            "Export the model again"
+        )
 
 
 def _check_attributes(node: Any) -> None:
@@ -131,4 +145,6 @@ def _run_onnx_checker(model: Any) -> None:
     try:
         onnx.checker.check_model(model, full_check=False)
     except Exception as error:  # ValidationError, or pybind's translation of other C++ exceptions
-        raise InvalidModel(f"invalid ONNX model: {first_line(error)}") from error
+        raise InvalidModel(
+            f"invalid ONNX model: {first_line(error).rstrip('.')}. Export the model again"
+        ) from error

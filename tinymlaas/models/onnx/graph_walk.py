@@ -69,7 +69,9 @@ class Rewriter:
                 self.const(onnx.numpy_helper.to_array(tensor), tensor.name)
         except Exception as error:
             text = " ".join(str(error).split())[:200]
-            raise UnsupportedModel(f"the ONNX model cannot be read: {text}") from error
+            raise UnsupportedModel(
+                f"the ONNX model cannot be read: {text}. Export the model again"
+            ) from error
         for tensor in model.graph.sparse_initializer:
             raise UnsupportedModel(
                 f"sparse weights ({tensor.values.name}) are not supported. Export the model with "
@@ -79,7 +81,7 @@ class Rewriter:
         self.outputs = [value.name for value in model.graph.output]
         for name, kind in self.inputs.items():
             if 0 in (static_shape(kind) or ()):
-                raise UnsupportedModel(f"input {name} has no elements")
+                raise UnsupportedModel(f"input {name} has no elements. Export the model without it")
         self.types |= self.inputs
         self.opsets = list(model.opset_import)
         # A model with only ONNX-ML operators may import no standard opset.
@@ -174,7 +176,10 @@ class Rewriter:
         """
         name = operator_name(node)
         if len(self.nodes) > MAX_NODES:
-            raise UnsupportedModel(f"{name}: unrolled, the graph exceeds {MAX_NODES} nodes")
+            raise UnsupportedModel(
+                f"{name}: unrolled, the graph exceeds {MAX_NODES} nodes. "
+                "Export the model with fewer steps"
+            )
         try:
             if self._try_fold(node):
                 return

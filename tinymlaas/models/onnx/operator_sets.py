@@ -79,7 +79,8 @@ def _functions_by_key(model: Any) -> dict[Function, Any]:
             )
         if key in functions:
             raise InvalidModel(
-                f"function {function.name!r} of {function.domain!r} is defined twice"
+                f"function {function.name!r} of {function.domain!r} is defined twice. "
+                "Export the model again"
             )
         functions[key] = function
     return functions
@@ -99,10 +100,15 @@ def _check_opset_imports(imports: Iterable[Any], versions: bool = True) -> None:
         for opset in imports
     }
     if versions and not domain_versions:
-        raise InvalidModel("the ONNX model names no operator set (truncated?)")
+        raise InvalidModel(
+            "the ONNX model names no operator set (truncated?). Export the model again"
+        )
     for domain, count in sorted(Counter(domain for domain, _ in domain_versions).items()):
         if count > 1:
-            raise InvalidModel(f"operator set {domain or 'ai.onnx'!r} is imported in two versions")
+            raise InvalidModel(
+                f"operator set {domain or 'ai.onnx'!r} is imported in two versions. "
+                "Export the model again"
+            )
     for opset_import in imports:
         version = opset_import.version
         if opset_import.domain not in DEFAULT_DOMAINS:
@@ -193,11 +199,16 @@ def _check_expansion(
             )
             entered.discard(key)
         elif key in entered:
-            raise InvalidModel(f"function {key[1]!r} of {key[0]!r} calls itself")
+            raise InvalidModel(
+                f"function {key[1]!r} of {key[0]!r} calls itself. "
+                "Export the model without recursion"
+            )
         elif key not in sizes:
             entered.add(key)
             pending.append((key, True))
             pending += [(callee, False) for callee in calls[key] if callee not in sizes]
     total = sum(1 + sizes.get(_function_key(node), 0) for node in walk_nodes(nodes))
     if total > limits.nodes:
-        raise InvalidModel(f"with its functions the model has more than {limits.nodes} nodes")
+        raise InvalidModel(
+            f"with its functions the model has more than {limits.nodes} nodes. Use a smaller model"
+        )

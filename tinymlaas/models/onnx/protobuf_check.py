@@ -123,7 +123,8 @@ class _WireChecker:
             fields_left -= 1
             if fields_left < 0:
                 raise InvalidModel(
-                    f"the file has more than {self.limits.fields} fields, the limit for a model"
+                    f"the file has more than {self.limits.fields} fields, the limit for a model. "
+                    "Use a smaller model"
                 )
             start = offset
             tag, offset = self.read_varint(offset, end, _TAG_BITS)
@@ -137,7 +138,8 @@ class _WireChecker:
                 content_end, offset = self.read_content_bounds(offset, end)
                 if len(outer) >= self.limits.depth:
                     raise InvalidModel(
-                        f"protobuf messages are nested more than {self.limits.depth} deep"
+                        f"protobuf messages are nested more than {self.limits.depth} deep. "
+                        "Use a smaller model"
                     )
                 outer.append((name, fields, end, seen_once))
                 if wire_field.watched:

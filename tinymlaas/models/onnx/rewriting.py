@@ -68,7 +68,9 @@ def inline_functions(model: Any) -> bool:
         model.CopyFrom(inline_local_functions(model))
     except Exception as error:  # pybind's translation of C++ exceptions
         reason = first_line(error)
-        raise UnsupportedModel(f"the model's functions cannot be inlined: {reason}") from error
+        raise UnsupportedModel(
+            f"the model's functions cannot be inlined: {reason}. Export the model without functions"
+        ) from error
     return True
 
 
@@ -111,7 +113,7 @@ def _rewrite_node(node: Any, nodes: Builder) -> bool:
     except _ATTRIBUTE_ERRORS as error:
         raise InvalidModel(
             f"{node.domain}.{node.op_type} {node.name!r} contradicts itself or lacks an attribute: "
-            f"{first_line(error)}"
+            f"{first_line(error).rstrip('.')}. Export the model again"
         ) from error
     for start, workaround in _WORKAROUNDS.items():
         if node.op_type.startswith(start):

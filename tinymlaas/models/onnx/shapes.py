@@ -136,7 +136,10 @@ def _measure_outputs(model: Any, inferred: Any) -> dict[str, tuple[int, ...]]:
         session = ort.InferenceSession(trial.SerializeToString(), options, ["CPUExecutionProvider"])
         results = session.run([*names, *step_outputs.values()], zeros)
     except Exception as error:  # a dozen classes without a public common base
-        raise UnsupportedModel(f"onnxruntime cannot run the model: {first_line(error)}") from error
+        raise UnsupportedModel(
+            f"onnxruntime cannot run the model: {first_line(error).rstrip('.')}. "
+            "Check that it runs in onnxruntime, and export it again"
+        ) from error
     for node_index, rows in zip(step_outputs, results[len(names) :], strict=True):
         if len(rows) > MAX_LOOP_STEPS:
             raise long_loop_error(f"operator {node_index} (Loop) takes too many steps")
@@ -193,7 +196,7 @@ def infer(model: Any, *, forget: bool) -> Any:
     if row is not None and not is_complete:
         raise UnsupportedModel(
             f"{row!r} has more than {_MAX_ROW_LENGTH} elements in one dimension, which is too many "
-            "when other shapes must be computed from values"
+            "when other shapes must be computed from values. Export the model with fixed shapes"
         )
     # Inference has worked on folded nodes and substitutes, so put the model's own back.
     inferred.graph.ClearField("node")
@@ -270,7 +273,10 @@ def _run_shape_inference(model: Any, propagate: bool) -> Any:
         )
     except Exception as error:  # InferenceError, or pybind's translation of other C++ exceptions
         if not _failed_inside_function(str(error)):
-            raise InvalidModel(f"ONNX shape inference fails: {first_line(error)}") from error
+            raise InvalidModel(
+                f"ONNX shape inference fails: {first_line(error).rstrip('.')}. "
+                "Export the model again"
+            ) from error
     # onnx expands some operators (MeanVarianceNormalization) to bodies that its strict mode
     # refuses.
     return onnx.shape_inference.infer_shapes(model, strict_mode=False, data_prop=propagate)
@@ -356,7 +362,10 @@ def _settle_shape(value: Any, inferred: tuple[int, ...] | None, model: Any, *, t
         unknown = (n for n in model.graph.node if needed.intersection(n.output) - shapes.keys())
         node = next(unknown, None)
         if node is not None and node.domain not in DEFAULT_DOMAINS:
-            raise UnsupportedModel(f"operator {node.domain}.{node.op_type} is not supported")
+            raise UnsupportedModel(
+                f"operator {node.domain}.{node.op_type} is not supported. "
+                "Export the model with ONNX's standard operators"
+            )
         if node is not None and node.op_type == "If":
             _refuse_branch_on_input(node, model.graph)
         producer = next((n.op_type for n in model.graph.node if value.name in n.output), "no node")

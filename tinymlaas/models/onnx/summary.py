@@ -105,7 +105,8 @@ def _record_value_info(value: Any, values: _TensorInfo) -> None:
     kind = value.type.WhichOneof("value")
     if kind not in (None, "tensor_type"):
         raise UnsupportedModel(
-            f"value {value.name!r} is not a tensor but {kind.removesuffix('_type')}"
+            f"value {value.name!r} is not a tensor but {kind.removesuffix('_type')}. "
+            "Export the model with only tensors as inputs and outputs"
         )
     tensor = value.type.tensor_type
     if tensor.elem_type:

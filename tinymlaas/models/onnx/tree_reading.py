@@ -224,7 +224,10 @@ def _take_until_nan(values: Iterator[float]) -> Iterator[float]:
 def _base_scores(base_values: Sequence[float] | None, columns: int) -> tuple[float, ...]:
     """Return one base value for each of the `columns`; zeros if the node has none."""
     if columns > MAX_COLUMNS:
-        raise UnsupportedModel(f"the trees have {columns:,} outputs; the limit is {MAX_COLUMNS:,}")
+        raise UnsupportedModel(
+            f"the trees have {columns:,} outputs; the limit is {MAX_COLUMNS:,}. "
+            "Fit them with fewer outputs"
+        )
     if columns < 1 or (base_values and len(base_values) != columns):
         raise ValueError(f"it has {len(base_values or ())} base values for {columns} scores")
     return tuple(base_values or [0.0] * columns)

@@ -62,7 +62,7 @@ def check_onnx_wire(data: bytes, limits: ModelLimits) -> WireSummary:
         ("FunctionProto", limits.functions, "functions"),
     ):
         if counts[message] > limit:
-            raise InvalidModel(f"the model has more than {limit} {noun}")
+            raise InvalidModel(f"the model has more than {limit} {noun}. Use a smaller model")
     return walked
 
 

@@ -63,7 +63,9 @@ def check_tflite(data: bytes, limits: ModelLimits) -> TfliteModel:
     if not model.graphs:
         raise _error("it holds no subgraph")
     if len(model.graphs) > limits.functions:
-        raise InvalidModel(f"the model has more than {limits.functions} subgraphs")
+        raise InvalidModel(
+            f"the model has more than {limits.functions} subgraphs. Use a smaller model"
+        )
     if model.constants > len(data):
         raise _error("its buffers overlap")
     _check_indices(model)
@@ -76,7 +78,7 @@ def check_tflite(data: bytes, limits: ModelLimits) -> TfliteModel:
 
 
 def _error(problem: str) -> InvalidModel:
-    return InvalidModel(f"damaged TFLite model: {problem}")
+    return InvalidModel(f"damaged TFLite model: {problem}. Copy or export the model again")
 
 
 def _reject_precompiled(model: TfliteModel) -> None:
@@ -149,7 +151,9 @@ def _reject_recursive_calls(model: TfliteModel) -> None:
     for _ in calls:  # each round settles at least one subgraph, unless there is a circle
         settled |= {number for number, called in enumerate(calls) if called <= settled}
     if len(settled) < len(calls):
-        raise InvalidModel("the model's subgraphs call each other recursively")
+        raise InvalidModel(
+            "the model's subgraphs call each other recursively. Export the model without recursion"
+        )
 
 
 def _check_tensor(
@@ -163,13 +167,14 @@ def _check_tensor(
         raise _error(f"{tensor_label} has a negative dimension: {tensor.shape}")
     if (tensor.nbytes or tensor.size) > limits.tensor_bytes:
         raise InvalidModel(
-            f"{tensor_label} of shape {tensor.shape} is larger than {limits.tensor_bytes} bytes"
+            f"{tensor_label} of shape {tensor.shape} is larger than {limits.tensor_bytes} bytes. "
+            "Use a smaller model"
         )
     _check_shape_signature(tensor_label, tensor)
     if tensor.data_bytes is not None and tensor.nbytes is None:
         raise InvalidModel(
             f"{tensor_label} is a constant of type {tensor.type}, which is not supported: "
-            "only numeric constants are"
+            "only numeric constants are. Convert the model without that constant"
         )
     if tensor.data_bytes not in (None, tensor.nbytes) and not tensor.sparse:
         raise _error(f"{tensor_label} needs {tensor.nbytes} bytes but has {tensor.data_bytes}")

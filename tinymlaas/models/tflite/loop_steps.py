@@ -76,7 +76,7 @@ def check_loops(data: bytes) -> None:
     if macs > DEFAULT_LIMITS.macs:
         raise UnsupportedModel(
             f"the model's loops need {macs:,} multiply-accumulates; the limit is "
-            f"{DEFAULT_LIMITS.macs:,}"
+            f"{DEFAULT_LIMITS.macs:,}. Use a smaller model"
         )
 
 

@@ -173,7 +173,9 @@ def read_tflite(data: bytes, limits: ModelLimits = DEFAULT_LIMITS) -> TfliteMode
 @lru_cache(maxsize=2)  # each step of an inspection reads the result of the one before
 def _verify_and_read(data: bytes, limits: ModelLimits) -> TfliteModel:
     if data[4:8] != IDENTIFIER:
-        raise InvalidModel("not a TFLite model: the identifier TFL3 is missing")
+        raise InvalidModel(
+            "not a TFLite model: the identifier TFL3 is missing. Give a .tflite file"
+        )
     verify(data, tflite_schema(), ROOT, limits)
     return _Reader(data, limits).read()
 
@@ -263,9 +265,13 @@ class _Reader:
         self.names = [self.operator_name(code) for code in codes]
         graphs = [model.Subgraphs(index) for index in range(model.SubgraphsLength())]
         if sum(graph.OperatorsLength() for graph in graphs) > self.limits.nodes:
-            raise InvalidModel(f"the model has more than {self.limits.nodes} operators")
+            raise InvalidModel(
+                f"the model has more than {self.limits.nodes} operators. Use a smaller model"
+            )
         if sum(graph.TensorsLength() for graph in graphs) > self.limits.tensors:
-            raise InvalidModel(f"the model has more than {self.limits.tensors} tensors")
+            raise InvalidModel(
+                f"the model has more than {self.limits.tensors} tensors. Use a smaller model"
+            )
         bound = self.read_signature_tensors()
         subgraphs = tuple(self.read_graph(graph) for graph in graphs)
         has_appended = self.appended_option_bytes or any(buffer.Offset() > 1 for buffer in buffers)
@@ -293,7 +299,7 @@ class _Reader:
         if self.left < 0:
             raise InvalidModel(
                 f"the model's shapes, names, parameters and indices have more than "
-                f"{self.limits.elements} elements"
+                f"{self.limits.elements} elements. Use a smaller model"
             )
 
     def read_text(self, value: bytes | None) -> str:
@@ -312,7 +318,10 @@ class _Reader:
     def read_shape(self, table: Any, name: str) -> tuple[int, ...]:
         rank = getattr(table, f"{name}Length")()
         if rank > self.limits.rank:
-            raise InvalidModel(f"a tensor has {rank} dimensions; the limit is {self.limits.rank}")
+            raise InvalidModel(
+                f"a tensor has {rank} dimensions; the limit is {self.limits.rank}. "
+                "Export the model with fewer dimensions"
+            )
         return self.read_ints(table, name)
 
     def operator_name(self, code: Any) -> str:

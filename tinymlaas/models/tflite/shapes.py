@@ -130,7 +130,9 @@ def _fold_or_reject(
         return fold_shape_operators(data, shapes, positions)
     except (RuntimeError, ValueError) as error:
         reason = first_line(error)
-        raise UnsupportedModel(f"the model's shapes cannot be computed: {reason}") from error
+        raise UnsupportedModel(
+            f"the model's shapes cannot be computed: {reason}. Convert the model with fixed shapes"
+        ) from error
 
 
 def _propagate_shapes(
@@ -146,7 +148,8 @@ def _propagate_shapes(
             }
     except (RuntimeError, ValueError) as error:
         raise UnsupportedModel(
-            f"the model cannot take these shapes: {first_line(error)}"
+            f"the model cannot take these shapes: {first_line(error).rstrip('.')}. "
+            "Check --shape, or convert the model with the shapes that you need"
         ) from error
     return [tuple(map(int, details.get(n, tensor.shape))) for n, tensor in enumerate(graph.tensors)]
 
@@ -176,4 +179,7 @@ def _refuse_data_dependence(graph: TfliteGraph) -> None:
         ):
             names = [graph.tensors[index].name for index in operator.outputs[:1]]
             subject = f"output {names[0]!r} of {operator.name}" if names else operator.name
-            raise UnsupportedModel(f"{subject} has a shape that depends on the input data")
+            raise UnsupportedModel(
+                f"{subject} has a shape that depends on the input data. "
+                "Convert the model with fixed shapes"
+            )

@@ -28,7 +28,7 @@ def densify_weights(data: bytes) -> bytes:
     if (size := sum(x.nbytes or 0 for x in sparse)) > DEFAULT_LIMITS.file_bytes:
         raise UnsupportedModel(
             f"with their zeros, the sparse weights take {size:,} bytes; the limit is "
-            f"{DEFAULT_LIMITS.file_bytes:,}"
+            f"{DEFAULT_LIMITS.file_bytes:,}. Use a smaller model"
         )
     tree = unpack(data)
     buffers = constant_bytes(data)
@@ -37,7 +37,10 @@ def densify_weights(data: bytes) -> bytes:
             if x.sparsity is None:
                 continue
             if not x.nbytes:
-                raise UnsupportedModel(f"tensor {x.name!a} of {x.type} must not be stored sparse")
+                raise UnsupportedModel(
+                    f"tensor {x.name!a} of {x.type} must not be stored sparse. "
+                    "Convert the model without sparsity"
+                )
             # NumPy's type V<n> is n raw bytes, so elements of any type can be moved.
             values = np.zeros(x.size, f"V{x.nbytes // x.size}")
             values[dense_positions(x.shape, x.sparsity)] = np.frombuffer(

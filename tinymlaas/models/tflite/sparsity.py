@@ -109,4 +109,6 @@ def _check_sparse_dimension(
 
 
 def _error(tensor_label: str, problem: str) -> InvalidModel:
-    return InvalidModel(f"damaged TFLite model: {tensor_label} is sparse with {problem}")
+    return InvalidModel(
+        f"damaged TFLite model: {tensor_label} is sparse with {problem}. Export the model again"
+    )

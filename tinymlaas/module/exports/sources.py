@@ -144,7 +144,9 @@ def _read_source_list(archive: Archive, files: Mapping[str, bytes]) -> SourceLis
         try:
             return parse_stored(archive.members[SOURCE_LIST_PATH], SourceList)
         except ValidationError:
-            raise VerificationError(f"the module's {SOURCE_LIST_PATH} is malformed") from None
+            raise VerificationError(
+                f"the module's {SOURCE_LIST_PATH} is malformed. Fetch or compile the module again"
+            ) from None
     library = archive.members.get(library_path(archive.manifest.name), b"")
     has_all_sources = is_plain_c(files) and not _GIVEN_OBJECT.search(library)
     return SourceList(

@@ -65,9 +65,15 @@ def extract_envelope(bundle: bytes) -> bytes:
     """
     value = strict_json.loads(bundle, "the bundle")
     if not isinstance(value, dict) or value.get("mediaType") != BUNDLE_TYPE:
-        raise VerificationError(f"the bundle is malformed: its mediaType is not {BUNDLE_TYPE}")
+        raise VerificationError(
+            f"the bundle is malformed: its mediaType is not {BUNDLE_TYPE}. "
+            "Write it again with 'tinymlaas bundle'"
+        )
     if not isinstance(value.get("dsseEnvelope"), dict):
-        raise VerificationError("the bundle is malformed: it has no dsseEnvelope")
+        raise VerificationError(
+            "the bundle is malformed: it has no dsseEnvelope. "
+            "Write it again with 'tinymlaas bundle'"
+        )
     return canonical_json(value["dsseEnvelope"])
 
 
@@ -78,4 +84,7 @@ def check_bundle(bundle: bytes, envelope: bytes, key: PublicKey) -> None:
         VerificationError: it differs from the output of `sigstore_bundle`.
     """
     if sigstore_bundle(envelope, key) != bundle:
-        raise VerificationError("the bundle was edited: it differs from what tinymlaas writes")
+        raise VerificationError(
+            "the bundle was edited: it differs from what tinymlaas writes. "
+            "Write it again with 'tinymlaas bundle'"
+        )

@@ -57,4 +57,6 @@ def verify(data: bytes, keys: Sequence[PublicKey]) -> None:
     signature = encode_dss_signature(int.from_bytes(r_and_s[:32]), int.from_bytes(r_and_s[32:]))
     message = dsse.pae(PAYLOAD_TYPE, data[SIGNATURE_BYTES:HEADER_BYTES])
     if not any(key.verifies(signature, message) for key in keys):
-        raise VerificationError("the image is not signed by a trusted key")
+        raise VerificationError(
+            "the image is not signed by a trusted key. Check that you gave its signer's key"
+        )

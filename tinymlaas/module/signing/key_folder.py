@@ -202,7 +202,9 @@ def _read_public_key(path: Path) -> PublicKey | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise StoreError(f"cannot read {path}: {error.strerror or error}") from error
+        raise StoreError(
+            f"cannot read {path}: {error.strerror or error}. Check the file's permissions"
+        ) from error
     except VerificationError as error:
         raise StoreError(f"{path}: {error}") from error
 

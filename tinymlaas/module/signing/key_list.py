@@ -95,12 +95,16 @@ def read(data: bytes) -> SignedList:
         VerificationError: it is no key list, or the root that it names has not signed it.
     """
     if len(data) != LIST_BYTES:
-        raise VerificationError(f"a key list has {LIST_BYTES} bytes, not {len(data):,}")
+        raise VerificationError(
+            f"a key list has {LIST_BYTES} bytes, not {len(data):,}. Make the key list again"
+        )
     first, second, *_ = _split_into_chunks(data, _SIGNATURE_BYTES)
     body = data[-_BODY.size :]
     version, count, newest, root, keys, revoked = _BODY.unpack(body)
     if not 1 <= count <= MAX_KEYS:
-        raise VerificationError(f"a key list has 1 to {MAX_KEYS} keys, not {count:,}")
+        raise VerificationError(
+            f"a key list has 1 to {MAX_KEYS} keys, not {count:,}. Make the key list again"
+        )
     content = KeyList(
         version,
         public_key_from_point(root),
@@ -114,7 +118,9 @@ def read(data: bytes) -> SignedList:
     )
     message = dsse.pae(PAYLOAD_TYPE, body)
     if content.root.key_id not in device_signature.recover_key_ids(second, message):
-        raise VerificationError("the key list is not signed by the root that it names")
+        raise VerificationError(
+            "the key list is not signed by the root that it names. Make the key list again"
+        )
     return SignedList(content, data, device_signature.recover_key_ids(first, message))
 
 

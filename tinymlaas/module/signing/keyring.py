@@ -203,7 +203,10 @@ def sign_keyring(keyring: Keyring, root: Signer) -> bytes:
         VerificationError: `root` is not the keyring's root.
     """
     if root.public_key.fingerprint != keyring.root_key.fingerprint:
-        raise VerificationError(f"{_WHAT} has a different root key from the one given")
+        raise VerificationError(
+            f"{_WHAT} has a different root key from the one given. "
+            "Check that the keyring and the root key belong together"
+        )
     return dsse.sign(KEYRING_TYPE, canonical_json(keyring.model_dump(mode="json")), root) + b"\n"
 
 
@@ -220,15 +223,21 @@ def open_keyring(data: bytes, root: str | None = None) -> Keyring:
     claimed = _decode(envelope.payload).root_key  # unverified: only to know which key must verify
     if root is not None and claimed.fingerprint != root:
         raise VerificationError(
-            f"{_WHAT} is signed by root sha256:{claimed.fingerprint[:16]}…, not by {root[:16]}…"
+            f"{_WHAT} is signed by root sha256:{claimed.fingerprint[:16]}…, not by {root[:16]}…. "
+            "Check that the keyring and the root key belong together"
         )
     try:
         payload, _ = dsse.verify_envelope(data.removesuffix(b"\n"), KEYRING_TYPE, [claimed])
     except VerificationError as error:
-        raise VerificationError(f"{_WHAT} is not signed by its root key: {error}") from None
+        raise VerificationError(
+            f"{_WHAT} is not signed by its root key: {error}. Get the keyring again from its owner"
+        ) from None
     keyring = _decode(payload)
     if canonical_json(keyring.model_dump(mode="json")) != payload:
-        raise VerificationError(f"{_WHAT} is malformed: it is not in canonical form")
+        raise VerificationError(
+            f"{_WHAT} is malformed: it is not in canonical form. "
+            "Get the keyring again from its owner"
+        )
     return keyring
 
 
@@ -256,7 +265,10 @@ def _decode(payload: bytes) -> Keyring:
     except ValidationError as error:
         first = error.errors(include_url=False, include_input=False)[0]
         location = printable(".".join(str(part) for part in first["loc"])) or "the whole"
-        raise VerificationError(f"{_WHAT} is malformed: {location}: {first['msg']}") from None
+        raise VerificationError(
+            f"{_WHAT} is malformed: {location}: {first['msg']}. "
+            "Get the keyring again from its owner"
+        ) from None
 
 
 def _load_canonical_key(pem: str) -> PublicKey:

@@ -159,9 +159,11 @@ def load_public_key(pem: bytes) -> PublicKey:
     try:
         key = serialization.load_pem_public_key(pem)
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise VerificationError("the key is not a PEM public key (BEGIN PUBLIC KEY)") from None
+        raise VerificationError(
+            "the key is not a PEM public key (BEGIN PUBLIC KEY). Give the public key's PEM file"
+        ) from None
     if not isinstance(key, ec.EllipticCurvePublicKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise VerificationError("only ECDSA P-256 keys are accepted")
+        raise VerificationError("only ECDSA P-256 keys are accepted. Give a key of that kind")
     return _wrap(key)
 
 

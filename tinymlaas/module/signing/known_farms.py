@@ -83,7 +83,9 @@ def _read_known_farm(path: Path) -> tuple[str, str]:
     try:
         match = re.fullmatch(rb"([!-~]+) ([0-9a-f]{64})\s*", files.read(path))
     except OSError as error:
-        raise StoreError(f"cannot read {path}: {error.strerror or error}") from error
+        raise StoreError(
+            f"cannot read {path}: {error.strerror or error}. Check the file's permissions"
+        ) from error
     if match is None:
         raise StoreError(
             f"{path} is damaged: delete it to trust the farm's keys again on the next connection"

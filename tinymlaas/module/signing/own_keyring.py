@@ -55,10 +55,14 @@ def read_keyring(folder: Path) -> Keyring | None:
     except FileNotFoundError:
         return None
     except OSError as error:
-        raise StoreError(f"cannot read {path}: {error.strerror or error}") from error
+        raise StoreError(
+            f"cannot read {path}: {error.strerror or error}. Check the file's permissions"
+        ) from error
     root = key_folder.root_public_key(folder)
     if root is None:
-        raise StoreError(f"{folder / 'root.pub'} is missing: {path} is signed by it")
+        raise StoreError(
+            f"{folder / 'root.pub'} is missing: {path} is signed by it. Restore it from a backup"
+        )
     try:
         return open_keyring(data, root.fingerprint)
     except VerificationError as error:
@@ -112,10 +116,13 @@ def add_public_key(
         keyring = _merge_keys_and_save(folder, now)
         entry = keyring.find_entry(key.fingerprint)
         if key.fingerprint == keyring.root_key.fingerprint:
-            raise UsageError("that is the root key: it signs the keyring and nothing else")
+            raise UsageError(
+                "that is the root key: it signs the keyring and nothing else. Give another key"
+            )
         if entry is not None and entry.status is not KeyStatus.ACTIVE:
             raise UsageError(
-                f"key {key.fingerprint[:16]}… is {entry.status}, which cannot be undone"
+                f"key {key.fingerprint[:16]}… is {entry.status}, which cannot be undone. "
+                "Use a new key"
             )
         if entry is None:
             entry = _make_entry(key, builder, now, valid)
@@ -293,7 +300,8 @@ def _sign_and_save(folder: Path, keyring: Keyring) -> None:
     path = folder / KEYRING_NAME
     if not (folder / "root.key").exists():
         raise StoreError(
-            f"{folder / 'root.key'} is missing, and only this root key can sign {path}"
+            f"{folder / 'root.key'} is missing, and only this root key can sign {path}. "
+            "Restore it from a backup"
         )
     data = sign_keyring(keyring, key_folder.root_key(folder).signer)
     files.replace(path, data, folder)
@@ -355,4 +363,7 @@ def _lock_key_folder(folder: Path) -> Iterator[None]:
         with files.lock_folder(folder):
             yield
     except OSError as error:
-        raise StoreError(f"cannot write into {folder}: {error.strerror or error}") from error
+        raise StoreError(
+            f"cannot write into {folder}: {error.strerror or error}. "
+            "Check the folder's permissions and free space"
+        ) from error

@@ -93,7 +93,8 @@ class RemoteSigner:
                 if time.monotonic() >= deadline:
                     reason = getattr(error, "strerror", None) or str(error) or "no answer"
                     raise SignerUnavailable(
-                        f"the signer at {self._path} does not answer: {reason}"
+                        f"the signer at {self._path} does not answer: {reason}. "
+                        "Check that it is running"
                     ) from error
             time.sleep(_PAUSE_SECONDS)
         kind = answer[:1]
@@ -109,7 +110,10 @@ class RemoteSigner:
                 connection.connect(address)
             user = peer_user_id(connection)
             if user not in {0, os.getuid()}:
-                raise Failure(f"the socket {self._path} belongs to user {user}, not to the signer")
+                raise Failure(
+                    f"the socket {self._path} belongs to user {user}, not to the signer. "
+                    "Check which user runs the signer"
+                )
             write_frame(connection, request)
             return read_frame(connection, self._seconds)
 

@@ -57,7 +57,10 @@ def listen(path: Path, *, make_folder: bool) -> socket.socket:
             listener.bind(address)
         listener.listen(_BACKLOG)
     except OSError as error:
-        raise Failure(f"cannot listen at {path}: {error.strerror or error}") from error
+        raise Failure(
+            f"cannot listen at {path}: {error.strerror or error}. "
+            "Check the folder's permissions, and that no other signer runs"
+        ) from error
     return listener
 
 

@@ -59,7 +59,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         name, folder = options.pool or options.images, options.keys or from_environment().keys
         builder = pool_builder(name) if name else LOCAL_BUILDER
         if options.images and not (path := private_path(folder, builder)).exists():
-            raise UsageError(f"{path} is missing, and no device would trust a new key")
+            raise UsageError(
+                f"{path} is missing, and no device would trust a new key. Restore it from a backup"
+            )
         key = signing_key(folder, builder)
         server = SigningServer(
             key.signer, SigningPolicy(builder, options.pool, bool(options.images))

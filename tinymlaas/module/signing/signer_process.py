@@ -105,7 +105,10 @@ class SignerProcess:
                 start_new_session=True,
             )
         except OSError as error:
-            raise Failure(f"cannot start the signer: {error.strerror or error}") from error
+            raise Failure(
+                f"cannot start the signer: {error.strerror or error}. "
+                "Check the machine's load and free memory"
+            ) from error
         self.ready = self._read_start_report(self._process)
         if self.ready.wrong:
             self._kill_process()
@@ -115,7 +118,10 @@ class SignerProcess:
         assert process.stdout is not None  # noqa: S101 - for the type checker: we asked for a pipe
         if not select.select([process.stdout], [], [], _READY_SECONDS)[0]:
             self._kill_process()
-            raise Failure(f"the signer was not ready within {_READY_SECONDS:.0f} s")
+            raise Failure(
+                f"the signer was not ready within {_READY_SECONDS:.0f} s. "
+                "Check the machine's load and free memory"
+            )
         ready = StartReport.from_json_line(process.stdout.readline())
         if ready is None:
             self._kill_process()

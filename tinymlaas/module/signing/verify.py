@@ -98,7 +98,10 @@ def verify_module(
             `envelopes` can cause any other exception.
     """
     if not envelopes:
-        raise VerificationError("the module is not signed: its envelope is missing or empty")
+        raise VerificationError(
+            "the module is not signed: its envelope is missing or empty. "
+            "Fetch or compile the module again"
+        )
     signed, remarks = _verify_envelopes(envelopes, trusted)
     if len(signed) < threshold:
         raise VerificationError(_too_few_signatures_message(len(signed), threshold, remarks))
@@ -153,7 +156,8 @@ def _check_builder(statement: Statement, allowed: frozenset[str]) -> None:
     builder = statement.predicate.run_details.builder.id
     if builder not in allowed or builder_name(builder) == PREPARE_POOL:
         raise VerificationError(
-            f"the module was built by {builder[:100]!a}, for which its signer is not trusted"
+            f"the module was built by {builder[:100]!a}, for which its signer is not trusted. "
+            "Ask its publisher for the keyring that lists this builder"
         )
 
 
@@ -166,7 +170,10 @@ def _check_same_statement(first: Statement, other: Statement) -> None:
         first.subject != other.subject
         or first_build.external_parameters != other_build.external_parameters
     ):
-        raise VerificationError("the signed statements are about different modules or parameters")
+        raise VerificationError(
+            "the signed statements are about different modules or parameters. "
+            "Fetch or compile the module again"
+        )
 
 
 def _check_built_in_sandbox(statement: Statement, *, required: bool) -> list[str]:
@@ -191,7 +198,10 @@ def _check_matches_manifest(archive: Archive, statement: Statement) -> None:
     parameters = statement.predicate.build_definition.external_parameters
     manifest = archive.manifest
     if archive.manifest_digest != statement.manifest_digest:
-        raise VerificationError("the manifest was changed: it is not the one that was signed")
+        raise VerificationError(
+            "the manifest was changed: it is not the one that was signed. "
+            "Fetch or compile the module again"
+        )
     if (parameters.model, parameters.name, parameters.target) != (
         manifest.model_digest,
         manifest.name,
@@ -202,5 +212,6 @@ def _check_matches_manifest(archive: Archive, statement: Statement) -> None:
     if pool not in {None, builder_name(LOCAL_BUILDER), *pools_of(manifest.compiler.name)}:
         raise VerificationError(
             f"the module was built by the pool {pool}, but its manifest names the compiler "
-            f"{manifest.compiler.name[:80]!a}, which belongs to another pool"
+            f"{manifest.compiler.name[:80]!a}, which belongs to another pool. "
+            "Fetch or compile the module again"
         )

@@ -124,7 +124,10 @@ def _link_trying_placements(job: _LinkJob, first: Placement) -> LinkResult:
 def _regions_of_kind(target: CapabilityClass, kind: MemoryKind) -> list[MemoryRegion]:
     regions = [region for region in target.memory if region.kind is kind]
     if not regions:
-        raise ToolchainError(f"the board's memory map has no {kind.value} region to link into")
+        raise ToolchainError(
+            f"the board's memory map has no {kind.value} region to link into. "
+            "Add one to the board's profile"
+        )
     return regions
 
 

@@ -68,7 +68,8 @@ class Toolchain(CrossTools):
             gcc_folder := Path(self.path("gcc")).parent
         ):
             raise ToolchainError(
-                f"{gcc_folder} has {self.prefix}gcc, but no {self.prefix}g++ for C++"
+                f"{gcc_folder} has {self.prefix}gcc, but no {self.prefix}g++ for C++. "
+                "Install that toolchain's C++ compiler"
             )
         return tool_path
 
@@ -198,7 +199,9 @@ def _how_to_use_zig() -> str:
 def _zig_version(program: str) -> str:
     done = tools.run([program, "clang", "--version"], Path(program).parent, _PROBE_TIMEOUT)
     if (clang := re.search(r"clang version (\S+)", done.stdout)) is None:
-        raise ToolchainError(f"zig clang --version failed: {done.stderr}")
+        raise ToolchainError(
+            f"zig clang --version failed: {done.stderr}. Run 'tinymlaas doctor' to check the tools"
+        )
     return f"zig (clang {clang[1]}) {zig.package_version()}"
 
 
@@ -323,7 +326,10 @@ def _version(toolchain: Toolchain, gcc: str) -> str:
         _check_libc_installed(toolchain, gcc, cwd)
     done = tools.run([gcc, "--version"], cwd, _PROBE_TIMEOUT)
     if done.returncode != 0 or not done.stdout:
-        raise MachineFault(f"{Path(gcc).name} --version failed: {done.stderr}")
+        raise MachineFault(
+            f"{Path(gcc).name} --version failed: {done.stderr}. "
+            "Run 'tinymlaas doctor' to check the tools"
+        )
     return done.stdout.splitlines()[0].strip()
 
 
@@ -333,7 +339,10 @@ def _check_libc_installed(toolchain: Toolchain, gcc: str, cwd: Path) -> None:
     lookup = tools.run([gcc, *target, f"-print-file-name={toolchain.probe}"], cwd, _PROBE_TIMEOUT)
     if lookup.returncode != 0 or not os.path.isabs(lookup.stdout.strip()):
         if any(map(Path(gcc).is_relative_to, tool_paths.user_toolchain_folders())):
-            raise ToolchainError(f"{gcc} finds no {toolchain.probe}: it lacks that C library")
+            raise ToolchainError(
+                f"{gcc} finds no {toolchain.probe}: it lacks that C library. "
+                "Install the library, or use a complete toolchain"
+            )
         raise ToolNotInstalled(
             f"{Path(gcc).name} has no C library", remedy=f"apt-get install {toolchain.packages}"
         )

@@ -148,4 +148,7 @@ def _add_to_archive(library: Path, objects: list[str], toolchain: Toolchain, cwd
 def _run(command: list[str], cwd: Path) -> None:
     done = tools.run(command, cwd, _TIMEOUT)
     if done.returncode != 0:
-        raise ToolchainError(f"{Path(command[0]).name} failed: {done.stderr.strip()[:200]}")
+        raise ToolchainError(
+            f"{Path(command[0]).name} failed: {done.stderr.strip()[:200]}. "
+            "Run 'tinymlaas doctor' to check the tools"
+        )

@@ -210,7 +210,10 @@ def compile_source(
         sys.stderr.write(done.stderr)  # all errors, for the log
         compiler = Path(command[0]).name
         if shortage := _NO_MEMORY.search(done.stderr):
-            raise JobOutOfMemory(f"{compiler} cannot compile {source}: {shortage[0]}")
+            raise JobOutOfMemory(
+                f"{compiler} cannot compile {source}: {shortage[0]}. "
+                "Free some memory, and try again"
+            )
         raise CompilerCrashed(f"{compiler} rejects {source}: {first_error(done.stderr)}")
     toolchain.finish_object(cwd / object_file)
 

@@ -67,7 +67,10 @@ def install_prebuilt(key: str, object_bytes: bytes) -> None:
             path.chmod(0o644)
     except OSError as error:
         reason = error.strerror or error
-        raise ToolchainError(f"cannot keep objects in {PREBUILT}: {reason}") from None
+        raise ToolchainError(
+            f"cannot keep objects in {PREBUILT}: {reason}. "
+            "Check the folder's permissions and free space"
+        ) from None
 
 
 def _write(cache: Path, key: str, object_bytes: bytes) -> None:

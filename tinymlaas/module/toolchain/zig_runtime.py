@@ -125,5 +125,8 @@ def compile_zig(core: Core, options: tuple[str, ...]) -> bytes:
     command += ["--zig-lib-dir", str(library), "-femit-bin=made.o"]
     done = tools.run(command, Path(), _TIMEOUT)
     if done.returncode != 0:
-        raise ToolchainError(f"zig cannot compile its compiler_rt: {first_error(done.stderr)}")
+        raise ToolchainError(
+            f"zig cannot compile its compiler_rt: {first_error(done.stderr)}. "
+            "Run 'tinymlaas doctor' to check the tools"
+        )
     return Path("made.o").read_bytes()

@@ -194,9 +194,10 @@ def check_decoder(
         if boxes != expected:
             raise RunFailed(
                 f"{name}_boxes gives other boxes than Python on {simulation.machine}, in test "
-                f"{number}: {len(boxes)} and {len(expected)}"
+                f"{number}: {len(boxes)} and {len(expected)}. Please report this bug"
             )
     if (simulation.stack_bytes or 0) > STACK_BYTES:
         raise RunFailed(
-            f"{name}_boxes takes {simulation.stack_bytes} B of stack, not {STACK_BYTES}"
+            f"{name}_boxes takes {simulation.stack_bytes} B of stack, not {STACK_BYTES}. "
+            "Please report this bug"
         )

@@ -16,7 +16,7 @@ from tinymlaas.module.verify.run_job import RunFailed
 
 FIRST = 5
 """Only this many first samples are repeated, and measured for instructions and stack."""
-_BUG = "this is a bug in the compiler, not in the model"
+_BUG = "this is a bug in the compiler, not in the model. Please report it"
 _UNWRITTEN = "it reads memory that nothing wrote"
 # What the arena is filled with: a key is the byte to repeat, or the seed of random bytes.
 # The first fill, 0xA5, is -3e-16 as a float: as good as zero. A maximum or a ReLU may drop a NaN,

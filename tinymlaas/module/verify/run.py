@@ -246,7 +246,9 @@ def can_resume(manifest: ModuleManifest) -> bool:
 def _split_off_arena(job_result: JobResult, size: int) -> tuple[JobResult, bytes]:
     """Separate the saved arena of `size` bytes from the harness's answer, which it follows."""
     if len(job_result.parts) != 1 or len(job_result.parts[0].stream) < size:
-        raise RunFailed("the harness ended before it had saved the module's arena")
+        raise RunFailed(
+            "the harness ended before it had saved the module's arena. Please report this bug"
+        )
     (part,) = job_result.parts
     end = len(part.stream) - size
     return replace(job_result, parts=(replace(part, stream=part.stream[:end]),)), part.stream[end:]
@@ -348,9 +350,9 @@ def _checked_harness_outputs(
         RunFailed: a stream is incomplete, or its content is impossible.
     """
     if not 0 <= job_result.run_target_index < len(job.run_targets):
-        raise RunFailed("the module was run on an unknown machine")
+        raise RunFailed("the module was run on an unknown machine. Please report this bug")
     if sum(part.samples for part in job_result.parts) != len(job.samples):
-        raise RunFailed("the module was run on the wrong samples")
+        raise RunFailed("the module was run on the wrong samples. Please report this bug")
     arena_sizes = iter(_list_shown_bytes(job, arena_bytes))
     return [_decode_harness_output(part, job, arena_sizes) for part in job_result.parts]
 
@@ -382,7 +384,10 @@ def _result(
             for n in bare_metal.instruction_counts(answer, used_machine.clock)
         )
     if min(counts, default=0) < 0:
-        raise RunFailed("the harness has counted fewer instructions than an empty call takes")
+        raise RunFailed(
+            "the harness has counted fewer instructions than an empty call takes. "
+            "Please report this bug"
+        )
     costs = counts or job_result.cycles
     counts = counts[:measured]
     machine, simulator = _machine_names(used_machine, job.target)
@@ -426,13 +431,15 @@ def _decode_harness_output(
 ) -> HarnessOutput:
     """Decode one execution of the harness, and consume its samples' entries of `arena_sizes`."""
     if part.samples < 0:
-        raise RunFailed("the module was run on the wrong samples")
+        raise RunFailed("the module was run on the wrong samples. Please report this bug")
     tensors = len(job.inputs) + len(job.outputs) if job.script else None
     try:
         sizes = list(islice(arena_sizes, part.samples))
         return harness_streams.decode(part.stream, part.samples, job.outputs, tensors, sizes)
     except harness_streams.BrokenStream as error:
-        raise RunFailed(f"the harness ended early, after {error} of its answer") from None
+        raise RunFailed(
+            f"the harness ended early, after {error} of its answer. Please report this bug"
+        ) from None
 
 
 def _check_stack_bound(answers: Sequence[HarnessOutput], bound: int | None) -> StackUse | None:

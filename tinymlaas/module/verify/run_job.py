@@ -257,7 +257,8 @@ class RunFolder:
         except tools.TimedOut:
             raise RunTimedOut(
                 f"the module did not finish on {machine_name} within {timeout:g} s "
-                f"({len(self.job.samples)} samples)"
+                f"({len(self.job.samples)} samples). "
+                "Try again when the machine is less busy, or with fewer samples"
             ) from None
         if done.returncode < 0:
             name = signal.Signals(-done.returncode).name

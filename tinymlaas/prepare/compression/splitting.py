@@ -112,7 +112,7 @@ def split_samples(calibration: LabelledFile, data: LabelledFile | None) -> Sampl
         noun = "sample" if len(order) == 1 else "samples"
         raise UsageError(
             f"{calibration.name}: has {len(order)} different {noun}; compressing "
-            f"needs at least {_MIN_SAMPLES}, and works well with a few hundred"
+            f"needs at least {_MIN_SAMPLES}, and works well with a few hundred. Give more samples"
         )
     if data is None:
         return _split_single_file(calibration, order, runs)

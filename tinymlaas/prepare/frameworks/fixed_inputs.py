@@ -19,7 +19,10 @@ def check_input_names(shapes: Iterable[str], input_names: Sequence[str]) -> None
     """
     unknown = sorted(set(shapes) - set(input_names))
     if unknown:
-        raise UsageError(f"--shape: there is no input '{unknown[0]}'; it has {list(input_names)}")
+        raise UsageError(
+            f"--shape: there is no input '{unknown[0]}'; it has {list(input_names)}. "
+            "Give one of these names"
+        )
 
 
 def input_spec(
@@ -42,7 +45,7 @@ def input_spec(
         if len(shape) != len(dims) or any(d not in (None, s) for d, s in pairs):
             raise UsageError(
                 f"--shape {name}: the model's input is {tuple(declared)}, which this shape does "
-                "not match"
+                "not match. Change only the dimensions that the model leaves open"
             )
         dims = list(shape)
     if None in dims:

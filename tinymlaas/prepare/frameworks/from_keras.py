@@ -65,7 +65,10 @@ def load_keras_file(data: bytes, name: str, shapes: Shapes, scratch: Path) -> Fl
         model, types = copy_in_float32(original, config)
     except Exception as error:  # a deserialised layer may raise anything
         _reject_unknown_layers(config, keras, name)
-        raise UnsupportedModel(f"{name}: Keras cannot load it: {first_line(error)}") from error
+        raise UnsupportedModel(
+            f"{name}: Keras cannot load it: {first_line(error).rstrip('.')}. "
+            "Save it again with a current Keras, or give it as .tflite"
+        ) from error
     if not getattr(model, "inputs", None):
         raise UnsupportedModel(f"{name}: a subclassed model has no fixed inputs: {EXPORT_ADVICE}")
     return FloatKerasModel(tf, reference, original, model, types, name=name, shapes=shapes)
@@ -79,7 +82,9 @@ def _with_readable_weights(data: bytes, name: str, keras: Any) -> bytes:
     try:
         return repair_weight_paths(open_zip(data, _ZIP_LIMITS)) or data
     except Exception as error:  # all errors of zlib, zipfile and h5py come from the file
-        raise InvalidModel(f"{name}: damaged .keras file: {first_line(error)}") from None
+        raise InvalidModel(
+            f"{name}: damaged .keras file: {first_line(error).rstrip('.')}. Export the model again"
+        ) from None
 
 
 class FloatKerasModel:
@@ -288,7 +293,9 @@ def check_keras_file(data: bytes, name: str) -> Any:
         InvalidModel: says what it is instead, or what is wrong with it.
     """
     if len(data) > DEFAULT_LIMITS.file_bytes:
-        raise InvalidModel(f"{name}: is larger than {DEFAULT_LIMITS.file_bytes >> 20} MiB")
+        raise InvalidModel(
+            f"{name}: is larger than {DEFAULT_LIMITS.file_bytes >> 20} MiB. Use a smaller model"
+        )
     kind = "HDF5" if data.startswith(HDF5_MAGIC) else ".keras"
     try:
         if kind == "HDF5":
@@ -301,14 +308,19 @@ def check_keras_file(data: bytes, name: str) -> Any:
             return json.loads(text)
         archive = open_zip(data, _ZIP_LIMITS)
         if not _MEMBERS.issubset(archive.namelist()):
-            raise InvalidModel(f"{name}: is a ZIP file, but not a .keras model")
+            raise InvalidModel(
+                f"{name}: is a ZIP file, but not a .keras model. "
+                "Unpack it, and give the model's own file"
+            )
         config = json.loads(archive.read("config.json"))
         config.pop("compile_config", None)  # a custom loss is no obstacle: it is never loaded
         return config
     except InvalidModel:
         raise
     except Exception as error:  # all errors of zlib, zipfile, h5py and json come from the file
-        raise InvalidModel(f"{name}: damaged {kind} file: {first_line(error)}") from None
+        raise InvalidModel(
+            f"{name}: damaged {kind} file: {first_line(error).rstrip('.')}. Export the model again"
+        ) from None
 
 
 def reject_custom_code(config: Any, name: str) -> None:

@@ -67,7 +67,8 @@ class SavedModel:
             self._loaded = self._tf.saved_model.load(str(folder))  # keeps its variables alive
         except Exception as error:  # a forged graph or checkpoint may raise anything
             raise UnsupportedModel(
-                f"{name}: TensorFlow cannot load it: {first_line(error)[:300]}"
+                f"{name}: TensorFlow cannot load it: {first_line(error)[:300].rstrip('.')}. "
+                "Save it again, or give it as .tflite"
             ) from error
         self._signature = _choose_signature(self._loaded.signatures, name)
         _reject_external_access(_iter_node_types(self._signature.graph.as_graph_def()), name)
@@ -116,7 +117,9 @@ def _unpack(data: bytes, name: str, folder: Path) -> None:
             (folder / member).parent.mkdir(parents=True, exist_ok=True)
             (folder / member).write_bytes(archive.read(member))
     except Exception as error:  # all errors of zlib and zipfile come from the file
-        raise InvalidModel(f"{name}: damaged SavedModel: {first_line(error)}") from None
+        raise InvalidModel(
+            f"{name}: damaged SavedModel: {first_line(error).rstrip('.')}. Export the model again"
+        ) from None
 
 
 def _read_operator_types(path: Path, name: str) -> set[str]:
@@ -128,7 +131,9 @@ def _read_operator_types(path: Path, name: str) -> set[str]:
     try:
         message.ParseFromString(path.read_bytes())
     except DecodeError as error:
-        raise InvalidModel(f"{name}: damaged SavedModel: {first_line(error)}") from None
+        raise InvalidModel(
+            f"{name}: damaged SavedModel: {first_line(error).rstrip('.')}. Export the model again"
+        ) from None
     return {kind for graph in message.meta_graphs for kind in _iter_node_types(graph.graph_def)}
 
 

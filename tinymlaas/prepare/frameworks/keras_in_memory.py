@@ -228,7 +228,8 @@ class _LiveModel(FloatKerasModel):
             example_shapes = [np.shape(array) for array in nest.flatten(example)]
             if example is not None and len(example_shapes) != len(model.inputs):
                 raise UsageError(
-                    f"{_NAME} has {len(model.inputs)} inputs, its example {len(example_shapes)}"
+                    f"{_NAME} has {len(model.inputs)} inputs, its example {len(example_shapes)}. "
+                    "Give one array for each input"
                 )
             return structure, [
                 SimpleNamespace(

@@ -71,7 +71,7 @@ class _ExternalWeights:
         if self._left < 0:
             raise UsageError(
                 f"the model {self._model} is too large: the limit for its external weights is "
-                f"{self._limit:,} bytes"
+                f"{self._limit:,} bytes. Use a smaller model"
             )
         with open(file, "rb", closefd=False) as stream:
             stream.seek(byte_range.offset)
@@ -104,9 +104,11 @@ class _ExternalWeights:
             ) from None
         except (OSError, RuntimeError) as error:  # RuntimeError: links in a circle
             reason = getattr(error, "strerror", None) or "it is a broken link"
-            raise UsageError(f"{says}, which cannot be read: {reason}") from None
+            raise UsageError(
+                f"{says}, which cannot be read: {reason}. Put the weights' file beside the model"
+            ) from None
         self._files.callback(os.close, file)
         status = os.fstat(file)
         if not stat.S_ISREG(status.st_mode):
-            raise UsageError(f"{says}, which is not a file")
+            raise UsageError(f"{says}, which is not a file. Put the weights' file beside the model")
         return file, status.st_size

@@ -86,7 +86,8 @@ def convert_file_to_onnx(data: bytes, name: str, samples: UserSamples = NO_SAMPL
     except Exception as error:
         raise InvalidModel(
             f"{name}: torch {torch.__version__} cannot load this exported program, which may be "
-            f"damaged or from another version: {_cause(error)}"
+            f"damaged or from another version: {_cause(error).rstrip('.')}. "
+            "Export it again, with that version or to ONNX"
         ) from None
     try:
         return convert_to_onnx(program, None, samples)
@@ -139,7 +140,8 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
         raise
     except Exception as error:
         raise UsageError(
-            f"the PyTorch model does not accept the example: {_cause(error)}"
+            f"the PyTorch model does not accept the example: {_cause(error).rstrip('.')}. "
+            "Give an example of the shape and type that it takes"
         ) from None
     try:
         proto, state_count = _export_with_state(model, module, example, written)

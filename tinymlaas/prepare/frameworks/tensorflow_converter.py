@@ -58,7 +58,10 @@ def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> 
             opened = _run_converter(tf, _freeze(tf, function, boundary, open_batch=True))
             model = unpack(fix_tflite_shapes(opened, {})[0])
     except Exception as error:  # ConverterError is not public, and a layer may raise anything
-        raise UnsupportedModel(f"TensorFlow cannot convert the model: {_reason(error)}") from error
+        raise UnsupportedModel(
+            f"TensorFlow cannot convert the model: {_reason(error).rstrip('.')}. "
+            "Replace what it cannot convert, or export the model to ONNX"
+        ) from error
     # Give the main graph's inputs and outputs the names of the original's.
     graph = model.subgraphs[0]
     io_tensors = (*graph.inputs, *graph.outputs), (*boundary.inputs, *boundary.outputs)

@@ -108,7 +108,9 @@ def prepare_and_calibrate(
             TFLite's float operators the model computes other numbers.
     """
     if empty := [spec.name for spec in model.boundary.outputs if not spec.size]:
-        raise UnsupportedModel(f"output {empty[0]!r} has no elements to quantise")
+        raise UnsupportedModel(
+            f"output {empty[0]!r} has no elements to quantise. Export the model without it"
+        )
     graph = unroll_loops(simplify(model.graph(), activations, updatable=updatable))
     if not floats:
         graph = substitutes.substitute_operators(graph, substitutes.IN_FLOATS)
@@ -176,7 +178,7 @@ def _reject_negative_rsqrt(graph: Graph, ranges: float_run.Ranges) -> None:
         if operator.name == "RSQRT" and ranges[operator.inputs[0]][0] < 0:
             raise UnsupportedModel(
                 f"{operator.origin}, cannot be quantised: dividing by negative numbers, or taking "
-                "their root, has no integer form"
+                "their root, has no integer form. Compile the model as float"
             )
 
 

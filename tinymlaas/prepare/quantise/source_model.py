@@ -211,14 +211,14 @@ def reject_different_outputs(
     """
     if len(actual) != len(want):
         count = f"{len(actual)} outputs, not {len(want)}"
-        raise UnsupportedModel(f"converted to TFLite the model has {count}")
+        raise UnsupportedModel(f"converted to TFLite the model has {count}. Use a smaller model")
     worst = max(
         map(max_relative_difference, actual, want, spreads or [_MIN_OUTPUT_RANGE] * len(want))
     )
     if worst > tolerance:
         raise UnsupportedModel(
             f"converted to TFLite the model gives different results from {reference} (off by "
-            f"{worst:.2g} of the output's range)"
+            f"{worst:.2g} of the output's range). Please report it, with the model if you can"
         )
 
 

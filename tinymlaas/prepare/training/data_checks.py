@@ -479,7 +479,10 @@ def _check_shapes(request: TrainingRequest, axes: int, outputs: int) -> None:
     if axes > max_axes:
         raise UsageError(f"a reading has {axes:,} values: choose up to {max_axes:,} with --columns")
     if outputs > MAX_CLASSES:
-        raise UsageError(f"there are {outputs:,} classes: training takes up to {MAX_CLASSES}")
+        raise UsageError(
+            f"there are {outputs:,} classes: training takes up to {MAX_CLASSES}. "
+            "Merge or leave out some classes"
+        )
     if request.window is not None and request.window < MIN_READINGS and not request.data.is_table:
         raise UsageError(
             f"a window has at least {MIN_READINGS} readings; for single rows, give --table"

@@ -197,7 +197,10 @@ def _check_address(target: CapabilityClass, address: int | None, size: int) -> N
         raise UsageError(f"--address must be a multiple of 16, and at least {_MIN_SLOT_ADDRESS:#x}")
     flash = target.capacity(MemoryKind.FLASH) or 0
     if address + size > flash:
-        raise UsageError(f"{size:,} bytes at {address:#x} end beyond the flash, at {flash:#x}")
+        raise UsageError(
+            f"{size:,} bytes at {address:#x} end beyond the flash, at {flash:#x}. "
+            "Give a lower --address, or use a smaller model"
+        )
 
 
 def _link_recipe(archive: Archive, address: int | None) -> ImageRecipe:
@@ -210,7 +213,8 @@ def _link_recipe(archive: Archive, address: int | None) -> ImageRecipe:
     }
     if any(path.endswith(".o") for path in files):
         raise NoImage(
-            f"{manifest.compiler.name} produces object code, but an image is built from C sources"
+            f"{manifest.compiler.name} produces object code, but an image is built from C sources. "
+            "Try another --compiler"
         )
     units = tuple(path for path in files if Path(path).suffix in _SOURCES)
     folders = {str(Path(path).parent) for path in files if Path(path).suffix in _HEADERS}

@@ -30,7 +30,7 @@ def ensure_signed(
     """
     digest = outcome.archive_digest
     if digest is None:
-        raise Failure(f"{job.compiler} produced no module")
+        raise Failure(f"{job.compiler} produced no module. Please report this bug")
     archive = tools.store.get(keys.module_archive(digest))
     signer = tools.signer.public_key
     stored = find_envelope(tools.store, digest, signer)

@@ -139,5 +139,8 @@ def _normal_samples(model: ModelFiles, file: UserFile, sensor: Sensor | None) ->
                 real_inputs = unquantised
     normal = real_inputs if loaded.labels is None else real_inputs[loaded.labels == 0]
     if not len(normal):
-        raise UsageError(f"{file.name}: no sample has the label 0, which marks the normal ones")
+        raise UsageError(
+            f"{file.name}: no sample has the label 0, which marks the normal ones. "
+            "Give normal samples that label"
+        )
     return normal, len(real_inputs) - len(normal)

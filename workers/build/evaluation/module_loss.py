@@ -245,7 +245,10 @@ def _measure_loss(
     samples_per_run = budget.user_count(job.task)
     loaded = load_module_samples(manifest, file, tensors)
     if len(loaded.samples) <= all_held_out.indices.max():
-        raise Failure(f"{file.name} has fewer samples for the module than for the original")
+        raise Failure(
+            f"{file.name} has fewer samples for the module than for the original. "
+            "Please report this bug"
+        )
     runner = _SampleRunner(archive, loaded.samples, samples_per_run, tools, loaded.starts)
     slow = record_of(job.task.target.core).slowness > 1
     held_out = all_held_out

@@ -341,7 +341,10 @@ class LayerProbe:
         bounds = [b if k == "f" else 0.0 for b, k in zip(bounds, kinds, strict=True)]
         numerics = compare(module, probe, bounds)
         if numerics.max_rel_error > numerics.tolerance:
-            raise DebugBuildMismatch("the module gives different results when it keeps its tensors")
+            raise DebugBuildMismatch(
+                "the module gives different results when it keeps its tensors. "
+                "Please report this bug"
+            )
 
     def _run_reference_layers(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
         """Return the reference's inner tensors for each sample, and the model's tensor count."""

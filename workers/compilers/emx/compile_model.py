@@ -98,7 +98,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     from emx_onnx_cgen.errors import CompilerError
 
     if not task.summary.inputs:
-        raise UnsupportedModel("it has no input")
+        raise UnsupportedModel("it has no input. Give a model that has one")
     name = f"{task.name}_emx"
     package = distribution("emx-onnx-cgen")
     proto = _strip_names_and_docs(
@@ -116,7 +116,9 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
             tensors = Compiler(options).shape_inference_report(proto)["tensors"]
             header = Compiler(options).compile(proto)
         except CompilerError as error:
-            raise UnsupportedModel(f"emx cannot compile it: {error}") from None
+            raise UnsupportedModel(
+                f"emx cannot compile it: {error}. Try another --compiler"
+            ) from None
     (out / f"{name}.h").write_text(header, newline="\n")
     # The arena holds the inputs, the outputs, the allocator's struct, and then its heap. The heap
     # has room for every intermediate tensor that is too large for the stack.
@@ -156,7 +158,9 @@ def _tensor_bytes(inferred: dict[str, Any] | None) -> int:
     if inferred is None:  # computed while compiling
         return 0
     if not all(isinstance(size, int) for size in inferred["dims"]):
-        raise UnsupportedModel("emx cannot find the shape of one of its tensors")
+        raise UnsupportedModel(
+            "emx cannot find the shape of one of its tensors. Try another --compiler"
+        )
     dtype = {"float": "float32"}.get(inferred["dtype"], inferred["dtype"])
     return int(prod(inferred["dims"]) * np.dtype(dtype).itemsize)
 

@@ -135,7 +135,10 @@ def build(
         data, graph, switches, target.accelerator, from_flash, 0 if least_ram else available_ram
     )
     if not optimised.npu_operators:
-        raise UnsupportedModel(f"none of its operators runs on an {target.accelerator}")
+        raise UnsupportedModel(
+            f"none of its operators runs on an {target.accelerator}. "
+            "For the NPU, give an int8 model with layers such as convolutions"
+        )
     optimise = partial(vela.optimise, model.file, target.accelerator, least_ram=least_ram)
     from_ram = optimise_for_weights_in_ram(optimise, optimised, memories, available_ram)
     copies_weights = memories.weights_in_ram and from_ram is not None

@@ -134,7 +134,7 @@ def read_fpga_board(target: CapabilityClass) -> FpgaChip:
     chip = target.chip or {}
     if errors := find_chip_table_errors(chip):
         error_text = format_error_list([((key,), text) for key, text in errors])
-        raise UnsupportedModel(f"[chip] of the board's profile: {error_text}")
+        raise UnsupportedModel(f"[chip] of the board's profile: {error_text}. Correct the profile")
     return _parse_chip_table(chip)
 
 

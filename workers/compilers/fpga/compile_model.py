@@ -141,7 +141,8 @@ def _build_design(driver: Driver, tables: Tables, board: FpgaChip, last_step: st
             break
     raise UnsupportedModel(
         f"the FPGA design misses its clock: "
-        f"routed, it reaches {achieved_hz / 1e6:.1f} of {clock_hz / 1e6:g} MHz"
+        f"routed, it reaches {achieved_hz / 1e6:.1f} of {clock_hz / 1e6:g} MHz. "
+        "Give the board a slower clock"
     )
 
 

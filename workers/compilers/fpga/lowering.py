@@ -62,7 +62,7 @@ def lower(graph: FileGraph, lanes: int) -> EngineNetwork:
         UnsupportedModel: one reason for each operator that cannot be computed.
     """
     if not graph.inputs:
-        raise UnsupportedModel("it has no input")
+        raise UnsupportedModel("it has no input. Give a model that has one")
     lowering = _Lowering(graph, lanes)
     reasons = []
     try:

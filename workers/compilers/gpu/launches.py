@@ -103,7 +103,9 @@ class LaunchPlan:
             inputs = [tensors[number] for number in leader.inputs]
             WRITERS[type(leader.layer)].write(k, leader.layer, epilogue, *inputs)
         if k.blocks > MAX_BLOCKS:
-            raise UnsupportedModel(f"{group.steps[0].origin}: it is too large for a GPU kernel")
+            raise UnsupportedModel(
+                f"{group.steps[0].origin}: it is too large for a GPU kernel. Use a smaller model"
+            )
         _check_buffer_size("constants", len(self.constants.data))
 
     def _add_debug_copy(self, position: int, number: int, holder: int) -> None:
@@ -125,5 +127,6 @@ class LaunchPlan:
 def _check_buffer_size(contents: str, size: int) -> None:
     if size > _MAX_BYTES:
         raise UnsupportedModel(
-            f"its {contents} take {size:,} B on a GPU; the limit is {_MAX_BYTES:,}"
+            f"its {contents} take {size:,} B on a GPU; the limit is {_MAX_BYTES:,}. "
+            "Use a smaller model"
         )

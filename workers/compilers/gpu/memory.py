@@ -164,4 +164,7 @@ class MemoryPlan:
                 )
                 intact_tensors = (intact_tensors | {number}) - damaged_tensors
             if damaged_tensors & {*group.inputs, *group.outputs, *outputs}:
-                raise Failure(f"{group.steps[0].origin}: the GPU's memory plan loses a tensor")
+                raise Failure(
+                    f"{group.steps[0].origin}: the GPU's memory plan loses a tensor. "
+                    "Please report this bug"
+                )

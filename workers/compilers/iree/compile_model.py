@@ -117,7 +117,7 @@ def _compile_to_phase(work: Path, source: str, phase: str, flags: Sequence[str])
         sys.stderr.write(log)
         errors = [line.partition("error: ")[2] for line in log.splitlines() if "error: " in line]
         if process.returncode > 0 and errors:
-            raise UnsupportedModel(f"IREE cannot compile it: {errors[0]}")
+            raise UnsupportedModel(f"IREE cannot compile it: {errors[0]}. Try another --compiler")
         # A crash's log has its assertion, if there is one, and then the stack.
         words = next((line for line in log.splitlines() if _CAUSE_OF_CRASH.search(line)), "")
         sys.exit(f"iree-compile ended with status {process.returncode} {words[:300]}".rstrip())

@@ -99,7 +99,9 @@ class HostProgram:
         (main,) = (op for op in _find_ops(hal, "util.func") if "iree.abi.stub" in op.attributes)
         first, *later_blocks = main.regions[0].blocks
         if later_blocks:
-            raise UnsupportedModel("IREE's host program branches, which needs its runtime")
+            raise UnsupportedModel(
+                "IREE's host program branches, which needs its runtime. Try another --compiler"
+            )
         # A value of MLIR → its offset in the arena, or None for the weights.
         self._places: dict[Any, int | None] = dict(
             zip(first.arguments, (tensor.offset for tensor in inputs), strict=True)
@@ -119,7 +121,9 @@ class HostProgram:
             if op.name in steps:
                 steps[op.name](op)
             elif op.name not in _OPERATIONS_WITHOUT_EFFECT:
-                raise UnsupportedModel(f"{op.name} in IREE's host program needs its runtime")
+                raise UnsupportedModel(
+                    f"{op.name} in IREE's host program needs its runtime. Try another --compiler"
+                )
 
     def source(self, weights: bytes) -> str:
         """Return the C source that calls IREE's kernels in order, with the `weights` embedded."""
@@ -158,7 +162,8 @@ class HostProgram:
         for value in op.operands:
             if (arena_offset := self._places[value]) is None:
                 raise UnsupportedModel(
-                    "one of its outputs is a constant, which IREE cannot return here"
+                    "one of its outputs is a constant, which IREE cannot return here. "
+                    "Try another --compiler"
                 )
             self.output_offsets.append(arena_offset)
 
@@ -211,11 +216,13 @@ def packed_weights(stream: Any) -> bytes:
     for initializer in _find_ops(stream, "util.initializer"):
         for op in (op.operation for block in initializer.regions[0].blocks for op in block):
             if op.name == "stream.cmd.execute":
-                raise UnsupportedModel("IREE would compute constants on the device")
+                raise UnsupportedModel(
+                    "IREE would compute constants on the device. Try another --compiler"
+                )
             if op.name == "util.buffer.constant":
                 composites.append(op.attributes["value"])
     if len(composites) > 1:
-        raise UnsupportedModel("IREE keeps its weights in several buffers")
+        raise UnsupportedModel("IREE keeps its weights in several buffers. Try another --compiler")
     # Python sees the parts of a `#util.composite` only in its text, one on each line.
     lines = str(composites[0]).splitlines()[1:-1] if composites else []
     parts = (ir.DenseElementsAttr(ir.Attribute.parse(line.strip(" ,"))) for line in lines)
@@ -229,7 +236,9 @@ def _find_ops(module: Any, name: str) -> list[Any]:
 def _constant_value(value: Any) -> Any:
     owner = value.owner
     if isinstance(owner, ir.Block) or owner.operation.name != "arith.constant":
-        raise UnsupportedModel("IREE's host program computes sizes, which needs its runtime")
+        raise UnsupportedModel(
+            "IREE's host program computes sizes, which needs its runtime. Try another --compiler"
+        )
     return owner.attributes["value"].value
 
 

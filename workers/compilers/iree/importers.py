@@ -40,7 +40,7 @@ def _run_onnx_importer(proto: Any, mlir: Path) -> None:
             with mlir.open("wb") as file:
                 module.print(file=file, binary=True)
     except (onnx_importer.OnnxImportError, MLIRError, RuntimeError) as error:
-        raise UnsupportedModel(f"IREE cannot import it: {error}") from None
+        raise UnsupportedModel(f"IREE cannot import it: {error}. Try another --compiler") from None
 
 
 def from_tflite(model: Path, mlir: Path, *, for_riscv: bool) -> None:
@@ -57,4 +57,6 @@ def from_tflite(model: Path, mlir: Path, *, for_riscv: bool) -> None:
                 str(rewritten), str(mlir), tosa.TosaConverterOutputFormat.Bytecode
             )
         except RuntimeError as error:
-            raise UnsupportedModel(f"it cannot be converted to TOSA: {error}") from None
+            raise UnsupportedModel(
+                f"it cannot be converted to TOSA: {error}. Try another --compiler"
+            ) from None

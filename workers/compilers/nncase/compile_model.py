@@ -140,7 +140,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
 def _write_kmodel(task: CompileTask, model: Path, kmodel: Path) -> None:
     """Quantise `model` on the task's calibration samples, and compile it to the file `kmodel`."""
     if task.calibration is None:
-        raise UnsupportedModel("it needs calibration samples")
+        raise UnsupportedModel("it needs calibration samples. Give them as --calibration")
     # Our own code runs first, since any exception under `call_nncase` counts as nncase's refusal.
     content = model.read_bytes()
     if task.format is ModelFormat.TFLITE:

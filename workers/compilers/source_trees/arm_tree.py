@@ -219,7 +219,7 @@ def configured_tree(environment: Mapping[str, str] = os.environ) -> CmsisNnTree 
         raise ToolchainError(
             f"{ROOT_VARIABLE}={setting} is not a CMSIS-NN tree ({_MAIN_HEADER} is missing), "
             "and none is where a Zephyr workspace ('west update cmsis-nn') "
-            "or a CMSIS pack folder has it"
+            "or a CMSIS pack folder has it. Correct the variable"
         )
     return tree
 

@@ -259,7 +259,7 @@ def configured_tflm_tree(environment: Mapping[str, str] = os.environ) -> TflmTre
         raise ToolchainError(
             f"{VARIABLE}={setting} is not a TFLM source tree ({_MAIN_HEADER} is missing), and none "
             "is where a Zephyr workspace ('west config manifest.project-filter -- +tflite-micro', "
-            "then 'west update') or a CMSIS pack folder has it"
+            "then 'west update') or a CMSIS pack folder has it. Correct the variable"
         )
     tree = TflmTree(root, folder)
     if not tree.third_party:

@@ -126,7 +126,10 @@ def clamp_indices(
     if _is_known_in_range(rewriter, name, low, high, _MAX_DEPTH):
         return
     if rewriter.constant(name) is not None:
-        raise UnsupportedModel(f"{node.op_type}: a constant index lies outside its tensor")
+        raise UnsupportedModel(
+            f"{node.op_type}: a constant index lies outside its tensor. "
+            "Check the model's indices, and export it again"
+        )
     for operation, bound in (("Max", low), ("Min", high)):
         name = rewriter.add_op(
             operation, name, rewriter.const(np.array(bound, rewriter.dtype(name)))
@@ -174,7 +177,10 @@ def conv_integer(node: Node, rewriter: Rewriter) -> None:
 
 
 def _reject_random(node: Node, rewriter: Rewriter) -> None:
-    raise UnsupportedModel(f"{node.op_type}: random output cannot be verified or reproduced")
+    raise UnsupportedModel(
+        f"{node.op_type}: random output cannot be verified or reproduced. "
+        "Export the model without it"
+    )
 
 
 def _batch_normalization(node: Node, rewriter: Rewriter) -> None:

@@ -107,7 +107,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     if as_object and (task.summary.stream is not None or task.summary.front_end is not None):
         raise UnsupportedModel(
             "--features, --stream and --state need a C compiler for this core, "
-            "and none is installed"
+            "and none is installed. Run 'tinymlaas doctor' to see how to install one"
         )
     module = generate(model, task.format, task.target, task.name, options, task.summary)
     built = module.built

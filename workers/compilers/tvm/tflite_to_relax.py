@@ -249,7 +249,10 @@ def _convert_gather(context: Context, table: Any, indices: Any) -> Any:
         constant_indices is not None
         and ((constant_indices < 0) | (constant_indices >= shape[axis])).any()
     ):
-        raise UnsupportedModel("GATHER: a constant index lies outside its tensor")
+        raise UnsupportedModel(
+            "GATHER: a constant index lies outside its tensor. "
+            "Check the model's indices, and export it again"
+        )
     rows = relax.op.take(table, indices, axis=axis, mode="clip")
     return relax.op.reshape(rows, context.output().shape)
 

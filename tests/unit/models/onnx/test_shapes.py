@@ -280,7 +280,8 @@ def test_unknown_domain_with_a_dynamic_output_is_refused():
         [node], {"x": (("N",), FLOAT)}, {"y": (("N",), FLOAT)}, domains=["org.example"]
     )
     reasons = refused(model.SerializeToString(), {"x": (2,)}, UnsupportedModel)
-    assert reasons == ("operator org.example.Frobnicate is not supported",)
+    assert len(reasons) == 1
+    assert reasons[0].startswith("operator org.example.Frobnicate is not supported. Export")
 
 
 def test_wrong_declared_output_shape_is_refused():

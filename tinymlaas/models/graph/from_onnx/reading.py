@@ -72,7 +72,10 @@ class OnnxModel:
             data, {n: rule for n, rule in rewrites.items() if n not in intact_types}
         )
         if self.rewriter.opset < _OLDEST_OPSET:
-            raise UnsupportedModel(f"opset {self.rewriter.opset} is older than {_OLDEST_OPSET}")
+            raise UnsupportedModel(
+                f"opset {self.rewriter.opset} is older than {_OLDEST_OPSET}. "
+                "Export the model with a newer opset"
+            )
 
     def read(
         self,

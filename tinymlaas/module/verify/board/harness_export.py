@@ -81,7 +81,10 @@ def write_harness_export(
             "arduino or platformio"
         )
     if library_path(manifest.name) not in archive.members or core.hosted:
-        raise UsageError(f"a module for {core.value} is not linked into a board's firmware")
+        raise UsageError(
+            f"a module for {core.value} is not linked into a board's firmware. "
+            "Compile the model for a microcontroller"
+        )
     if port is Transport.SEMIHOSTING and record_of(core).small:
         raise UsageError(f"{core.value} has no semihosting: use --port uart")
     counter = _choose_counter(manifest.target, board, port)

@@ -100,7 +100,9 @@ class _SerialLink:
                 f"{self.name} accepts no bytes: is flow control on while the board is not reading?"
             ) from None
         except OSError as error:
-            raise LinkFailed(f"{self.name}: {error.strerror or error}") from None
+            raise LinkFailed(
+                f"{self.name}: {error.strerror or error}. Check the connection to the board"
+            ) from None
 
 
 def _open_tcp(address: str) -> _SerialLink:
@@ -122,8 +124,14 @@ def _open_tcp(address: str) -> _SerialLink:
     except OSError as error:
         cause = error.__context__ or error
         if not isinstance(cause, OSError):  # from the codec for host names, or the parser of URLs
-            raise UsageError(f"--serial {address}: {host!a} is not a valid host name") from None
-        raise LinkFailed(f"{address} cannot be reached: {cause.strerror or cause}") from None
+            raise UsageError(
+                f"--serial {address}: {host!a} is not a valid host name. "
+                "Give HOST:PORT, or a serial device"
+            ) from None
+        raise LinkFailed(
+            f"{address} cannot be reached: {cause.strerror or cause}. "
+            "Check the address, and that its server is running"
+        ) from None
     # pyserial leaves Nagle's algorithm on, which holds a short request back for up to 40 ms.
     borrowed_socket = socket.socket(fileno=connection.fileno())
     borrowed_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -141,13 +149,18 @@ def _open_serial_port(address: str) -> _SerialLink:
         speed = str(_DEFAULT_BAUD)
     baud = int(speed)
     if not 0 < baud <= _MAX_BAUD:
-        raise UsageError(f"--serial {address}: {speed} is not a supported baud rate")
+        raise UsageError(
+            f"--serial {address}: {speed} is not a supported baud rate. "
+            "Give a standard one, such as 115200"
+        )
     try:
         return _SerialLink(address, serial.Serial(path, baud, timeout=0), baud)
     except (OSError, ValueError) as error:
         reason = getattr(error.__context__, "strerror", None) or error
         if getattr(error, "errno", None) in _DEVICE_FAULTS:
-            raise LinkFailed(f"{path} cannot be opened: {reason}") from None
+            raise LinkFailed(
+                f"{path} cannot be opened: {reason}. Check the port's name and permissions"
+            ) from None
         raise UsageError(
             f"--serial {address}: {path} cannot be opened as a serial device: {reason}. Check that "
             "the board is plugged in, that the port is free, and that you have permission to use it"

@@ -104,18 +104,28 @@ def _parse_run_result(
     uname, _, stream = done.stdout.partition(f"{_BEGIN}\n".encode())[2].partition(b"\n")
     reason = _last_line(done.stderr) or f"status {done.returncode}"
     if done.returncode == _SSH_FAILED:
-        raise Failure(f"ssh to {destination} failed: {reason}")
+        raise Failure(
+            f"ssh to {destination} failed: {reason}. Check that you can log in there with ssh"
+        )
     if done.returncode in (_NOT_EXECUTABLE, _ILLEGAL_INSTRUCTION):
         raise UsageError(
             f"{destination} ({_last_line(uname)}) cannot run a module for {job.target.core} "
             f"({reason}): compile it for that board"
         )
     if done.returncode != 0:
-        raise Failure(f"the module for {job.target.core} failed on {destination}: {reason}")
+        raise Failure(
+            f"the module for {job.target.core} failed on {destination}: {reason}. "
+            "Run 'tinymlaas verify' without --ssh, to see whether the module or the board is at "
+            "fault"
+        )
     try:
         answer = harness_streams.decode(stream, len(job.samples), job.outputs)
     except harness_streams.BrokenStream as error:
-        raise Failure(f"{destination} answered with {error} instead of the outputs") from None
+        raise Failure(
+            f"{destination} answered with {error} instead of the outputs. "
+            "Run 'tinymlaas verify' without --ssh, to see whether the module or the board is at "
+            "fault"
+        ) from None
     stack = max(measurement.stack for measurement in (answer.init, *answer.samples))
     return RunResult(
         outputs=answer.outputs,

@@ -59,7 +59,9 @@ def _raise_emulation_error(error: BaseException | None, accelerator: str) -> Non
             f"know {error}"
         )
     if isinstance(error, BadStream):
-        raise RunFailed(f"the command stream for {accelerator} is wrong: {error}")
+        raise RunFailed(
+            f"the command stream for {accelerator} is wrong: {error}. Please report this bug"
+        )
     if error is not None and not isinstance(error, BrokenPipeError):  # the simulator has ended
         raise error
 

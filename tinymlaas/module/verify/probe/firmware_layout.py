@@ -53,7 +53,8 @@ def read_firmware_layout(path: Path) -> FirmwareLayout:
         sections = elf_image.parse_sections(io.BytesIO(data))
     except elf_image.DamagedObject:
         raise UsageError(
-            f"--firmware: {path} is neither an ELF file nor GNU ld's map with memory regions"
+            f"--firmware: {path} is neither an ELF file nor GNU ld's map with memory regions. "
+            "Give the ELF file of the board's firmware"
         ) from None
     used_ranges = [
         range(section.load, section.load + section.size) for section in sections if section.stored

@@ -123,7 +123,10 @@ class Stopwatch:
     def _time_checked_call(self, function: int, argument: int) -> TimedCall:
         timed = self._core.time_call(function, argument, self._limit)
         if timed.status:
-            raise ModuleFailed(f"the module returned the error {timed.status} on the board")
+            raise ModuleFailed(
+                f"the module returned the error {timed.status} on the board. "
+                "Check the module with 'tinymlaas verify' on this machine"
+            )
         return timed
 
     def call(self, function: int, argument: int) -> int | None:

@@ -287,7 +287,10 @@ class _NumPyReference:
         outputs = self._call_wrapping_errors(self._compute_within_budget, copies)
         specs = self._summary.outputs
         if [np.shape(output) for output in outputs] != [spec.shape for spec in specs]:
-            raise InvalidModel(f"{self.name} computes outputs of different shapes")
+            raise InvalidModel(
+                f"{self.name} computes outputs of different shapes. "
+                "Export the model with fixed shapes"
+            )
         with np.errstate(over="ignore"):
             return [np.array(y, spec.dtype.value) for y, spec in zip(outputs, specs, strict=True)]
 

@@ -242,7 +242,9 @@ def _read_file(archive: Archive, path_of: Callable[[str], str]) -> bytes:
     """Return the archive's file whose path `path_of` derives from the module's name."""
     path = path_of(archive.manifest.name)
     if path not in archive.members:
-        raise VerificationError(f"the archive has no {path}: it cannot be run")
+        raise VerificationError(
+            f"the archive has no {path}: it cannot be run. Fetch or compile the module again"
+        )
     return archive.members[path]
 
 
@@ -262,7 +264,7 @@ def replay_golden(archive: Archive, cache: Path, runners: Runners | None = None)
     if certificate.level is Level.HOST and not archive.manifest.target.accelerator:
         raise VerificationError(
             f"the module itself was never run (its numbers are those of {certificate.simulator}): "
-            "there is nothing to repeat"
+            "there is nothing to repeat. Test the module on your board"
         )
     golden = decode_golden(archive.members)
     run = run_archive(archive, split_samples(golden.inputs, golden.samples), cache, runners=runners)
@@ -358,7 +360,10 @@ def replay_over_ssh(
         other = "--rerun" if core.hosted else "--serial"
         raise UsageError(f"--ssh is for Linux boards, and this module is for {core}: use {other}")
     if certificate is None or certificate.level is Level.HOST:
-        raise UsageError("--ssh needs a module that was linked and run; this one was only built")
+        raise UsageError(
+            "--ssh needs a module that was linked and run; this one was only built. "
+            "Install what 'tinymlaas doctor' lists, and compile the model again"
+        )
     run = run_over_ssh(make_golden_run_job(archive, cache), destination, patience)
     return verify_golden(archive, decode_golden(archive.members), run)
 
@@ -411,7 +416,8 @@ def verify_golden(archive: Archive, golden: Vectors, run: RunResult) -> Verifica
     if not is_within(decisive):
         raise VerificationError(
             f"when run again on {run.machine}, the module is off by {decisive.max_rel_error:.2g} "
-            f"of the output's range, more than the {decisive.tolerance:g} allowed"
+            f"of the output's range, more than the {decisive.tolerance:g} allowed. "
+            "Do not use this module, and please report it"
         )
     return Verification(
         level=run.level,

@@ -33,7 +33,8 @@ def check_module(detector: Detector, manifest: ModuleManifest, classes: Sequence
     outputs = [output.spec for output in manifest.outputs]
     if not manifest.is_streaming or (number := scores_index(outputs)) is None:
         raise UsageError(
-            "--threshold needs a module with class scores, compiled with --stream or --state"
+            "--threshold needs a module with class scores, compiled with --stream or --state. "
+            "Leave out --threshold, or compile the model that way"
         )
     return detector.ignored(outputs[number].size, classes)
 

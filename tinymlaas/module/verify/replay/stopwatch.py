@@ -54,6 +54,6 @@ def time_modules(archives: Sequence[Archive], cache: Path) -> list[float]:
     if len(durations) != len(distinct) or not all(
         0 <= nanoseconds < _MAX_NANOSECONDS for nanoseconds in durations
     ):
-        raise RunFailed("the harness has measured an impossible time")
+        raise RunFailed("the harness has measured an impossible time. Please report this bug")
     by_library = dict(zip(distinct, durations, strict=True))
     return [max(by_library[job.library], 1) / 1e6 for job in jobs]

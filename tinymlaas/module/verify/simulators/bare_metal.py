@@ -76,7 +76,8 @@ def run_on_machine(job: RunJob) -> JobResult:
                 result = replace(result, stack_bound=_bound_stack(bench, trace))
             return result
     raise CannotSimulate(
-        f"the module is too large for {' and '.join(machine.name for machine in machines)}"
+        f"the module is too large for {' and '.join(machine.name for machine in machines)}. "
+        "Test the module on your board"
     )
 
 

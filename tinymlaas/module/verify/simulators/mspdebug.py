@@ -86,7 +86,9 @@ def run_in_mspdebug(job: RunJob) -> JobResult:
     except CannotLink as error:
         raise CannotSimulate(*error.reasons) from None
     except LinkOverflow:
-        raise CannotSimulate(f"the module is too large for {MACHINE}") from None
+        raise CannotSimulate(
+            f"the module is too large for {MACHINE}. Test the module on your board"
+        ) from None
     text = _simulate(bench, (*_mspdebug_commands(job), "run"))
     end = re.search(r"^end: (.*)", text, re.MULTILINE)
     if end is None:

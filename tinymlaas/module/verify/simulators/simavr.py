@@ -80,7 +80,9 @@ def run_in_simavr(job: RunJob) -> JobResult:
         work = ModuleWork(total=Work(cycles=cycles[0])) if runs[0][1] else None
         return JobResult(number, tuple(part for part, _ in runs), work, cycles=cycles)
     names = " and ".join(chip.cpu for chip in chips)
-    raise CannotSimulate(f"with the test harness, the module is too large for {names}")
+    raise CannotSimulate(
+        f"with the test harness, the module is too large for {names}. Test the module on your board"
+    )
 
 
 def _run_in_batches(bench: RunFolder, chip: Chip) -> Iterator[HarnessRun]:

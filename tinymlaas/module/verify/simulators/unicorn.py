@@ -76,7 +76,10 @@ def run_program(
     command = [tool_paths.python_executable(), "-I", "-S", str(_SCRIPT), _SETTINGS]
     done = bench.run_command(command, machine.name, simulated=True)
     if done.returncode == _OWN_ERROR:
-        raise ToolchainError(f"Unicorn has failed: {done.stderr.strip()[:200]}")
+        raise ToolchainError(
+            f"Unicorn has failed: {done.stderr.strip()[:200]}. "
+            "Run 'tinymlaas doctor' to check the tools"
+        )
     return done
 
 

@@ -234,7 +234,8 @@ def _count_columns(first: Any) -> int:
             "sklearn.utils.validation.validate_data(self, X) in its fit, and fit the model again"
         )
     raise UnsupportedModel(
-        "the model does not take rows of a table, which is the only input that can be converted"
+        "the model does not take rows of a table, which is the only input that can be converted. "
+        "Fit it on columns of numbers"
     )
 
 

@@ -135,7 +135,8 @@ class PredictionComparison:
             if actual.shape != expected.shape:
                 raise UnsupportedModel(
                     f"the converted model gives {actual.shape[1]} values for a row, but the "
-                    f"original's {prediction.method} gives {expected.shape[1]}"
+                    f"original's {prediction.method} gives {expected.shape[1]}. "
+                    "Please report it, with the model if you can"
                 )
             bound = np.zeros_like(expected) if prediction.exact else find_tolerance(expected)
             differs = ~(np.abs(actual - expected) <= bound).all(axis=1)

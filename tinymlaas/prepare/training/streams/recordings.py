@@ -155,7 +155,7 @@ def _merge_background(request: TrainingRequest) -> tuple[DataSet, list[str]]:
     if unknown and request.design is None:
         raise UsageError(
             f"--background: there is no class {name_list(unknown)}; "
-            f"the recordings have {name_list(data.classes)}"
+            f"the recordings have {name_list(data.classes)}. Give one of these"
         )
     background = [x for x in data.classes if x in background_names or is_background_name(x)]
     # Takes with the labels 0 and 1 may as well be two gestures.

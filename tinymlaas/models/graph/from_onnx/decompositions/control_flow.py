@@ -57,7 +57,9 @@ def loop(node: Node, rewriter: Rewriter) -> None:
 def scan(node: Node, rewriter: Rewriter) -> None:
     """Unroll a Scan over axes of known length (ONNX Scan-9)."""
     if rewriter.opset < _SCAN_OPSET:
-        raise UnsupportedModel("Scan: only its form since opset 9 is supported")
+        raise UnsupportedModel(
+            "Scan: only its form since opset 9 is supported. Export the model with a newer opset"
+        )
     attrs = attributes(node)
     scans = attrs["num_scan_inputs"]
     states = list(node.input[: len(node.input) - scans])

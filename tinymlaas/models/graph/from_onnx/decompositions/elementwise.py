@@ -24,7 +24,9 @@ def dropout(node: Node, rewriter: Rewriter) -> None:
         training = rewriter.constant(node.input[2])
         ratio = 0.5 if not node.input[1] else rewriter.constant(node.input[1])
         if training is None or (bool(training) and ratio != 0):
-            raise UnsupportedModel("Dropout: in training mode its output is random")
+            raise UnsupportedModel(
+                "Dropout: in training mode its output is random. Export the model for inference"
+            )
     x = node.input[0]
     rewriter.add_op("Identity", x, outputs=node.output[:1])
     if len(node.output) > 1 and node.output[1]:

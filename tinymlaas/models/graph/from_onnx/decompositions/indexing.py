@@ -74,7 +74,9 @@ def cumsum(node: Node, rewriter: Rewriter) -> None:
     shape = rewriter.shape(x)
     axis = int(axis_value.item()) % len(shape)
     if shape[axis] > _MAX_CUMSUM:
-        raise UnsupportedModel(f"CumSum: an axis of more than {_MAX_CUMSUM} is not supported")
+        raise UnsupportedModel(
+            f"CumSum: an axis of more than {_MAX_CUMSUM} is not supported. Use a shorter axis"
+        )
     matrix = np.triu(np.ones((shape[axis],) * 2), k=1 if attrs.get("exclusive", 0) else 0)
     if attrs.get("reverse", 0):
         matrix = matrix.T

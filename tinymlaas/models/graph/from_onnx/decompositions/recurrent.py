@@ -123,11 +123,17 @@ class _Direction:
         (name, parameters) = self.activations[number]
         rewriter = self.rewriter
         if name not in _PARAMETERS:
-            raise UnsupportedModel(f"activation {name} of a recurrent layer is not supported")
+            raise UnsupportedModel(
+                f"activation {name} of a recurrent layer is not supported. "
+                "Use the default activations"
+            )
         if name not in ("Affine", "ScaledTanh"):
             return rewriter.add_op(name, x, **parameters)
         if len(parameters) < 2:
-            raise UnsupportedModel(f"activation {name} of a recurrent layer needs alpha, beta")
+            raise UnsupportedModel(
+                f"activation {name} of a recurrent layer needs alpha, beta. "
+                "Use the default activations"
+            )
         alpha = add_float(rewriter, parameters["alpha"])
         beta = add_float(rewriter, parameters["beta"])
         if name == "Affine":

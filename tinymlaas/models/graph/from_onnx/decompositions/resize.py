@@ -32,7 +32,10 @@ def resize(node: Node, rewriter: Rewriter) -> None:
     crops = sampling.coordinate_transformation_mode == "tf_crop_and_resize"
     x = node.input[0]
     if sampling.mode != "nearest" and rewriter.dtype(x) != np.float32:
-        raise UnsupportedModel(f"Resize: mode {sampling.mode} is supported for float32 only")
+        raise UnsupportedModel(
+            f"Resize: mode {sampling.mode} is supported for float32 only. "
+            "Use float32, or another mode"
+        )
     for number, axis in changed_axes(node, rewriter).items():
         matrix = resampling.weight_matrix(axis, sampling)
         bias = np.zeros(axis.after)

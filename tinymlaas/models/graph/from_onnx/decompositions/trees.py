@@ -79,7 +79,8 @@ def _reached_leaves(rewriter: Rewriter, x: str, table: _TreeTable) -> str:
     """Return the index of the leaf that each row of `x` reaches in each tree."""
     if table.depth > MAX_DEPTH:
         raise UnsupportedModel(
-            "the trees have so many categories that only the compiler 'native' compiles them"
+            "the trees have so many categories that only the compiler 'native' compiles them. "
+            "Use --compiler native"
         )
     types = (np.int32, np.float32, np.float32, np.bool_, np.int32, np.int32)
     columns = zip(zip(*table.rows, strict=True), types, strict=True)

@@ -282,7 +282,7 @@ def max_pool(node: Node, rewriter: Rewriter) -> None:
         shape = rewriter.shape(x)
         inside = (taps >= 0) & (taps < shape[axis])
         if not inside.any(axis=0).all():
-            raise UnsupportedModel("MaxPool: a window lies wholly in the padding")
+            raise UnsupportedModel("MaxPool: a window lies wholly in the padding. Use less padding")
         # A tap in the padding repeats another one of its window, which changes no maximum.
         input_indices = np.where(inside, taps, np.where(inside, taps, 0).max(axis=0)).astype(
             np.int64
