@@ -186,8 +186,9 @@ def run(
             stderr = process.communicate()[1].strip()
         # A process that a signal has killed returns the negated number of that signal.
         if -process.returncode in [signal.Signals[name].value for name in _FAULTS]:
-            stderr = (
-                "a module has crashed; add --restart to reset only the crashed device and go on"
+            raise Failure(
+                "the simulator has ended: a module has crashed; add --restart to reset only the "
+                "crashed device and go on"
             )
         raise Failure(
             f"the simulator has ended: {stderr or f'status {process.returncode}'}. Start it again; "
