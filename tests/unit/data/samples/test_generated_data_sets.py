@@ -10,7 +10,8 @@ from tests.fuzz.data_sets.mishaps import draw_case
 READERS = "tinymlaas.data.samples"
 
 
-@pytest.mark.parametrize("seed", [*range(24), 181])  # the first with FLAC files
+# 181 is the first with FLAC files. In 333, only one of two sensors has dates beside its clock.
+@pytest.mark.parametrize("seed", [*range(24), 181, 333])
 def test_a_generated_set_is_read_rightly_or_refused_with_the_cause(seed, tmp_path):
     outcome, details = check_case(draw_case(seed), tmp_path)
     assert outcome in (READ, EXPLAINED), details

@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 import shlex
 import shutil
+from datetime import UTC, datetime
+from itertools import product
 from pathlib import Path
 
 import numpy as np
@@ -101,6 +103,65 @@ def test_coarse_or_unsteady_stamps_do_not_shift_the_sensors(tick, jitter, tmp_pa
     errors = take.readings - truth[first:][: len(take.readings)]
     assert len(errors) > 950
     assert np.sqrt(np.mean(errors[30:-30] ** 2)) < 0.012
+
+
+@pytest.mark.parametrize("heading", ["date,elapsed (s)", "date,time", "timestamp,seconds"])
+@pytest.mark.parametrize("precision", ["seconds", "milliseconds"])
+def test_dates_align_files_whose_own_clocks_begin_at_zero(heading, precision, tmp_path):
+    for sensor, rate, start, axes in (("acc", 50, 0, slice(3)), ("gyr", 100, 1.3, slice(3, 6))):
+        seconds = start + np.arange(5 * rate) / rate
+        lines = [f"{heading},x,y,z"]
+        for second, reading in zip(seconds, move(seconds)[:, axes], strict=True):
+            date = datetime.fromtimestamp(EPOCH + second, UTC).isoformat(timespec=precision)
+            lines.append(",".join([date, *(f"{x:.4f}" for x in (second - start, *reading))]))
+        (tmp_path / f"1_{sensor}.csv").write_text("\n".join(lines) + "\n")
+    data = read(tmp_path, file_pattern=PATTERN)
+    assert data.axes == AXES
+    expected = move(1.3 + np.arange(300) / 100)
+    np.testing.assert_allclose(data.recordings[0].readings[:300], expected, atol=0.02)
+
+
+def test_the_milliseconds_of_a_slow_sensor_are_not_taken_for_microseconds(tmp_path):
+    seconds = np.arange(1500) / 50
+    write_table(tmp_path / "1_acc.csv", "time,x,y,z", seconds * 1000, move(seconds)[:, :3])
+    write_table(tmp_path / "1_air.csv", "time,p", seconds[::50] * 1000, np.sin(seconds[::50] / 2))
+    data = read(tmp_path, file_pattern="*_{sensor:acc,air}.csv")
+    (take,) = data.recordings
+    assert (data.rate, len(take.readings)) == (50, 1451)
+    np.testing.assert_allclose(take.readings[250:1200, 3], np.sin(seconds[250:1200] / 2), atol=0.02)
+
+
+def test_readings_that_were_stamped_in_packets_are_joined_at_their_true_rates(tmp_path):
+    for sensor, rate, axes in (("acc", 50, slice(3)), ("gyr", 100, slice(3, 6))):
+        rows = np.arange(5 * rate)
+        places = rows % 10
+        stamps = (rows - places + 9) / rate + places * 0.0002
+        readings = move(rows / rate)[:, axes]
+        write_table(tmp_path / f"1_{sensor}.csv", "time (s),x,y,z", stamps, readings)
+    data = read(tmp_path, file_pattern=PATTERN)
+    (take,) = data.recordings
+    assert data.rate == 100
+    np.testing.assert_allclose(take.readings[30:450], move(np.arange(30, 450) / 100), atol=0.02)
+
+
+@pytest.mark.parametrize(
+    ("sensors", "form", "pattern"),
+    [
+        (("left", "right"), "turn_{side}/{take}_{sensor}.csv", "*_{sensor:left,right}.csv"),
+        (("1", "2"), "turn_{side}/imu{sensor}_take{take}.csv", "imu{sensor:1,2}_*.csv"),
+    ],
+)
+def test_a_sensors_name_may_also_be_in_a_class_or_a_take(sensors, form, pattern, tmp_path):
+    random = np.random.default_rng(0)
+    pairs = {}
+    for side, take in product(("left", "right"), (1, 2)):
+        names = [form.format(side=side, take=take, sensor=sensor) for sensor in sensors]
+        pairs[names[0]] = dict(zip(sensors, names, strict=True))
+        for name in names:
+            readings = random.normal(size=(100, 3))
+            write_table(tmp_path / name, "time,x,y,z", np.arange(100) / 50, readings)
+    data = read(tmp_path, file_pattern=pattern)
+    assert (data.classes, data.sensors) == (("turn_left", "turn_right"), pairs)
 
 
 def test_sensors_on_one_clock_keep_their_readings_and_the_labels_of_either(tmp_path):

@@ -45,14 +45,12 @@ class FileLabels:
         labels: The class of each file that has one.
         groups: The group of each file that has one.
         name_notes: Notes for the user on whether file names were taken as labels.
-        sensors: The sensor of each file, if a pattern names several.
     """
 
     files: Sequence[Path]
     labels: Mapping[Path, str] = field(default_factory=dict)
     groups: Mapping[Path, str] = field(default_factory=dict)
     name_notes: tuple[str, ...] = ()
-    sensors: Mapping[Path, str] = field(default_factory=dict)
 
     def rename(self, new_paths: Mapping[Path, Path]) -> FileLabels:
         """Return the labels and groups of the files that have `new_paths`, under these."""
@@ -78,10 +76,15 @@ def are_class_folders(files: Iterable[Path], labels: Iterable[object]) -> bool:
 
 def match_pattern(folder: Path, files: Sequence[Path], pattern: str) -> dict[Path, dict[str, str]]:
     """Return the `files` that match a `pattern`, each with its label, group and sensor."""
+    return {file: match.groupdict() for file, match in find_matches(folder, files, pattern).items()}
+
+
+def find_matches(folder: Path, files: Sequence[Path], pattern: str) -> dict[Path, re.Match[str]]:
+    """Return where a `pattern` matches the path in `folder`, for those `files` where it does."""
     matcher = compile_file_pattern(pattern)
     paths = ((file, "/".join(file.parts[len(folder.parts) :])) for file in files)
     return {
-        file: match.groupdict()
+        file: match
         for file, path in paths
         if (match := matcher.fullmatch(path.removesuffix(file.suffix)) or matcher.fullmatch(path))
     }
@@ -107,11 +110,11 @@ def apply_pattern(
         )
     if unmatched_paths := [path for file, path in paths.items() if file not in fields_by_file]:
         notes.append(describe_left_out(unmatched_paths, "--file-pattern does not match"))
-    labels, groups, sensors = (
+    labels, groups = (
         {file: parts[key] for file, parts in fields_by_file.items() if key in parts}
-        for key in ("label", "group", "sensor")
+        for key in ("label", "group")
     )
-    return FileLabels([*fields_by_file], labels, groups, sensors=sensors)
+    return FileLabels([*fields_by_file], labels, groups)
 
 
 def label_files(

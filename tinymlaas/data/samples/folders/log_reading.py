@@ -148,14 +148,16 @@ def _join_bundle(data: bytes, name: str, signal: ColumnSelection, *, gaps: bool)
     Raises:
         UsageError: one is missing or cannot be read, or their time stamps do not allow it.
     """
-    # The inputs and the rate in `signal` describe the joined table, and not one sensor's.
+    # The inputs in `signal` are those of the joined table. Its rate tells packets from bursts.
     own_signal = ColumnSelection(
+        rate=signal.rate,
         label=signal.label,
         group=signal.group,
         guesses_labels=signal.guesses_labels,
         label_is_value=signal.label_is_value,
         finds_takes=signal.finds_takes,
         has_class_folders=signal.has_class_folders,
+        is_one_sensor=True,
     )
     logs = []
     for file in split_bundle(data, name):

@@ -16,7 +16,6 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.left_out import LeftOut
-from tinymlaas.contract.requests.file_pattern import list_sensors
 from tinymlaas.contract.text import path_text
 from tinymlaas.data.samples import file_types
 from tinymlaas.data.samples.folders.annotations import Annotations, find_annotations, without_masks
@@ -263,9 +262,9 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
     # Label the files by the user's pattern, or else by their folders and names.
     by_pattern = apply_pattern(path, files, choice.pattern, notes)
     label_notes = list[str]()
-    if by_pattern.sensors and kind is not LogFolder:
+    recordings = group_by_recording(path, by_pattern.files, choice.pattern)
+    if recordings and kind is not LogFolder:
         raise UsageError(f"{path} has no logs, and only logs can be joined: leave out {{sensor:…}}")
-    recordings = group_by_recording(path, by_pattern.sensors, list_sensors(choice.pattern))
     first_files = {name: list_paths(own_files)[0] for name, own_files in recordings.items()}
     if recordings:
         # A sensor's name is no class, so the rules see each recording's path without it.

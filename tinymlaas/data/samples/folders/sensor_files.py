@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from itertools import accumulate, pairwise
 from pathlib import Path
@@ -17,8 +17,9 @@ from typing import NamedTuple
 from pydantic import NonNegativeInt, TypeAdapter
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.requests.file_pattern import MAX_SENSORS
+from tinymlaas.contract.requests.file_pattern import MAX_SENSORS, list_sensors
 from tinymlaas.contract.text import path_text
+from tinymlaas.data.samples.folders.file_labels import find_matches
 from tinymlaas.data.samples.formats.file_formats import MAX_OUT_BYTES
 from tinymlaas.system.inputs import read_input
 
@@ -45,41 +46,46 @@ class BundledFile(NamedTuple):
     data: bytes
 
 
-def remove_sensor(folder: Path, file: Path, sensor: str) -> Path:
-    """Return the path that a recording in `folder` would have without the name of its `sensor`.
+def _remove_sensor(folder: Path, file: Path, match: re.Match[str], *, everywhere: bool) -> Path:
+    """Return the path that a `file` in `folder` would have without the sensor in its `match`.
 
-    So ``walk/1_acc.csv``, ``acc/walk/1.csv`` and ``walk/1/acc.csv`` all give ``walk/1.csv``.
+    So ``walk/1_acc.csv``, ``acc/walk/1.csv`` and ``walk/1/acc.csv`` all give ``walk/1.csv``. With
+    `everywhere`, the name is also removed where the pattern does not have it.
     """
-    parts = [*file.parts[len(folder.parts) : -1], file.stem]
-    name = re.escape(sensor)
-    # The name may be in a folder and in the file, but may also be a part of another word.
-    as_word = re.compile(rf"(^|[{_SEPARATORS}]){name}(?=$|[{_SEPARATORS}])", re.IGNORECASE)
-    if sensor[0].isalpha() and any(map(as_word.search, parts)):
+    stem = "/".join([*file.parts[len(folder.parts) : -1], file.stem])
+    before = stem[: match.start("sensor")]
+    after = stem[match.end("sensor") :]
+    if before[-1:] in _SEPARATORS and after[:1] in _SEPARATORS:
+        before = before[:-1]
+    parts = (before + after).split("/")
+    if everywhere:
+        name = re.escape(match["sensor"])
+        as_word = re.compile(rf"(^|[{_SEPARATORS}]){name}(?=$|[{_SEPARATORS}])", re.IGNORECASE)
         parts = [as_word.sub("", part) for part in parts]
-    else:
-        before, _, after = _split_at_last("/".join(parts), name)
-        parts = (before + after).split("/")
     remaining_parts = [stripped for part in parts if (stripped := part.strip(_SEPARATORS))]
     return folder / ("/".join(remaining_parts or ["recording"]) + file.suffix)
 
 
-def _split_at_last(text: str, pattern: str) -> tuple[str, str, str]:
-    match = re.fullmatch(f"(.*)({pattern})(.*)", text, re.IGNORECASE | re.DOTALL)
-    return (match[1], match[2], match[3]) if match else (text, "", "")
-
-
 def group_by_recording(
-    folder: Path, sensor_of_file: Mapping[Path, str], sensors: Sequence[str]
+    folder: Path, files: Sequence[Path], pattern: str | None
 ) -> dict[Path, tuple[SensorFile, ...]]:
-    """Return the file of each of the `sensors` for each recording, by its path without them.
+    """Return the file of each sensor in a `pattern` for each recording, by its path without them.
 
     Raises:
         UsageError: a recording has two files of one sensor.
     """
+    if not pattern or not (sensors := list_sensors(pattern)):
+        return {}
+    matches = find_matches(folder, files, pattern)
+    paths = {x: _remove_sensor(folder, x, matches[x], everywhere=False) for x in matches}
+    # A sensor's name elsewhere in a path may belong to the class, as in turn_left/1_left.csv.
+    if len(set(paths.values())) == len(paths):
+        paths = {x: _remove_sensor(folder, x, matches[x], everywhere=True) for x in matches}
     recordings = dict[Path, dict[str, Path]]()
-    for file, sensor in sensor_of_file.items():
-        files = recordings.setdefault(remove_sensor(folder, file, sensor), {})
-        if (other := files.setdefault(sensor.casefold(), file)) != file:
+    for file, match in matches.items():
+        sensor = match["sensor"]
+        own_files = recordings.setdefault(paths[file], {})
+        if (other := own_files.setdefault(sensor.casefold(), file)) != file:
             raise UsageError(
                 path_text(
                     f"{other} and {file} are both the sensor {sensor} of one recording. Rename or "
@@ -87,8 +93,8 @@ def group_by_recording(
                 )
             )
     return {
-        recording: tuple(_describe(folder, x, files.get(x.casefold())) for x in sensors)
-        for recording, files in recordings.items()
+        recording: tuple(_describe(folder, x, own_files.get(x.casefold())) for x in sensors)
+        for recording, own_files in recordings.items()
     }
 
 

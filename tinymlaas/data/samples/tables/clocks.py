@@ -36,12 +36,14 @@ class TimeColumn:
 
     If most cells are no times, `unreadable` is the first of them. With `may_be_hours`, the stamps
     look like ``07:30``: they were read as minutes and seconds, but may be hours and minutes.
+    It `is_spare` if another column has the time as numbers.
     """
 
     heading: str
     seconds: Array
     unreadable: str = ""
     may_be_hours: bool = False
+    is_spare: bool = False
 
 
 def find_named_clock(headings: Iterable[str]) -> str:

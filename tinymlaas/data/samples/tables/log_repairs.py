@@ -52,7 +52,7 @@ def repair_log(table: Table, read_cells: ReadCells, signal: ColumnSelection) -> 
     """
     table = _read_class_marks(table, read_cells, signal)
     table = _join_sensors(table, read_cells)
-    return _spread_packet_stamps(table, signal.rate)
+    return _spread_packet_stamps(table, signal)
 
 
 def _read_class_marks(table: Table, read_cells: ReadCells, signal: ColumnSelection) -> Table:
@@ -136,7 +136,7 @@ def _may_name_sensors(cells: Sequence[str]) -> bool:
     return is_sensor_name(cells[0]) or 1 < len(set(cells)) <= len(cells) / 3
 
 
-def _spread_packet_stamps(table: Table, rate: float | None) -> Table:
+def _spread_packet_stamps(table: Table, signal: ColumnSelection) -> Table:
     """Space the stamps evenly, if readings were stamped as their packets were unpacked.
 
     The rate then follows from the count of readings, and the pauses divide no takes.
@@ -153,25 +153,25 @@ def _spread_packet_stamps(table: Table, rate: float | None) -> Table:
     for column in clocks:
         name = table.name_column(column)
         stamps = table.values[:, column]
-        table, even_stamps = _choose_stamps(table, name, stamps, headings.time_unit(name), rate)
+        table, even_stamps = _choose_stamps(table, name, stamps, headings.time_unit(name), signal)
         if even_stamps is not stamps:
             table = replace(table, values=table.values.copy())
             table.values[:, column] = even_stamps
     if (clock := table.clock) is not None:
-        table, seconds = _choose_stamps(table, clock.heading, clock.seconds, "s", rate)
+        table, seconds = _choose_stamps(table, clock.heading, clock.seconds, "s", signal)
         table = replace(table, clock=replace(clock, seconds=seconds))
     return table
 
 
 def _choose_stamps(
-    table: Table, heading: str, stamps: Array, unit: str | None, rate: float | None
+    table: Table, heading: str, stamps: Array, unit: str | None, signal: ColumnSelection
 ) -> tuple[Table, Array]:
     """Return `table` with a remark on any packets, and the stamps that it is to be read by."""
-    if (even_stamps := spread_backlogs(stamps, unit, rate)) is not None:
+    if (even_stamps := spread_backlogs(stamps, unit, signal.rate)) is not None:
         remark = f"'{heading[:40]}' shows a stalled link that then caught up, which is no pause"
         table = replace(table, remarks=(*table.remarks, remark))
         stamps = even_stamps
-    if (packets := find_packets(stamps, unit, rate)) is None:
+    if (packets := find_packets(stamps, unit, signal.rate)) is None:
         return table, stamps
     are_bursts = packets.are_bursts
     if are_bursts is None:
@@ -191,7 +191,11 @@ def _choose_stamps(
             "--rate"
         )
     table = replace(table, remarks=(*table.remarks, remark))
-    return table, stamps if are_bursts else packets.even_stamps
+    if are_bursts:
+        return table, stamps
+    # A packet arrives with its last reading. That delay matters only beside another sensor.
+    step = np.median(np.diff(packets.even_stamps)) if signal.is_one_sensor else 0
+    return table, packets.even_stamps - step * (packets.size - 1)
 
 
 def _look_like_bursts(values: Array, stamps: Array, firsts: Array) -> bool:

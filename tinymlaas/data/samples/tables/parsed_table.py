@@ -129,6 +129,7 @@ class ColumnSelection:
         are_roles_shown: Whether the caller shows each column's role, so that no remark need do so.
         has_class_folders: Whether the logs lie in the folders of several classes.
         compares_clock: Whether a log's time stamps are compared with an even playback.
+        is_one_sensor: Whether it is a log that will be joined with those of other sensors.
     """
 
     width: int | None = None
@@ -150,3 +151,4 @@ class ColumnSelection:
     are_roles_shown: bool = False
     has_class_folders: bool = False
     compares_clock: bool = False
+    is_one_sensor: bool = False

@@ -134,7 +134,7 @@ def read_table(
         values, dialect = _parse_body(body, dialect, rows, signal, gaps=gaps, log=log)
     # Build the table, with the columns that are no numbers: the time, labels and groups.
     names = tuple(dialect.columns[column] for column in dialect.used) if dialect.columns else ()
-    clock = _read_time_column(body, dialect, len(values)) if log else None
+    clock = _read_time_column(body, dialect, len(values), signal) if log else None
     line_numbers = _line_numbers(body, dialect, len(values))
     if log and stamps and clock is None and not _may_have_numeric_time(dialect):
         clock = read_clock("Serial Monitor", [stamps[line - 1] for line in line_numbers.tolist()])
@@ -167,8 +167,8 @@ def read_table(
         odd = _find_odd_rows(table, body, dialect, signal, gaps=gaps)
         table = _without_rows(table, odd, damage)
     table = _drop_index_column(table)
-    has_readings = is_capture and not gaps and (signal.width or signal.takes_row_windows)
-    if has_readings:
+    has_readings = signal.width or signal.takes_row_windows or signal.is_one_sensor
+    if is_capture and not gaps and has_readings:
         table = repair_log(table, partial(_read_text_column, lines, dialect, table.lines), signal)
     if unread := [name for name in table.text_columns if name != clock_heading]:
         remark = f"columns without numbers were not read: {join_names(unread)}"
@@ -618,21 +618,27 @@ def _count_decimals(cell: str) -> tuple[int, bool]:
     return (len(match[1]), bool(match[2])) if match else (0, False)
 
 
-def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> TimeColumn | None:
+def _read_time_column(
+    body: Sequence[str], form: Dialect, rows: int, signal: ColumnSelection
+) -> TimeColumn | None:
     """Return the first `rows` of a column of dates or times, found by its heading or its cells.
 
     Returns None if there is no such column, or if another column has the time as numbers.
+    One sensor's dates are read even then, since they may be all that it shares with the others.
     """
     times = [position for position, name in enumerate(form.columns) if is_time(name)]
-    if any(position in form.used for position in times):
-        return None
+    has_numbers = any(position in form.used for position in times)
+    if is_spare := has_numbers or (not times and _may_have_numeric_time(form)):
+        if not signal.is_one_sensor:
+            return None
+        times = []
     first = form.split(next(_lines(body, form), ""))
     stamped = [
         position
         for position, cell in enumerate(first)
         if position not in form.used and is_stamp(cell)
     ]
-    if not times and (not stamped or _may_have_numeric_time(form)):
+    if not times and not stamped:
         return None
     # If date and time of day are in separate columns, prefer the time of day.
     column = min(
@@ -641,7 +647,8 @@ def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> TimeColu
     )
     lines = itertools.islice(_lines(body, form), rows)
     cells = form.read_column(lines, column)
-    return read_clock(form.columns[column] if form.columns else str(column + 1), cells)
+    clock = read_clock(form.columns[column] if form.columns else str(column + 1), cells)
+    return replace(clock, is_spare=is_spare)
 
 
 def _may_have_numeric_time(form: Dialect) -> bool:

@@ -7,8 +7,9 @@ at its time stamps. A reading is left out unless all sensors were recording at t
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
+from typing import NamedTuple
 
 import numpy as np
 
@@ -39,6 +40,15 @@ _MAX_VALUES = 1 << 26  # of the joined table, and of one oversampled sensor
 # A note is added if a sensor loses more than this share of its readings.
 _MAX_UNTOLD_LOSS = 0.1
 _MIN_COMMON_READINGS = 2
+_UNIT_FACTOR = 1000  # from one unit of time to the next
+
+
+class _Clock(NamedTuple):
+    """The `seconds` of each row by one column of time stamps, and the `rate` that they show."""
+
+    seconds: Array
+    rate: float
+    is_unit_stated: bool
 
 
 @dataclass(frozen=True)
@@ -46,6 +56,7 @@ class SensorLog:
     """The `table` of one `sensor`, from the file `name`, with its rows in the order of time.
 
     `seconds` has the rising time of each row, and `time_columns` all columns with time stamps.
+    If `seconds` count from the file's beginning, `origin` is that time by another clock, if any.
     """
 
     sensor: str
@@ -54,6 +65,8 @@ class SensorLog:
     seconds: Array
     rate: float
     time_columns: Sequence[int]
+    is_unit_stated: bool
+    origin: float | None
 
     def find_nearest_rows(self, times: Array) -> Array:
         """Return the row that is nearest to each of the `times`."""
@@ -88,7 +101,7 @@ class SensorLog:
 
 def has_time_stamps(table: Table) -> bool:
     """Return whether a log has a clock by which it can be joined with others."""
-    return _choose_clock(table, _find_time_columns(table)) is not None
+    return bool(_list_clocks(table, _find_time_columns(table)))
 
 
 def sort_by_time(table: Table, sensor: str, name: str) -> SensorLog:
@@ -97,13 +110,19 @@ def sort_by_time(table: Table, sensor: str, name: str) -> SensorLog:
     Raises:
         UsageError: it has no time stamps, or they jump back.
     """
+    # Dates beside numbers often tell when a reading arrived, so they may only give the origin.
+    spare_clocks = []
+    if table.clock is not None and table.clock.is_spare:
+        spare_clocks = _list_clocks(table, ())
+        table = replace(table, clock=None)
     time_columns = _find_time_columns(table)
-    if (clock := _choose_clock(table, time_columns)) is None:
+    if not (clocks := _list_clocks(table, time_columns) or spare_clocks):
         raise UsageError(
             f"{name}: has no time stamps to join the sensors by. Head their column as in "
             "'time (ms)'"
         )
-    seconds, rate = clock
+    clock = max(clocks, key=_rank_clock)
+    seconds = clock.seconds
     rows = np.arange(len(seconds))[:: -1 if runs_backwards(seconds) else 1]
     stamped = np.flatnonzero(np.isfinite(seconds[rows]))
     seconds = np.interp(np.arange(len(rows)), stamped, seconds[rows][stamped])
@@ -113,37 +132,74 @@ def sort_by_time(table: Table, sensor: str, name: str) -> SensorLog:
             "the sensors cannot be joined. Save each recording as a file of its own"
         )
     order = np.argsort(seconds, kind="stable")
-    even_seconds = _spread_equal_stamps(seconds[order], rate)
-    return SensorLog(sensor, name, table.keep_rows(rows[order]), even_seconds, rate, time_columns)
+    return SensorLog(
+        sensor,
+        name,
+        table.keep_rows(rows[order]),
+        _spread_equal_stamps(seconds[order], clock.rate),
+        clock.rate,
+        time_columns,
+        clock.is_unit_stated,
+        _find_origin(clock, [*clocks, *spare_clocks]),
+    )
 
 
 def _find_time_columns(table: Table) -> list[int]:
     return find_reading_columns(table).times or find_unusual_times(table, ())
 
 
-def _choose_clock(table: Table, time_columns: Sequence[int]) -> tuple[Array, float] | None:
-    """Return the seconds of each row and the rate, by the clock that other files will share.
-
-    That is the one with the largest times: a date, and not the time since the file began. A clock
-    that is coarser than the readings counts only if there is no other.
-    """
+def _list_clocks(table: Table, time_columns: Sequence[int]) -> list[_Clock]:
     candidates = [
         (table.values[:, column], headings.time_unit(table.name_column(column)))
         for column in time_columns
     ]
     if table.clock is not None and not table.clock.unreadable:
         candidates.append((table.clock.seconds, "s"))
-    clocks = [
-        (stamps * headings.SECONDS_IN[measured[1]], measured[0])
+    return [
+        _Clock(stamps * headings.SECONDS_IN[measured[1]], measured[0], unit is not None)
         for stamps, unit in candidates
         if (measured := measure_rate(stamps, unit))
     ]
 
-    def rank(clock: tuple[Array, float]) -> tuple[bool, float]:
-        is_fine = 2 * np.count_nonzero(np.diff(clock[0])) >= len(clock[0])
-        return bool(is_fine), float(np.nanmax(clock[0]))
 
-    return max(clocks, key=rank, default=None)
+def _rank_clock(clock: _Clock) -> tuple[bool, float]:
+    """Return a key that is highest for the clock that other files will share.
+
+    That is the one with the largest times: a date, and not the time since the file began. A clock
+    that is coarser than the readings counts only if there is no other.
+    """
+    is_fine = 2 * np.count_nonzero(np.diff(clock.seconds)) >= len(clock.seconds)
+    return bool(is_fine), float(np.nanmax(clock.seconds))
+
+
+def _find_origin(clock: _Clock, clocks: Sequence[_Clock]) -> float | None:
+    """Return when a `clock` that begins with its file showed 0, by the latest of the `clocks`."""
+    dates = max((other.seconds for other in clocks), key=np.nanmax)
+    if dates is clock.seconds or abs(np.nanmin(clock.seconds)) * clock.rate > _MAX_JITTER_PERIODS:
+        return None
+    # A coarse clock is exact only where it ticks.
+    ticks = np.flatnonzero(np.abs(np.diff(dates)) > 0) + (0 if runs_backwards(dates) else 1)
+    return float(np.nanmedian((dates - clock.seconds)[ticks]))
+
+
+def _share_clock(logs: Sequence[SensorLog]) -> list[SensorLog]:
+    """Return the `logs` with their times in one unit, and from one origin."""
+    longest_span = max(np.ptp(log.seconds) for log in logs)
+    # A slow sensor's milliseconds look like a fast one's microseconds, but for the log's length.
+    logs = [
+        replace(log, seconds=log.seconds * _UNIT_FACTOR, rate=log.rate / _UNIT_FACTOR)
+        if not log.is_unit_stated and 0.5 < _UNIT_FACTOR * np.ptp(log.seconds) / longest_span < 2
+        else log
+        for log in logs
+    ]
+    origins = [log.origin for log in logs if log.origin is not None]
+    # Each origin is known only to within a reading.
+    if len(origins) < len(logs) or np.ptp(origins) * min(log.rate for log in logs) <= 1:
+        return logs
+    return [
+        replace(log, seconds=log.seconds + (origin - origins[0]))
+        for log, origin in zip(logs, origins, strict=True)
+    ]
 
 
 def _spread_equal_stamps(seconds: Array, rate: float) -> Array:
@@ -166,6 +222,7 @@ def join_by_time(logs: Sequence[SensorLog]) -> Table:
     Raises:
         UsageError: the logs have no time in common, or the table would be too large.
     """
+    logs = _share_clock(logs)
     top_rate = max(log.rate for log in logs)
     fastest = next(log for log in logs if log.rate >= top_rate * (1 - RATE_TOLERANCE))
     is_covered = np.logical_and.reduce([log.covers(fastest.seconds) for log in logs])

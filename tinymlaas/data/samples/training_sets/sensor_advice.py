@@ -86,7 +86,7 @@ def _joins_most_files(root: Path, paths: Sequence[Path], pattern: str) -> bool:
     sensors = list_sensors(pattern)
     matches = match_pattern(root, paths, pattern)
     try:
-        recordings = group_by_recording(root, {x: matches[x]["sensor"] for x in matches}, sensors)
+        recordings = group_by_recording(root, paths, pattern)
     except UsageError:
         return False
     whole_count = sum(len(list_paths(files)) == len(sensors) for files in recordings.values())
