@@ -65,17 +65,12 @@ _CALLS_ESP_NN = (
 )
 _NO_ESP_NN = "no layer calls esp-nn: it takes int8 convolutions, unless RAM is short for them"
 _ON_OUR_MODEL = (
-    "its kernels for the ESP32-S3's vector unit ran on tinymlaas's own model of those "
-    "instructions, not on Espressif's simulator. The export's example tests them on your board. "
-    "For scalar kernels, give --option vector-unit=off"
+    "its kernels for the {chip}'s vector unit ran on tinymlaas's own model of those instructions, "
+    "not on Espressif's simulator. Run the export's example to test them on your board"
 )
-_ON_OUR_P4_MODEL = (
-    "its kernels for the ESP32-P4's vector unit ran on tinymlaas's own model of those "
-    "instructions, not on Espressif's simulator. The export's example tests them on your board. "
-    "For scalar kernels, give --option vector-unit=off",
-    "the stated time holds for a build of its sources with ESP-IDF or Arduino (--export esp-idf "
-    "or --export arduino), which know the chip's revision. The library in lib/ and a device image "
-    "run plain C instead, which takes several times as long",
+_ONLY_P4_SOURCES_ARE_FAST = (
+    "the library in lib/ and a device image cannot use the vector unit, and take several times "
+    "the stated time. Build the sources, with --export esp-idf or --export arduino"
 )
 _P4_WITHOUT_QEMU = (
     "it has no kernels for the ESP32-P4's vector unit, which make int8 convolutions several times "
@@ -309,15 +304,20 @@ class BuiltModule:
         """Return the notes on an ESP32-S3's or P4's vector unit ("PIE"), if `used` or missed."""
         target = self.chosen_for
         if target is None or target.cpu != ESP32_P4:
-            return (_ON_OUR_MODEL,) if used else ()
+            return (_ON_OUR_MODEL.format(chip="ESP32-S3"),) if used else ()
         if isa_of(target).p4_pie:
-            return _ON_OUR_P4_MODEL if used else ()
+            notes = (_ON_OUR_MODEL.format(chip="ESP32-P4"), _ONLY_P4_SOURCES_ARE_FAST)
+            return notes if used else ()
         weighted = ConvLayer | DepthwiseLayer | DenseLayer
         would_gain = any(isinstance(layer, weighted) for layer in all_layers(self.program))
         return (_P4_WITHOUT_QEMU,) if would_gain else ()
 
     def _fast_ram_note(self) -> tuple[str, ...]:
         if self.layout.fast:
+            # An ESP32 has all of .bss in its own RAM, which is the fast one.
+            is_p4 = self.chosen_for is not None and self.chosen_for.cpu == ESP32_P4
+            if is_p4 or family_of(self.core) is CoreFamily.XTENSA:
+                return ()
             return (f"have your linker put the section {FAST_SECTION} into the fast RAM",)
         if self.switches.fast_ram:
             return ("no tensor or scratch memory fits the fast RAM, so it is not used",)

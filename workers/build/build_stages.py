@@ -128,7 +128,7 @@ class PackedModule:
     Attributes:
         manifest: The module's manifest.
         archive: The content of the module's ZIP archive.
-        remark: What could not be verified; it is empty if all was.
+        remarks: Notes for the user, each on one subject, such as what could not be verified.
         work: The cycles and flash reads of one inference, on the first test vector.
         coverage: On which inputs and against which references it was verified.
         own_memory: The bytes that it needs of an accelerator's own memory.
@@ -142,7 +142,7 @@ class PackedModule:
 
     manifest: ModuleManifest
     archive: bytes
-    remark: str = ""
+    remarks: tuple[str, ...] = ()
     work: ModuleWork | None = None
     coverage: Coverage | None = None
     own_memory: OwnMemory | None = None
@@ -463,15 +463,14 @@ class Stages:
         converted = ""
         if self._converts_format():
             converted = f"compiled from the model converted to {self._task.format.other_format}"
-        remarks = (evidence.remark, *notes, static_data_remark(library), converted)
-        remark = "; ".join(filter(None, remarks))
+        remarks = (evidence.remark, static_data_remark(library), *notes, converted)
         archive = pack(manifest, members)
         memory = output.compiled.own_memory
         movable = output.compiled.movable_weights if evidence.work else None
         return PackedModule(
             manifest=manifest,
             archive=archive,
-            remark=remark,
+            remarks=tuple(filter(None, remarks)),
             work=evidence.work,
             coverage=evidence.coverage,
             own_memory=memory,

@@ -245,7 +245,7 @@ def _estimate_fields(estimate: Estimate | None) -> dict[str, object]:
 def _make_report(job: CandidateJob, product: PackedModule, digest: str) -> CandidateReport:
     """Return the report of a finished module, whose archive has this `digest`."""
     report = report_module(product.manifest, product.work, product.coverage, product.own_arithmetic)
-    remarks = (Message(product.remark, "candidate-note"),) if product.remark else ()
+    remarks = [Message(remark, "candidate-note") for remark in product.remarks]
     return report.model_copy(
         update={
             "compiler": job.compiler,

@@ -23,7 +23,10 @@ def static_data_remark(library: Library) -> str:
     """Return a warning for a module that has writable static data; empty if it has none."""
     if not library.variables:
         return ""
-    return f"{_describe(library)}: run one instance at a time; it cannot be installed over the air"
+    return (
+        f"it cannot be installed over the air, since {_describe(library)}. Link it into your "
+        "firmware, and run one instance at a time"
+    )
 
 
 def _describe(library: Library) -> str:

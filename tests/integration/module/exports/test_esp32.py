@@ -139,7 +139,7 @@ def test_esp_nn_is_left_to_the_users_build(user: Cli, tmp_path: Path) -> None:
     ran = user(*asked, *ASKED, "-o", tmp_path)
     assert ran.status == 0, ran.err
     chosen, module = ran.json["candidates"][ran.json["chosen"]], user.home / ran.json["module"]
-    assert "of its layers, which this job did not run" in chosen["reasons"][0]
+    assert "of its layers, which this job did not run" in " ".join(chosen["reasons"])
     component = exported(module, "esp-idf", tmp_path)
     assert "espressif/esp-nn" in (component / "idf_component.yml").read_text()
     assert "PRIVATE TK_ESP_NN" in (component / "CMakeLists.txt").read_text()

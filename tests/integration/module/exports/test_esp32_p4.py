@@ -38,6 +38,21 @@ def test_a_vector_module_is_verified_exported_and_made_an_image(user: Cli, tmp_p
         assert done.status == 0, done.err
 
 
+def test_with_psram_each_note_has_one_subject_and_suits_esp_idf(user: Cli, tmp_path: Path) -> None:
+    ran = user("compile", DIGITS, "--board", "esp32-p4+psram=8M", *ASKED[2:], "-o", tmp_path)
+    assert ran.status == 0, ran.err
+    no_image, on_model, slow_library = ran.json["candidates"][ran.json["chosen"]]["reasons"]
+    assert no_image.startswith("it cannot be installed over the air")
+    assert "own model of those instructions" in on_model
+    assert slow_library.startswith("the library in lib/")
+    readme = (
+        exported(user.home / ran.json["module"], "esp-idf", tmp_path) / "README.md"
+    ).read_text()
+    assert "ESP-IDF and Arduino need nothing for that" in readme
+    assert "to your linker script" not in readme
+    assert "link the verified library" not in readme
+
+
 def test_a_compile_for_a_system_other_than_esp_idf_keeps_the_scalar_kernels(
     user: Cli, tmp_path: Path
 ) -> None:

@@ -172,6 +172,7 @@ def test_init_fails_if_the_fast_buffer_is_not_in_the_fast_ram(
     assert "*(.bss.tinymlaas_fast)" in readme
     assert "131,072 bytes at 0x20000000" in readme
     assert "> DTCMRAM" in readme
+    assert ("CONFIG_FPU" in readme, "CPACR" in readme) == (True, False)
     assert f"`{archive.manifest.name}_self_test` in your production build" in readme
     compiler = archive.manifest.compiler
     compiler = compiler.model_copy(update={"options": {"fast-region": "sram_d2"}})

@@ -69,7 +69,7 @@ def test_digits_model_is_verified_and_fits_an_ice40(made: tuple[Cli, dict]) -> N
     assert chosen.get("milliseconds") is None, "it has no clock before it is routed"
     assert used(chosen)["multipliers"] == 8
     assert chosen["coverage"]["inputs"] >= 20
-    assert "the driver computes SOFTMAX" in chosen["reasons"][0]
+    assert "the driver computes SOFTMAX" in " ".join(chosen["reasons"])
     assert "is not exported" in cli("export", ZIP, "--as", "cmake").err
 
 
