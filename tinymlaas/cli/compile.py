@@ -398,7 +398,9 @@ def print_and_write_result(
         output.reasons(result.status.value, result.reasons)
         output.notices(hints)
         output.notices(notes)
-        if result.candidates and not result.module and not details and not output.as_json:
+        # The only candidate's row would repeat the reasons, unless it has sizes.
+        has_more = len(result.candidates) > 1 or any(x.flash_bytes for x in result.candidates)
+        if has_more and not result.module and not details and not output.as_json:
             output.notices((_point_to_details(result),))
     for write in writers:
         try:

@@ -45,9 +45,15 @@ class Module:
 
         Raises:
             GpuError: this machine cannot run it by that `api`.
+            ValueError: there is no such API, or no unpacked module in `folder`.
         """
         if api not in APIS:
             raise ValueError(f"the API is {' or '.join(APIS)}, not {api!r}")
+        if not Path(folder, "manifest.json").is_file():
+            raise ValueError(
+                f"{folder} is not the folder of a module: unpack the module's ZIP file, and give "
+                "the folder that has manifest.json"
+            )
         self._manifest = json.loads((Path(folder) / "manifest.json").read_bytes())
         name = self._manifest["name"]
         plan = _load_plan(Path(folder))
@@ -146,7 +152,10 @@ class _ModuleCLibrary:
 
 @contextmanager
 def _wrap_device_errors() -> Iterator[None]:
-    import wgpu
+    try:
+        import wgpu
+    except ModuleNotFoundError as error:
+        raise GpuError("WebGPU needs the package wgpu: pip install wgpu") from error
 
     try:
         yield

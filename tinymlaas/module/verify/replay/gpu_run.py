@@ -47,7 +47,10 @@ def replay_on_gpu(archive: Archive, api: str) -> Verification:
             outputs.append(tuple(module(*sample)))
             seconds.append(time.perf_counter() - began)
     except GpuError as error:
-        raise UsageError(str(error)) from None
+        if isinstance(error.__cause__, ModuleNotFoundError):
+            raise error.__cause__ from None  # the command then names the extra to install
+        advice = ". Without CUDA, give --gpu webgpu" if api == "cuda" else ""
+        raise UsageError(f"{error}{advice}") from None
     run = RunResult(
         outputs=tuple(outputs),
         instructions=None,

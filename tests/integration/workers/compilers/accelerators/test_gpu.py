@@ -6,12 +6,14 @@ import os
 import runpy
 import shutil
 import subprocess
+import sys
 import zipfile
 from importlib.resources import files
 from pathlib import Path
 
 import numpy as np
 import pytest
+from onnx import parser
 
 from tests.support.cli.runner import Cli
 from tests.support.compiler.operators.mlperf_files import FOLDER, MODELS, content
@@ -57,7 +59,10 @@ def test_gpu_module_is_only_built_and_reports_no_time(cli: Cli) -> None:
     (report,) = cli("compile", "net.tflite", "--board", "gpu", "--json").json["candidates"]
     assert (report["status"], report["level"], report["bit_exact"]) == ("built", "host", True)
     assert "milliseconds" not in report
-    assert "also at the same time" not in (cli.home / "include/net.h").read_text()
+    header = (cli.home / "include/net.h").read_text()
+    assert "also at the same time" not in header
+    assert "no system call" not in header
+    assert "with WebGPU -2 without a device" in header
     assert "--gpu is webgpu or cuda" in cli("verify", ZIP, "--gpu", "opencl").err
     assert "is not exported" in cli("export", ZIP, "--as", "cmake").err
 
@@ -66,6 +71,33 @@ def test_gpu_module_is_executed_only_on_a_real_gpu(cli: Cli) -> None:
     said = cli("verify", ZIP, "--gpu", "WebGPU").out
     assert "bit-exact yes" in " ".join(said.split())
     assert ("executed" in said) == ("ms per inference" in said) == ("llvmpipe" not in said)
+
+
+def test_an_operator_that_only_the_gpu_lacks_is_refused_with_a_board_that_has_it(cli: Cli) -> None:
+    model = parser.parse_model(
+        '<ir_version: 8, opset_import: ["" : 17]> g (float[1, 8] x) => (float[1, 3] v, '
+        "int64[1, 3] i) <int64[1] k = {3}> { v, i = TopK(x, k) }"
+    )
+    (cli.home / "top.onnx").write_bytes(model.SerializeToString())
+    refusal = cli("compile", "top.onnx", "--board", "gpu").err
+    assert "(TopK, float32) is not supported" in refusal
+    assert "than a CPU: try --board host" in refusal
+    assert "--details" not in refusal
+
+
+def test_the_python_runner_says_what_it_lacks(cli: Cli, monkeypatch) -> None:
+    runner = runpy.run_path(str(cli.home / "src/gpu/run.py"))
+    with pytest.raises(ValueError, match=r"net-gpu\.zip is not the folder of a module: unpack"):
+        runner["Module"](cli.home / ZIP)
+    monkeypatch.setitem(sys.modules, "wgpu", None)
+    with pytest.raises(runner["GpuError"], match="pip install wgpu"):
+        runner["Module"](cli.home)
+
+
+def test_verify_offers_webgpu_where_cuda_fails(cli: Cli, tmp_path: Path, monkeypatch) -> None:
+    (tmp_path / "nvcc").symlink_to("/bin/false")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=os.pathsep)
+    assert "Without CUDA, give --gpu webgpu" in cli("verify", ZIP, "--gpu", "cuda").err
 
 
 def build_webgpu_runner(folder: Path) -> None:
