@@ -427,7 +427,7 @@ def _open_farm_client(tenant: str | None, farm: str | None) -> Client | HttpClie
             raise UsageError(
                 f"no farm: give --farm URL and set {settings.API_TOKEN_VARIABLE}, or set "
                 f"{' and '.join(settings.REQUIRED)}. The command 'tinymlaas farm up --private "
-                "--state DIR' starts one here and writes its settings to DIR/env"
+                "--state DIR' starts one here; while it runs, '. DIR/env' sets these"
             )
         return _open_amqp_client(tenant)
     from tinymlaas.client.jobs.http.client import HttpClient

@@ -228,9 +228,7 @@ class Code(Enum):
         "for a verified module, change that part of the model. To compile and link it as it is, "
         "set TINYMLAAS_TFLM_ROOT to a TFLM source tree"
     )
-    TOO_FEW_SAMPLES = _Warns(
-        "cannot tell whether {what} still found: {why}; give more such samples{how}"
-    )
+    TOO_FEW_SAMPLES = _Warns("cannot tell whether {what} still found: {why}; add such samples{how}")
     UNUSABLE_OBJECT = _Stops(
         "a stored object cannot be used: {why}. Submit the job again under a new id"
     )

@@ -14,7 +14,7 @@ _MAX_LISTED_NAMES = 8
 _DETECTED_ENCODINGS = ["utf_8", "utf_32", "utf_16", "cp1252", "latin_1"]
 _WIDE_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
 _MAX_CUT_BYTES = 4096
-ZEROS_CAUSE = "it has zero bytes, so it is binary, or UTF-16 without a byte order mark"
+ZEROS_CAUSE = "it holds NUL characters, so it is binary, or UTF-16 without a byte order mark"
 ENCODINGS = (
     "(cp|windows|ibm)[-_]?[0-9]{3,4}|iso[-_]?8859[-_][0-9]{1,2}|latin[-_]?[0-9]{1,2}|ascii"
     "|utf[-_]?(8|(16|32)([-_]?(b|l)e)?)|koi8[-_](r|u)|mac[-_]?(roman|cyrillic)"

@@ -10,5 +10,5 @@ from tinymlaas.system import settings
 def test_error_names_both_ways_to_reach_a_farm(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in (*settings.REQUIRED, settings.AMQP_FILE_VARIABLE, settings.API_URL_VARIABLE):
         monkeypatch.delenv(name, raising=False)
-    with pytest.raises(UsageError, match=r"--farm URL .* or set TINYMLAAS_AMQP_URL"):
+    with pytest.raises(UsageError, match=r"--farm URL .* or set TINYMLAAS_AMQP_URL.*'\. DIR/env'"):
         _open_farm_client(tenant=None, farm=None)

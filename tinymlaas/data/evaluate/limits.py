@@ -458,5 +458,6 @@ def _warn_unsure(
         max_samples = max(metric.samples for metric in unsure)
         count = f"{max_samples:,} sample" if max_samples == 1 else f"{max_samples:,} samples"
         too_few = f"it has only {count}" if len(unsure) == 1 else f"each has at most {count}"
-        reason = too_few if max_samples else "there is no such sample"
+        none = f"{'it has' if len(unsure) == 1 else 'they have'} no samples"
+        reason = too_few if max_samples else none
     yield Code.TOO_FEW_SAMPLES(what=subject, why=reason, how=advice)

@@ -32,8 +32,11 @@ def replace_array(source: bytes, file: str, manifest: ModuleManifest) -> bytes:
     if b"\0" in source:  # compilers read no UTF-16; any other source keeps its bytes
         try:
             source = decode_text(source).encode("utf-8-sig")
-        except UnicodeError as error:
-            raise UsageError(f"{file}: {error}: save it as UTF-8") from None
+        except UnicodeError:
+            raise UsageError(
+                f"{file} is not C source in UTF-8: give --array the C file that defines the "
+                "model's array, such as model.cc"
+            ) from None
     macro = f"{manifest.name.upper()}_TFLM_MODEL".encode()
     model = extract_tflite(source, file)
     if model is None:

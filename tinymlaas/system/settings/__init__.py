@@ -165,7 +165,7 @@ def farm_from_environment(environment: Mapping[str, str] = os.environ) -> FarmSe
     if missing:
         raise UsageError(
             f"no farm: set {' and '.join(missing)}; 'tinymlaas farm up --private --state DIR' "
-            "starts one here and writes them to DIR/env"
+            "starts one here, and while it runs, '. DIR/env' sets them"
             + (f"; {API_URL_VARIABLE} is not enough for this" if api_url(environment) else "")
         )
     tenant = valid_tenant(environment.get(TENANT_VARIABLE) or "default", TENANT_VARIABLE)

@@ -222,6 +222,8 @@ def test_array_that_does_not_go_with_the_module_is_refused(modules: Modules, use
         replace_array(c_array("char m", tally()).encode(), "m.cc", manifest)
     with pytest.raises(UsageError, match="no C array of a TFLite model"):
         replace_array(b"extern const unsigned char g_model[];\n", "m.h", manifest)
+    with pytest.raises(UsageError, match=r"is not C source in UTF-8: give --array the C file"):
+        replace_array(DIGITS, "digits.tflite", manifest)
     refused = user("export", modules("digits"), "--as", "cmake", "--array", "m.cc")
     assert refused.status == 2
     assert "add --as tflm" in refused.lines[0]

@@ -13,9 +13,9 @@ from tinymlaas.client.inference.profiles import profile_of
 from tinymlaas.client.reports.layer_times import describe_scaling, scale_to_stated_time
 from tinymlaas.client.reports.module_display import describe_module
 from tinymlaas.client.reports.page import render_report
-from tinymlaas.client.reports.render.profile import layer_profile_table
+from tinymlaas.client.reports.render.profile import layer_profile_table, layer_times_table
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.module.timing import WorstCase
+from tinymlaas.contract.module.timing import LayerTime, WorstCase
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.module.archive import read_archive
 from tinymlaas.storage.memory import MemoryStore
@@ -74,3 +74,10 @@ def test_work_outside_the_layers_gets_a_row_and_is_not_spread_over_them() -> Non
     assert layer.cycles == slowest.cycles
     assert (other.name, other.cycles) == ("other work", TRACED.cycles - slowest.cycles)
     assert describe_scaling(partial, chosen) == ""
+
+
+@pytest.mark.parametrize("second", ["Conv 0", "Conv 0 to Tanh 1", "Conv 1"])
+def test_two_rows_of_one_operator_are_explained(second: str) -> None:
+    layers = [LayerTime(operator=operator, nanoseconds=5) for operator in ("Conv 0", second)]
+    *_, last_line = layer_times_table(layers)
+    assert ("a row for each of its steps" in str(last_line)) == (second != "Conv 1")

@@ -103,6 +103,7 @@ def test_too_few_samples_of_a_class_are_inconclusive(rare, doubted):
     judged = limits.check_part_losses(of(np.eye(2)[labels], np.eye(2)[labels], labels=labels), 0.01)
     assert judged.broken == ()
     assert any("cannot tell whether class '1'" in line for line in judged.doubts) == doubted
+    assert any("it has no samples; add such" in line for line in judged.doubts) == (rare == 0)
 
 
 def test_each_output_value_is_evaluated_in_its_own_unit(rng):

@@ -27,6 +27,9 @@ def layer_times_table(layers: Sequence[LayerTime]) -> Iterator[RenderableType]:
         table.add_row(Text(layer.operator), *cells)
     yield table
     yield Text(f"{total / 1e3:,.1f} µs on this machine: the sum of each layer's shortest time")
+    # A row such as "Conv 0 to Relu 1" begins with the same operator as "Conv 0".
+    if len({layer.operator.partition(" to ")[0] for layer in layers}) < len(layers):
+        yield Text("An operator has a row for each of its steps, such as transposing its input")
 
 
 def layer_profile_table(traced: ModuleProfile, winner: CandidateReport) -> Iterator[RenderableType]:
