@@ -538,7 +538,7 @@ class Code(Enum):
     )
     CLASS_PER_FILE = _Warns(
         "each class is one file, so the model may only tell these files apart. If they all show "
-        "normal running, give --file-pattern '{{group}}' for an anomaly detector"
+        "normal running, give {option} for an anomaly detector"
     )
     LEVEL_TELLS_CLASS = _Warns(
         "the level of {columns} at the start and end of a recording is enough to tell its class. "

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     )
     from tinymlaas.data.samples.folders.data_sets import list_test_paths
     from tinymlaas.data.samples.folders.index_files import IndexFile
+    from tinymlaas.data.samples.folders.pattern_advice import suggest_option
     from tinymlaas.data.samples.formats.file_formats import MAX_OUT_BYTES
     from tinymlaas.data.samples.formats.iterables import collect_samples
     from tinymlaas.data.samples.formats.python_objects import (

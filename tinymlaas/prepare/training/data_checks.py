@@ -32,6 +32,7 @@ from tinymlaas.data.samples import (
     DataSet,
     Recording,
     list_copied_test_rows,
+    suggest_option,
 )
 from tinymlaas.models.arrays import Array
 from tinymlaas.prepare.compression.splitting import LabelledFile, hash_samples, hold_out_groups
@@ -148,7 +149,9 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
         )
     else:
         regrouped, correlated_classes = _divide_single_groups(user_split.training, data)
-        notes += _describe_correlated_classes(correlated_classes, user_split.classes, regrouped)
+        notes += _describe_correlated_classes(
+            correlated_classes, user_split.classes, regrouped, data
+        )
         regrouped = group_near_copies(
             regrouped, user_split.classes, notes, may_leak=request.may_leak, window=window
         )
@@ -240,12 +243,12 @@ def _describe_shared_groups(training: list[Recording], test: list[Recording]) ->
 
 
 def _describe_correlated_classes(
-    numbers: Sequence[int], classes: Sequence[str], recordings: Sequence[Recording]
+    numbers: Sequence[int], classes: Sequence[str], recordings: Sequence[Recording], data: DataSet
 ) -> Iterator[str]:
     if numbers:
         yield Code.CLASS_FROM_ONE_GROUP(classes=name_list([classes[label] for label in numbers]))
     if len(numbers) > 1 and _has_file_per_class(recordings):
-        yield Code.CLASS_PER_FILE()
+        yield Code.CLASS_PER_FILE(option=suggest_option("{group}", data.sensors.values()))
 
 
 def _describe_untested_classes(

@@ -19,6 +19,7 @@ from tinymlaas.contract.requests.file_pattern import parse_file_pattern
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.data.samples import IndexFile, ModelTensors, load
 from tinymlaas.data.samples.folder_samples import open_samples
+from tinymlaas.data.samples.training_sets.summary import summarise_recordings
 from tinymlaas.data.samples.training_sets.written_index import write_index
 from tinymlaas.data.user_files.excerpts import ExcerptReader
 
@@ -295,3 +296,61 @@ def test_the_refusal_of_a_zip_file_names_only_paths_that_the_user_has(tmp_path):
     archive = shutil.make_archive(str(tmp_path / "day"), "zip", tmp_path, "day")
     with pytest.raises(UsageError, match=f"^{re.escape(archive)}: run/0_acc.csv and"):
         read(Path(archive))
+
+
+def write_people(folder: Path, form: str) -> None:
+    for person in ("anna", "ben", "cy"):
+        for label in ("shake", "walk"):
+            write_pair(folder, form.format(person=person, label=label))
+
+
+def list_patterns(notes: tuple[str, ...]) -> list[str]:
+    return re.findall("--file-pattern '(.*?)'", " ".join(notes))
+
+
+@pytest.mark.parametrize(
+    "form",
+    [
+        "{person}/{label}/{{}}.csv",
+        "{person}/{label}_{{}}.csv",
+        "{person}/{{}}-{label}.csv",
+        "{person}/{label}_1_{{}}.csv",
+        "{person}/{label}/1/{{}}.csv",
+        "{person}/{label}/a_{{}}_1.csv",
+        "{{}}/{person}/{label}.csv",
+    ],
+)
+def test_patterns_that_notes_suggest_keep_the_sensors_and_work(form, tmp_path):
+    write_people(tmp_path, form)
+    notes = read(tmp_path, file_pattern=find_advised_pattern(tmp_path)).notes
+    as_class, *as_group = (read(tmp_path, file_pattern=x) for x in list_patterns(notes))
+    assert (as_class.classes, as_class.groups) == (("shake", "walk"), ("anna", "ben", "cy"))
+    assert as_class.axes == AXES
+    for data in as_group:
+        assert (data.classes, data.groups, data.axes) == (as_class.groups, as_class.classes, AXES)
+    assert all((tmp_path / x).is_file() for x in re.findall(r"\S+\.csv(?= )", " ".join(notes)))
+
+
+def test_patterns_for_files_without_classes_keep_the_sensors(tmp_path):
+    write_people(tmp_path, "{label}_{person}_{{}}.csv")
+    notes = summarise_recordings(read(tmp_path, file_pattern=PATTERN)).notes
+    data_sets = [read(tmp_path, file_pattern=pattern) for pattern in list_patterns(notes)]
+    assert [(x.classes, x.axes) for x in data_sets] == [(("shake", "walk"), AXES)] * 2
+
+
+def test_a_pattern_that_ends_at_the_sensors_folder_is_offered_with_them(tmp_path):
+    write_people(tmp_path, "{person}/{label}/{{}}.csv")
+    pattern = find_advised_pattern(tmp_path, "{group}/{label}")
+    assert read(tmp_path, file_pattern=pattern).classes == ("shake", "walk")
+
+
+@pytest.mark.parametrize("names", ["acc,gy", "ac,gy", "accel,gyro"])
+def test_a_misspelt_sensor_is_refused_with_the_names_of_the_files(names, tmp_path):
+    write_classes(tmp_path)
+    assert find_advised_pattern(tmp_path, f"*_{{sensor:{names}}}.csv") == PATTERN
+
+
+def test_an_unknown_sensor_is_refused_with_a_file_that_was_left_out(tmp_path):
+    write_classes(tmp_path)
+    with pytest.raises(UsageError, match=r"sensor spin, and leaves out files such as run/0_gyr"):
+        read(tmp_path, file_pattern="*_{sensor:acc,spin}.csv")

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
 from pathlib import Path
@@ -24,6 +24,7 @@ from tinymlaas.data.samples.folders.data_sets import (
     find_subfolder,
     strip_split,
 )
+from tinymlaas.data.samples.folders.pattern_advice import SensorPaths, suggest_option
 from tinymlaas.data.samples.formats import edge_impulse
 from tinymlaas.data.samples.naming import PERSON_WORDS
 from tinymlaas.models.arrays import Array
@@ -124,11 +125,13 @@ def label_files(
     notes: list[str],
     *,
     are_long: bool = False,
+    joined: Collection[SensorPaths] = (),
 ) -> FileLabels:
     """Label `files` with classes and groups from their folders, or else from their names.
 
     `are_long` says that each file gives many samples, so a class may have only one file. `classes`
     are the model's, if there is one. Stray files are left out, and reported in `notes`.
+    `joined` has the real paths if the `files` stand for recordings of several sensors.
 
     Raises:
         UsageError: about half are in a subfolder, or Edge Impulse's list cannot be read.
@@ -141,7 +144,9 @@ def label_files(
         ):
             notes.append(describe_left_out(stray_folders, "a folder beside the files"))
         name_notes = list[str]()
-        labels = label_loose_files(folder, loose, classes, name_notes, are_long=are_long)
+        labels = label_loose_files(
+            folder, loose, classes, name_notes, are_long=are_long, joined=joined
+        )
         notes += name_notes
         return FileLabels(loose, labels, _find_people(loose), tuple(name_notes))
     if 2 * len(loose) >= len(files):
@@ -155,16 +160,25 @@ def label_files(
     inner = {file: find_subfolder(outer_folders[outer[file]], file) or "" for file in files}
     if not all(inner.values()) or len(set(inner.values())) < 2:
         return FileLabels(files, outer, _find_people(files))
-    return _choose_level(files, outer, inner, classes or (), notes, are_long=are_long)
+    return _choose_level(
+        files, outer, inner, classes or (), notes, are_long=are_long, joined=joined
+    )
 
 
 def reconsider_folders(
-    folder: Path, labelling: FileLabels, classes: Sequence[str] | None, notes: list[str]
+    folder: Path,
+    labelling: FileLabels,
+    classes: Sequence[str] | None,
+    notes: list[str],
+    *,
+    are_long: bool,
+    joined: Mapping[Path, SensorPaths],
 ) -> FileLabels:
     """Take the classes from file names if these match the model's `classes` and folders do not.
 
     The folders are then the groups, as in ``anna/walk_1.csv``. Without a model, the folders stay
-    the classes, and a note says how to use the file names instead.
+    the classes, and a note says how to use the file names instead. For `are_long` and `joined`,
+    see `label_files`.
     """
     folder_of = {file: find_subfolder(folder, file) or "" for file in labelling.files}
     folders = {*folder_of.values()}
@@ -179,20 +193,28 @@ def reconsider_folders(
     if "" in distinct_names or len(pairs) == len(folders):
         return labelling
     file = labelling.files[0]
-    example_path = labelling.files[0].relative_to(folder).as_posix()
+    real_paths = filter(None, joined.get(file, {}).values())
+    example_path = next(real_paths, file.relative_to(folder).as_posix())
     # Numbered folders are valid classes, so the names do not overrule them.
     if len(distinct_names.intersection(classes or ())) > 1 and not all(map(str.isdecimal, folders)):
         note = f"the files' names are their classes, and the folders the groups: {example_path} is "
         note += f"'{names[file]}'"
         labelling = FileLabels(labelling.files, names, folder_of if len(folders) > 1 else {})
     elif len(pairs) >= 2 * len(distinct_names) and (pattern := _suggest_pattern(folder, names)):
-        note = (
-            f"the folders, such as {folder_of[file]}, are the classes; if the files' names are, as "
-        )
-        note += (
-            f"in {example_path}, give --file-pattern '{pattern}'; if they are people or machines, "
-        )
-        note += repr(pattern.replace("{group}/{label}", "{label}/{group}"))
+        as_class = suggest_option(pattern, joined.values())
+        swapped = pattern.replace("{group}/{label}", "{label}/{group}")
+        note = f"the folders, such as {folder_of[file]}, are the classes"
+        if are_long or joined:
+            note += (
+                f". If the class of {example_path} is {names[file]}, give {as_class}. If "
+                f"{names[file]} is a person or a machine, give "
+                + suggest_option(swapped, joined.values())
+            )
+        else:  # such a job packs this note with its samples, whose bytes must not change
+            note += (
+                f"; if the files' names are, as in {example_path}, give {as_class}; if they are "
+                f"people or machines, {swapped!r}"
+            )
     else:
         return labelling
     notes.append(path_text(note))
@@ -235,6 +257,7 @@ def _choose_level(
     notes: list[str],
     *,
     are_long: bool,
+    joined: Collection[SensorPaths],
 ) -> FileLabels:
     """Label files by one of two levels of folders; the other level may give their groups.
 
@@ -258,7 +281,7 @@ def _choose_level(
         notes.append(
             path_text(
                 f"the outer folders, such as {first[files[0]]}, are the classes; if the inner ones "
-                "are, give --file-pattern '{group}/{label}/*'"
+                "are, give " + suggest_option("{group}/{label}/*", joined)
             )
         )
     return FileLabels(files, first)
@@ -271,6 +294,7 @@ def label_loose_files(
     notes: list[str],
     *,
     are_long: bool = False,
+    joined: Collection[SensorPaths] = (),
 ) -> dict[Path, str]:
     """Return the class of each file that lies directly in `folder`; empty if none is found.
 
@@ -315,10 +339,12 @@ def label_loose_files(
         return {}
     first = next(file for file in files if labels[file])
     if classes is None and (_has_two_fields(class_names) or all(map(_PERSON.search, class_names))):
+        pattern = _suggest_two_fields(first.stem)
+        option = suggest_option(pattern, joined) if joined else f"--file-pattern, as in '{pattern}'"
         notes.append(
             path_text(
                 f"no labels were read, as a name such as {first.name} may hold both a class and a "
-                f"group: give --file-pattern, as in '{_suggest_two_fields(first.stem)}'"
+                f"group: give {option}"
             )
         )
         return {}

@@ -163,8 +163,8 @@ def _join_bundle(data: bytes, name: str, signal: ColumnSelection, *, gaps: bool)
     for file in split_bundle(data, name):
         if not file.name:
             raise UsageError(
-                f"{name}: its recording has no file of the sensor {file.sensor}. Add that file to "
-                "the index, or leave the recording out"
+                f"{name}: its recording has no file of the sensor {file.sensor}. Add that file, "
+                "or leave the recording out"
             )
         try:
             table = _parse_table(file.data or b"\n", file.name, own_signal, gaps=gaps)

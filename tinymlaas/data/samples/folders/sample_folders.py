@@ -37,7 +37,13 @@ from tinymlaas.data.samples.folders.file_labels import (
 )
 from tinymlaas.data.samples.folders.index_files import IndexFile, IndexRow
 from tinymlaas.data.samples.folders.merged_classes import restore_merged_classes
-from tinymlaas.data.samples.folders.sensor_files import SensorFile, group_by_recording, list_paths
+from tinymlaas.data.samples.folders.pattern_advice import SensorPaths
+from tinymlaas.data.samples.folders.sensor_files import (
+    SensorFile,
+    check_sensor_names,
+    group_by_recording,
+    list_paths,
+)
 from tinymlaas.data.samples.folders.unread_kinds import describe_unreadable_files
 from tinymlaas.data.samples.formats import edge_impulse
 from tinymlaas.data.samples.formats.file_formats import MAX_OUT_BYTES
@@ -260,6 +266,7 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
     if any(file_types.NPY.has_suffix(x) and is_label(x.stem) for x in files):
         return ArrayFolder(path, [*filter(file_types.NPY.has_suffix, files)], tuple(notes))
     # Label the files by the user's pattern, or else by their folders and names.
+    check_sensor_names(path, files, choice.pattern)
     by_pattern = apply_pattern(path, files, choice.pattern, notes)
     label_notes = list[str]()
     recordings = group_by_recording(path, by_pattern.files, choice.pattern)
@@ -269,11 +276,14 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
     if recordings:
         # A sensor's name is no class, so the rules see each recording's path without it.
         plain_paths = by_pattern.rename({file: name for name, file in first_files.items()})
-        labelling = _label(path, plain_paths, choice, label_notes, are_logs=True)
+        joined = {name: {x.sensor: x.name for x in recordings[name]} for name in recordings}
+        labelling = _label(path, plain_paths, choice, label_notes, are_logs=True, joined=joined)
         labelling = labelling.rename(first_files)
         by_pattern = plain_paths.rename(first_files)
     else:
-        labelling = _label(path, by_pattern, choice, label_notes, are_logs=kind is LogFolder)
+        labelling = _label(
+            path, by_pattern, choice, label_notes, are_logs=kind is LogFolder, joined={}
+        )
     # Choose the files, and attach their groups. Annotations, if there are any, replace classes.
     folder = kind.from_files(path, labelling.files, purpose, choice.most, spread=choice.spread)
     if groups := by_pattern.groups or labelling.groups:
@@ -300,15 +310,25 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
 
 
 def _label(
-    path: Path, by_pattern: FileLabels, choice: FolderChoice, notes: list[str], *, are_logs: bool
+    path: Path,
+    by_pattern: FileLabels,
+    choice: FolderChoice,
+    notes: list[str],
+    *,
+    are_logs: bool,
+    joined: Mapping[Path, SensorPaths],
 ) -> FileLabels:
     """Return the classes of the files in `path`: the pattern's, or else by folders and names."""
     labelling = by_pattern
     if choice.labelled and not by_pattern.labels and by_pattern.files:
         are_long = choice.names_are_classes and are_logs
-        labelling = label_files(path, by_pattern.files, choice.classes, notes, are_long=are_long)
+        labelling = label_files(
+            path, by_pattern.files, choice.classes, notes, are_long=are_long, joined=joined.values()
+        )
         if not by_pattern.groups:
-            labelling = reconsider_folders(path, labelling, choice.classes, notes)
+            labelling = reconsider_folders(
+                path, labelling, choice.classes, notes, are_long=are_long, joined=joined
+            )
     if choice.labelled and (choice.names_are_classes or choice.classes):
         labelling = restore_merged_classes(labelling, choice.classes, notes)
     return labelling

@@ -10,6 +10,7 @@ import json
 import re
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from difflib import get_close_matches
 from itertools import accumulate, pairwise
 from pathlib import Path
 from typing import NamedTuple
@@ -20,6 +21,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.file_pattern import MAX_SENSORS, list_sensors
 from tinymlaas.contract.text import path_text
 from tinymlaas.data.samples.folders.file_labels import find_matches
+from tinymlaas.data.samples.folders.pattern_advice import write_pattern_option
 from tinymlaas.data.samples.formats.file_formats import MAX_OUT_BYTES
 from tinymlaas.system.inputs import read_input
 
@@ -64,6 +66,43 @@ def _remove_sensor(folder: Path, file: Path, match: re.Match[str], *, everywhere
         parts = [as_word.sub("", part) for part in parts]
     remaining_parts = [stripped for part in parts if (stripped := part.strip(_SEPARATORS))]
     return folder / ("/".join(remaining_parts or ["recording"]) + file.suffix)
+
+
+def check_sensor_names(folder: Path, files: Sequence[Path], pattern: str | None) -> None:
+    """Raise UsageError if a `pattern` has a sensor that no file has, while it leaves files out."""
+    if not pattern or not (sensors := list_sensors(pattern)):
+        return
+    matches = find_matches(folder, files, pattern)
+    present_names = {match["sensor"].casefold() for match in matches.values()}
+    absent_names = [sensor for sensor in sensors if sensor.casefold() not in present_names]
+    other_files = [file for file in files if file not in matches]
+    if not absent_names or not other_files:
+        return
+    paths = {file: file.relative_to(folder).as_posix() for file in other_files}
+    words = {word for path in paths.values() for word in re.findall(r"[^\W_]+", path)}
+    names = [_find_spelling(x, words) if x in absent_names else x for x in sensors]
+    corrected = re.sub(r"(?<=\{sensor:)[^}]*", lambda _: ",".join(names), pattern)
+    new_matches = find_matches(folder, files, corrected)
+    advice = "Write each sensor's whole name, and the text around it, as the paths have them"
+    example = other_files[0]
+    if len({match["sensor"].casefold() for match in new_matches.values()}) == len(sensors):
+        advice = f"Give {write_pattern_option(corrected)}"
+        example = next((file for file in other_files if file in new_matches), example)
+    raise UsageError(
+        path_text(
+            f"--file-pattern matches no file of the sensor {absent_names[0]}, and leaves out "
+            f"files such as {paths[example]}. {advice}"
+        )
+    )
+
+
+def _find_spelling(sensor: str, words: Iterable[str]) -> str:
+    """Return the one of the `words` that a `sensor` abbreviates or resembles, or else itself."""
+    spellings = {word.casefold(): word for word in sorted(sorted(words), key=len)}
+    name = sensor.casefold()
+    longer = [word for word in spellings if word.startswith(name)]
+    close_words = longer or get_close_matches(name, spellings)
+    return spellings[close_words[0]] if close_words else sensor
 
 
 def group_by_recording(

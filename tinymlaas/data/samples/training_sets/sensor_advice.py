@@ -12,11 +12,11 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.quoting import command_line
 from tinymlaas.contract.requests.file_pattern import list_sensors, parse_file_pattern
 from tinymlaas.contract.text import cut_between_characters
 from tinymlaas.data.samples.folders.file_labels import match_pattern
 from tinymlaas.data.samples.folders.log_reading import peek_table
+from tinymlaas.data.samples.folders.pattern_advice import write_pattern_option
 from tinymlaas.data.samples.folders.sensor_files import group_by_recording, list_paths
 from tinymlaas.data.samples.tables.parsed_table import ColumnSelection
 from tinymlaas.data.samples.tables.sensor_join import has_time_stamps
@@ -42,21 +42,15 @@ def advise_pattern(
     sensors = f"{{sensor:{','.join(twin.word for twin in twins)}}}"
     for pattern in _iter_patterns(first, sensors, user_pattern) if has_stamps else ():
         if _joins_most_files(root, paths, pattern):
-            return f"To join them by their time stamps, give {_write_option(pattern)}"
+            return f"To join them by their time stamps, give {write_pattern_option(pattern)}"
     obstacle = "Their names do not show which belong together"
     if not has_stamps:
         obstacle = "They have no time stamps to be joined by"
     for pattern in _iter_patterns(first, first.word, user_pattern):
         matches = match_pattern(root, paths, pattern)
         if first.log.path in matches and not any(twin.log.path in matches for twin in twins[1:]):
-            return f"{obstacle}. To read only {first.word}, give {_write_option(pattern)}"
+            return f"{obstacle}. To read only {first.word}, give {write_pattern_option(pattern)}"
     return f"{obstacle}. Name the files to read in --index"
-
-
-def _write_option(pattern: str) -> str:
-    """Return the option with quotes in any case, which keep the sentence's full stop out of it."""
-    quoted = command_line([pattern])
-    return f"--file-pattern '{pattern}'" if quoted == pattern else f"--file-pattern {quoted}"
 
 
 def _iter_patterns(part: NamedPart, replacement: str, user_pattern: str | None) -> Iterator[str]:
@@ -75,7 +69,7 @@ def _iter_patterns(part: NamedPart, replacement: str, user_pattern: str | None) 
         stem = user_pattern.removesuffix(part.log.path.suffix)
         kept_start = stem.removesuffix("*")
         patterns[:0] = (kept_start + piece, kept_start + piece.lstrip("*"))
-        patterns[2:2] = (kept_start + piece.lstrip("*_- "), f"{piece}/{stem}")
+        patterns[2:2] = (kept_start + piece.lstrip("*_- "), f"{piece}/{stem}", f"{stem}/{piece}")
     for pattern in patterns:
         with suppress(ValueError):
             yield parse_file_pattern(pattern)

@@ -12,6 +12,7 @@ import numpy as np
 
 from tinymlaas.contract.results.data_set_summary import DataSetPart, DataSetSummary
 from tinymlaas.data.samples import file_types
+from tinymlaas.data.samples.folders.pattern_advice import suggest_option
 from tinymlaas.data.samples.training_sets.whole_data_set import DataSet
 
 
@@ -89,7 +90,7 @@ def _list_doubts(shares: Sequence[Share], data_set: DataSet) -> Iterator[str]:
         pattern = f"{{label}}{separator[0]}*" if separator else "{label}"
         yield (
             "no labels were found: name their column with --label-column, or their place in the "
-            f"files' paths with --file-pattern '{pattern}'"
+            f"files' paths with {suggest_option(pattern, data_set.sensors.values())}"
         )
     pairs = {(share.group, share.split) for share in shares}
     if shared := sorted(
