@@ -251,7 +251,7 @@ def _describe_pool_wait(
     if not workers:
         return f"pool {pool.name}, which has no workers now"
     if any(action.has_task for action in pool_actions):
-        return f"pool {pool.name}, which is working on it"
+        return f"pool {pool.name} to finish a step of this job"
     lane = pool.lane_of(pool_actions[0].item)
     busy = "whose worker is busy" if workers == 1 else f"whose {workers} workers are busy"
     if workers > 1 and lane is pool.long:

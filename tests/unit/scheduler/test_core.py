@@ -336,7 +336,7 @@ def test_status_says_what_a_job_waits_for() -> None:
     told = [event.data for reply, event in world.replies if reply == "reply.me"]
     assert [each.state for each in told] == ["compiling", "compiling", "queued", "queued"]
     assert [each.position for each in told[1:4]] == [0, 0, 1]
-    assert told[0].waits_for == ("pool cc, which is working on it",)
+    assert told[0].waits_for == ("pool cc to finish a step of this job",)
     assert told[1].waits_for == ("pool cc, whose worker is busy; it is the tenant's next job",)
 
 

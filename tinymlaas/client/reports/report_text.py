@@ -266,7 +266,9 @@ def explanations(result: CompileResult) -> list[str]:
             lines.append(f"{name}: anomaly threshold: {threshold.text}")
             if threshold.doubt:
                 lines.append(f"{name}: {threshold.doubt}")
-        if report.reasons:
+        if index == result.chosen:  # its reasons are notes, none of which is the main one
+            lines += (f"{name}: {report.status}: {note}" for note in report.reasons)
+        elif report.reasons:
             status = report.status if report.applicable else report.label
             lines.append(f"{name}: {status}: {_summarise_reasons(report.reasons)}")
     return [*lines, *_legend(result.candidates)]

@@ -141,3 +141,9 @@ def test_many_reasons_collapse_to_one_line_and_the_winner_is_explained() -> None
         "mps2-an386",
         "d: n/a: no ONNX",
     ]
+
+
+def test_details_give_every_note_of_the_winner_a_line() -> None:
+    won = report(*LINKED, reasons=tuple(f"note {number}" for number in range(5)))
+    result = CompileResult(status=ResultStatus.DONE, candidates=(won,), chosen=0)
+    assert report_text.explanations(result)[-5:] == [f"c: verified: {x}" for x in won.reasons]

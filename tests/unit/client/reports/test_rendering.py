@@ -143,16 +143,8 @@ def test_the_queue_says_why_workers_are_paused() -> None:
 
 def test_running_job_shows_its_stage_and_no_queue_position() -> None:
     begun = RUNS.model_copy(
-        update={"position": 0, "waits_for": ("pool tvm, which is working on it",)}
+        update={"position": 0, "waits_for": ("pool tvm to finish a step of this job",)}
     )
     lines = list(render_jobs.status_lines(begun))
     assert "stage       tvm: compiling 5%" in lines
     assert not any(line.startswith(("position", "waits for")) for line in lines)
-
-
-def test_a_job_is_not_said_to_wait_for_a_pool_that_works_on_it() -> None:
-    causes = ("pool native, which is working on it", "pool tvm, which has no workers now")
-    line = render_jobs.format_status_line(
-        RUNS.model_copy(update={"stage": "", "waits_for": causes})
-    )
-    assert "pool native works on its next step; waits for pool tvm, which has no" in line

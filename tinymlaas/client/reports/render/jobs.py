@@ -22,8 +22,6 @@ from tinymlaas.contract.results.store_report import StoreReport
 
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 
-_WORKING = ", which is working on it"  # as the scheduler says of a pool that has the job's task
-
 
 def format_status_line(status: JobStatus) -> str:
     """Describe a farm job's state and current work in one line."""
@@ -38,10 +36,7 @@ def state_and_work(status: JobStatus) -> tuple[str, str]:
         line = f": {status.line}" if status.line else ""
         parts.append(f"{_worker_prefix(status)}{status.stage}{percent}{line}")
     elif status.waits_for:
-        busy_pools = [cause for cause in status.waits_for if cause.endswith(_WORKING)]
-        parts += (f"{pool.removesuffix(_WORKING)} works on its next step" for pool in busy_pools)
-        if causes := [cause for cause in status.waits_for if cause not in busy_pools]:
-            parts.append(f"waits for {', '.join(causes)}")
+        parts.append(f"waits for {', '.join(status.waits_for)}")
     if status.estimate_seconds is not None and not status.stage:
         parts.append(f"about {report_text.format_duration(status.estimate_seconds)} left")
     done = _format_finished_count(status)

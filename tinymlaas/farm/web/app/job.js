@@ -10,7 +10,7 @@ import { title } from "./names.js";
 import { describeTest, isAnomalyDetector } from "./test_result.js";
 
 const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
-const WORKING = "which is working on it";
+const WORKING = "to finish a step of this job";
 // How a figure is known, where the bare word would not say it.
 const LEVELS = { modelled: "modelled and not measured", linked: "as linked for this board", simulated: "in a simulator" };
 const DETECTOR = "This is an anomaly detector, which has learnt from one class only what is normal. ";
