@@ -336,8 +336,9 @@ def test_names_that_repeat_in_each_folder_get_a_note_with_a_working_pattern(end,
     found = inspect_data(write(tmp_path, by_path("{p}/{c}" + end + ".csv")))
     (note,) = (each for each in found.notes if "{group}" in each)
     assert found.classes == PEOPLE
-    found = inspect_data(tmp_path, file_pattern=note.split('"')[-2])
-    assert (found.classes, found.groups) == (CLASSES, PEOPLE)
+    as_class, as_group = (inspect_data(tmp_path, file_pattern=x) for x in note.split('"')[1::2])
+    assert (as_class.classes, as_class.groups) == (CLASSES, PEOPLE)
+    assert (as_group.classes, as_group.groups) == (PEOPLE, CLASSES)
 
 
 @pytest.mark.parametrize("form", ["{p}/{c}_1.csv", "{p}/monday/{c}2.csv", "user{n}/{c}.csv"])
