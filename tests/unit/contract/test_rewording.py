@@ -144,6 +144,7 @@ NO_WORDING = {
     "tinymlaas/client/workflows/compilation.py",  # puts the user's file name in place of the farm's
     "tinymlaas/client/ci_gate/checking.py",  # takes a scratch folder out of paths
     "tinymlaas/data/samples/folders/data_sets.py",  # groups notes without their file's name
+    "tinymlaas/data/samples/training_sets/path_doubts.py",  # finds its note by its own constant
     "tinymlaas/models/graph/from_onnx/decompositions/table.py",  # takes the operator's name off
     "tinymlaas/sandbox/zygotes.py",  # reads what bubblewrap prints
     "tinymlaas/module/verify/simulators/simavr.py",  # reads what the test firmware prints
