@@ -234,7 +234,7 @@ def task_message(pool: str, body: bytes, names: Names | None = None) -> tuple[st
     try:
         text = body.decode()
     except UnicodeDecodeError as error:
-        raise BrokerError(f"a task must be JSON in UTF-8: {error}") from error
+        raise BrokerError(f"a task must be JSON in UTF-8: {error}. Send it in that form") from error
     message = dramatiq.Message(
         queue_name=queue, actor_name=ACTOR, args=(text,), kwargs={}, options={}
     )

@@ -132,7 +132,7 @@ def _match_layout_or_none(path: str) -> re.Match[str] | None:
 def _match_layout(path: str) -> re.Match[str]:
     if path_match := _match_layout_or_none(path):
         return path_match
-    raise StoreError(f"{path[:200]!a} is not a key of the object store's layout")
+    raise StoreError(f"{path[:200]!a} is not a key of the object store's layout. Check the name")
 
 
 @dataclass(frozen=True, order=True)
@@ -162,7 +162,10 @@ def checked_digest(digest: str) -> str:
         StoreError: it is anything else.
     """
     if not re.fullmatch(_DIGEST, digest):
-        raise StoreError(f"{digest[:80]!a} is not a SHA-256 digest (64 lower-case hex digits)")
+        raise StoreError(
+            f"{digest[:80]!a} is not a SHA-256 digest (64 lower-case hex digits). Give the whole "
+            "digest"
+        )
     return digest
 
 
@@ -173,7 +176,7 @@ def checked_prefix(prefix: str) -> str:
         StoreError: no key can begin with it.
     """
     if not _PREFIX.fullmatch(prefix) or ".." in prefix:
-        raise StoreError(f"{prefix[:200]!a} is not a prefix of object store keys")
+        raise StoreError(f"{prefix[:200]!a} is not a prefix of object store keys. Check the name")
     return prefix
 
 
@@ -291,7 +294,10 @@ def tenant_copy(tenant: str, key: Key) -> Key:
         StoreError: `key` is none of these.
     """
     if not key.path.startswith("modules/"):
-        raise StoreError(f"{key.path} is not part of a module, so tenants cannot get it")
+        raise StoreError(
+            f"{key.path} is not part of a module, so tenants cannot get it. Ask only for a "
+            "module's files"
+        )
     return Key(f"tenants/{tenant}/{key.path}")
 
 

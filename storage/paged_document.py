@@ -142,8 +142,8 @@ class PagedDocument(Generic[M, R]):
             size = version_infos[-1].size
             if size > _MAX_OBJECT_BYTES:
                 raise BadDocument(
-                    f"the stored document {key.path} has {size:,} bytes; "
-                    f"the limit is {_MAX_OBJECT_BYTES:,}"
+                    f"the stored document {key.path} has {size:,} bytes; the limit is "
+                    f"{_MAX_OBJECT_BYTES:,}. Please report this bug"
                 )
             try:
                 return self._parse_version(key, self._store.get(key))

@@ -222,8 +222,8 @@ def check_content_digest(key: Key, data: bytes) -> None:
     """
     if key.sha256 is not None and sha256(data) != key.sha256:
         raise StoreError(
-            f"{key.path} cannot hold these bytes: their SHA-256 is {sha256(data)}, "
-            "not the digest in that key"
+            f"{key.path} cannot hold these bytes: their SHA-256 is {sha256(data)}, not the digest "
+            "in that key. Please report this bug"
         )
 
 
@@ -234,7 +234,10 @@ def check_content_addressed(key: Key, data: bytes) -> None:
         StoreError: `put` may not write under this key, or the digests differ.
     """
     if key.sha256 is None:
-        raise StoreError(f"{key.path} is not content-addressed: write it with put_if_absent")
+        raise StoreError(
+            f"{key.path} is not content-addressed: write it with put_if_absent. Please report this "
+            "bug"
+        )
     check_content_digest(key, data)
 
 

@@ -196,7 +196,10 @@ class S3Store:
         # No plain write follows: a cache may show `old` although a newer object is stored.
         summary = _UNCHANGED_BUT_REFUSED if tag else _NO_TAG
         fault = Fault(cause=Cause.STORE_REFUSED, summary=summary)
-        raise port.ReplaceRefused(f"cannot replace {key.path}: {summary}", fault=fault)
+        raise port.ReplaceRefused(
+            f"cannot replace {key.path}: {summary}. Check the store's settings and permissions",
+            fault=fault,
+        )
 
     def learn_dialect(self) -> S3Dialect:
         """Try how the server takes ``If-Match``, and warn if it cannot be used."""

@@ -157,7 +157,10 @@ class S3ClientFactory:
             )
         except (ValueError, BotoCoreError) as error:
             reason = re.sub(r"\S*@", "", str(error))  # it quotes the URL, which may have a login
-            raise StoreError(f"no S3 client for region {self.region}: {reason}") from None
+            raise StoreError(
+                f"no S3 client for region {self.region}: {reason}. Check the store's settings and "
+                "permissions"
+            ) from None
 
     def _create_client(self) -> Any:
         from botocore.config import Config
@@ -310,12 +313,23 @@ def translate_errors(verb: str, target: str) -> Iterator[None]:
         raise _no_credentials_error(error) from error
     except RefusedOnTheWay as error:
         fault = Fault(cause=Cause.STORE_REFUSED, summary="a proxy or an ingress refuses a request")
-        raise StoreFault(f"cannot {verb} {target} in the S3 store: {error}", fault=fault) from error
+        raise StoreFault(
+            f"cannot {verb} {target} in the S3 store: {error}. Check the store's settings and "
+            "permissions",
+            fault=fault,
+        ) from error
     except NoCredentialsError as error:
         fault = Fault(cause=Cause.STORE_CREDENTIALS, summary="the store's credentials are missing")
-        raise StoreFault(f"cannot {verb} {target} in the S3 store: {error}", fault=fault) from error
+        raise StoreFault(
+            f"cannot {verb} {target} in the S3 store: {error}. Check the store's settings and "
+            "permissions",
+            fault=fault,
+        ) from error
     except BotoCoreError as error:
-        raise StoreError(f"cannot {verb} {target} in the S3 store: {error}") from error
+        raise StoreError(
+            f"cannot {verb} {target} in the S3 store: {error}. Check the store's settings and "
+            "permissions"
+        ) from error
 
 
 def _store_full_fault(error: ClientError) -> Fault | None:

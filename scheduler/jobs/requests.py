@@ -52,7 +52,8 @@ def check_sender(delivery: Delivery, tenant: str, verb: str) -> None:
         )
     if not delivery.is_from(tenant):
         raise MalformedMessage(
-            f"a message about tenant {tenant} needs the routing key {verb}.{tenant}"
+            f"a message about tenant {tenant} needs the routing key {verb}.{tenant}. Publish it "
+            "with that key"
         )
 
 

@@ -93,7 +93,8 @@ def list_candidates(
             sorted({name for compiler in descriptions for name in compiler.options})
         )
         raise UsageError(
-            f"no compiler has an option {unknown[0]}; there are: {option_names or 'none'}"
+            f"no compiler has an option {unknown[0]}; there are: {option_names or 'none'}. "
+            "Correct the option, or leave it out"
         )
     # These options change the module's interface, so a compiler that lacks one is left out.
     interface_options = {

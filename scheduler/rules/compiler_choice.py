@@ -42,7 +42,9 @@ def chosen_compilers(
         raise UsageError(f"no worker runs compiler {name}: start the pool {name}, {USE_NATIVE}")
     if not matches:
         valid_names = ", ".join(compiler.name for compiler in ordered) or "none"
-        raise UsageError(f"no compiler is called '{name}'; there are: {valid_names}")
+        raise UsageError(
+            f"no compiler is called '{name}'; there are: {valid_names}. Give one of these"
+        )
     compiler = matches[0]
     if kernels not in compiler.all_kernels:
         kernels = KERNELS_WITH_TREE.get(choice, kernels)
@@ -54,7 +56,9 @@ def chosen_compilers(
         if lack := compiler.unavailable.get(kernels):
             raise UsageError(f"{choice}: {lack}")
         valid_names = ", ".join(compiler.all_kernels)
-        raise UsageError(f"{name} has no kernels called '{kernels}'; there are: {valid_names}")
+        raise UsageError(
+            f"{name} has no kernels called '{kernels}'; there are: {valid_names}. Give one of these"
+        )
     return [compiler.model_copy(update={"kernels": (kernels,)})]
 
 

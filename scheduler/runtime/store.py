@@ -353,7 +353,10 @@ class FarmStore:
         if self._store.put_if_absent(key, data):
             return
         if not self._store.replace(key, self._store.get(key), data):
-            raise StoreError(f"{key.path} changed while it was replaced")
+            raise StoreError(
+                f"{key.path} changed while it was replaced. Try again; if this repeats, check what "
+                "else writes to the store"
+            )
 
     def read_race_records(self, core: str) -> Sequence[RaceRecord]:
         """Return how candidates ranked in past jobs on this kind of core; empty on a StoreError."""
@@ -416,14 +419,20 @@ class FarmStore:
         # The job had a record already. Return that one, unless it must be replaced.
         if not receipt.written:
             if receipt.record is None:
-                raise StoreError(f"the record of job {end.job_id} exists, but cannot be read")
+                raise StoreError(
+                    f"the record of job {end.job_id} exists, but cannot be read. Check the store, "
+                    "or submit the job under a new id"
+                )
             if not must_replace_record:
                 if earlier is not None:  # else a newer version of tinymlaas has written it
                     self._recorded(earlier, False)
                 return earlier or record
             key = keys.job_result(end.tenant, end.job_id)
             if not self._store.replace(key, receipt.record, work.record):
-                raise StoreError(f"the record of job {end.job_id} changed while it was replaced")
+                raise StoreError(
+                    f"the record of job {end.job_id} changed while it was replaced. Try again; if "
+                    "this repeats, check what else writes to the store"
+                )
         self._recorded(record, True)
         return record
 

@@ -301,7 +301,10 @@ def watch(rollout_id: RolloutId) -> None:
         final_status = view.print_status_changes(output, fleet.watch(rollout_id, limit=0))
     view.show_details(output, final_status)
     if (problem := view.explain_unsuccessful_rollout(final_status)) is not None:
-        raise Rejection(f"rollout {final_status.rollout_id} {problem}")
+        raise Rejection(
+            f"rollout {final_status.rollout_id} {problem}. 'tinymlaas rollout status' shows each "
+            "device"
+        )
 
 
 @app.command("list")

@@ -409,7 +409,10 @@ def load(
 
     for name, value in (("path", path), ("key", key or "")):
         if not isinstance(value, str | PathLike):
-            raise UsageError(f"`{name}` is a file's path, not of the type {type(value).__name__}")
+            raise UsageError(
+                f"`{name}` is a file's path, not of the type {type(value).__name__}. Give the path "
+                "as a string or a Path"
+            )
     file = Path(path)
     checked = verify(file, None if key is None else Path(key))
     archive = checked.archive

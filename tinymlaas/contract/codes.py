@@ -94,7 +94,10 @@ class Code(Enum):
         "not build or gave wrong numbers. You may miss a faster or smaller module. Please report "
         "it, with the model if you can"
     )
-    CANDIDATES_FAILED = _Warns("the module was chosen without {candidates}, which failed: {why}")
+    CANDIDATES_FAILED = _Warns(
+        "the module was chosen without {candidates}, which failed: {why}. The module can be used. "
+        "For one that may be faster or smaller, mend that cause and compile again"
+    )
     ACCELERATOR_UNUSED = "the module runs on the CPU, not on the board's {chip}; {compiler}: {why}"
     NPU_NOT_USED = "the module runs on the CPU: the profile {board} does not use the board's {npu}"
     OPTION_NOT_USED = (
@@ -245,11 +248,15 @@ class Code(Enum):
         "described it. Ask the farm's operator to start one, and compile again"
     )
     NO_SANDBOX = _Warns(
-        "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
+        "no sandbox: parsers and compilers run with all your rights, as asked ({flag}). Give "
+        "only files that you trust"
     )
     NO_ACCURACY = "no accuracy: {why}"
     NOT_TIMED = "the candidates could not be timed: {why}"
-    NOT_TIMED_ON_BOARD = _Warns("the time was not measured on a board: {why}")
+    NOT_TIMED_ON_BOARD = _Warns(
+        "the time was not measured on a board: {why}. Ask the farm's operator for a board that "
+        "can run the module, or time it on your own with 'tinymlaas harness'"
+    )
     NO_DEVICE_IMAGE = "the module has no image for updates over the air: {why}"
     CANDIDATE_NOT_TIMED = "{candidate} was not timed on the board: {why}"
     OTHER_CLOCK = _Warns(
@@ -380,7 +387,10 @@ class Code(Enum):
     WORSE_THAN_FORMER = _Stops(
         "the new module is worse on {basis}: {figures}. To take it anyway, give --accept-worse"
     )
-    WORSE_ACCEPTED = _Warns("the new module is worse on {basis}, as you have accepted: {figures}")
+    WORSE_ACCEPTED = _Warns(
+        "the new module is worse on {basis}, as you have accepted: {figures}. Test it before it "
+        "goes to all devices"
+    )
     MAYBE_WORSE_THAN_FORMER = _Warns(
         "the new module seems worse on {basis}: {figures}. This test may favour the former module, "
         "so put new recordings into a test split to settle it"
@@ -484,7 +494,10 @@ class Code(Enum):
         "--rate {rate:g} is read as {rate:g} inferences a second. If it is the sensor's rate, add "
         "--stream, which is the number of new readings for each inference"
     )
-    RATE_NOT_CHECKED = _Warns("the rate was not checked{against}, since {why}")
+    RATE_NOT_CHECKED = _Warns(
+        "the rate was not checked{against}, since {why}. Make sure that the log has the rate "
+        "that the model was trained on"
+    )
     FEWER_SAMPLES_COMPARED = (
         "{source}: {samples:,} of its samples were compared with the reference, since a large "
         "model or a slow simulator gets fewer, to keep the check short"
@@ -556,7 +569,8 @@ class Code(Enum):
     )
     OTHER_MAGNITUDE = _Warns(
         "the readings of {axis} are {factor:.3g} times as large as in the module's training. If "
-        "their unit differs from what devices give it, the module's answers there will be wrong"
+        "their unit differs from what devices give it, the module's answers there will be wrong. "
+        "Check the unit, and convert the recordings if it differs"
     )
     OTHER_UNITS = _Stops(
         "the readings of {axes} are {factor:.3g} times as large as in the module's training, and "
@@ -725,7 +739,8 @@ class Code(Enum):
     )
     SHARED_GROUPS = _Warns(
         "{calibration} and {data} both have the groups {groups}. If those are the same people, "
-        "machines or recordings, the loss on new ones may be higher"
+        "machines or recordings, the loss on new ones may be higher. Keep each group in one of "
+        "the two"
     )
     NOT_COMPRESSED = "the module is not compressed: {why}"
     MISSES_BOARD = _Stops("the model misses {board} by {shortage}")
@@ -758,6 +773,14 @@ class Code(Enum):
     TRY_LARGER_FPGA = (
         "take a board with a larger FPGA ('tinymlaas boards' lists them) or a smaller model. If it "
         "lacks LUTs or multipliers, try fewer, as in --option multipliers=4"
+    )
+    REPLACE_LAYER = (
+        "if a reason names an operator, replace that layer of the model, and export it again. "
+        "docs/reference/operators.md lists what each compiler supports"
+    )
+    RETRY_OR_REPORT = (
+        "try again, or with another --compiler. If this repeats, report it as a bug, with the "
+        "model and the output of 'tinymlaas doctor'"
     )
     RUN_DOCTOR = "'tinymlaas doctor' lists what this machine is missing, and how to install it"
 

@@ -135,6 +135,9 @@ class CompilerCrashed(Failure):
     """A compiler or another sandboxed step crashed, timed out, or gave unusable output."""
 
     by_signal = False  # whether its process ended by a fault of machine code, such as SIGSEGV
+    hints: tuple[str, ...] = (
+        "try again. If this repeats, report it as a bug, with the output of 'tinymlaas doctor'",
+    )
 
 
 class ToolchainError(Failure):

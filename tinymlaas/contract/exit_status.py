@@ -36,7 +36,10 @@ def raise_if_machine_fault(name: str, status: int, stderr: str = "") -> None:
         MachineFault: it or its child got a signal from outside, or a part of it is missing.
     """
     if is_killed_from_outside(status):
-        raise MachineFault(f"{name} was killed by {_OUTSIDE_SIGNALS[-status]}")
+        raise MachineFault(
+            f"{name} was killed by {_OUTSIDE_SIGNALS[-status]}. Check the machine's load and free "
+            "memory, and try again"
+        )
     if stderr and (report := re.search(_REPORT, stderr)):
         raise MachineFault(report[0])
 

@@ -141,7 +141,9 @@ def _merge_additions(event: dict[str, Any]) -> dict[str, Any]:
         further_fields = loads(str(text).encode(), MAX_TRUSTED_BYTES)
         return event | {"data": additions.merge_additions(event.get("data"), further_fields)}
     except (MalformedMessage, ValueError):
-        raise MalformedMessage("additions: this is not JSON in the shape of data") from None
+        raise MalformedMessage(
+            "additions: this is not JSON in the shape of data. Send them as JSON"
+        ) from None
 
 
 def is_damaged(data: bytes) -> bool:

@@ -447,7 +447,10 @@ class DeviceService:
     def _check_not_superseded(self) -> None:
         unexpected = self._store.listed.current_version_number() != self._list_version
         if unexpected and self._store.read_header().server != self._id:
-            raise ServerSuperseded("another device server has taken over")
+            raise ServerSuperseded(
+                "another device server has taken over. If you did not mean to start a second one, "
+                "stop it"
+            )
 
     async def _write_device_list(self, *due: set[str]) -> None:
         """Store that this server is alive, and the devices in the sets `due`, which it empties."""

@@ -150,7 +150,10 @@ def parse_server_address(server: str | None) -> tuple[str, int]:
         port = url.port or COAP_PORT
         address_infos = socket.getaddrinfo(url.hostname or "?", port, type=socket.SOCK_DGRAM)
     except (ValueError, OSError) as error:
-        raise UsageError(f"{address[:80]!a} is not a device server's HOST:PORT: {error}") from None
+        raise UsageError(
+            f"{address[:80]!a} is not a device server's HOST:PORT: {error}. Write it as in "
+            "localhost:5683"
+        ) from None
     return str(min(address_infos)[4][0]), port  # IPv4 first, as the server listens by default
 
 

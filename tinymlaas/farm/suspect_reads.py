@@ -129,7 +129,9 @@ class SuspectReads:
 
     def _try_keyring(self) -> None:
         if not self._keyring_reads.acquire(blocking=False):
-            raise StoreError("earlier reads of the keyring hang")
+            raise StoreError(
+                "earlier reads of the keyring hang. Check the disk or mount that holds the keyring"
+            )
         try:
             self._read_keyring()
         finally:

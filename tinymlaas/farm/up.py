@@ -220,12 +220,17 @@ def _check_tenants(spec: FarmSpec) -> None:
     """Raise UsageError unless the tenants to remove and to renew can be."""
     if (spec.without or spec.renew) and not spec.private:
         raise UsageError(
-            "--without and --renew need --private: on servers of your own, change the tenant's "
-            f"users there, and name removed tenants in {REMOVED_VARIABLE}"
+            "--without and --renew need --private, since they change users on servers that 'farm "
+            "up' starts itself. If you run RabbitMQ and S3 yourself, leave these options out, "
+            "change the tenant's users on those servers, and name removed tenants in "
+            f"{REMOVED_VARIABLE}"
         )
     for tenant in spec.without:
         if valid_tenant(tenant, "--without") in spec.tenants:
-            raise UsageError(f"--without {tenant}: name only the tenants that stay with --tenant")
+            raise UsageError(
+                f"--without {tenant}: name only the tenants that stay with --tenant. This tenant "
+                "is named by both options"
+            )
     for tenant in spec.renew:
         if valid_tenant(tenant, "--renew") not in spec.tenants:
             raise UsageError(

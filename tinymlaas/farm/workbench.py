@@ -51,11 +51,17 @@ class NoSigner:
     @property
     def public_key(self) -> PublicKey:
         """Raise Failure, since this pool has no signing key."""
-        raise Failure("this pool has no signer, so it cannot build modules")
+        raise Failure(
+            "this pool has no signer, so it cannot build modules. Ask the farm's operator to "
+            "check the pool's signing key"
+        )
 
     def sign(self, data: bytes) -> bytes:
         """Raise Failure, since this pool cannot sign modules."""
-        raise Failure("this pool has no signer, so it cannot build modules")
+        raise Failure(
+            "this pool has no signer, so it cannot build modules. Ask the farm's operator to "
+            "check the pool's signing key"
+        )
 
 
 def open_workbench(config: WorkbenchConfig) -> BuildTools:

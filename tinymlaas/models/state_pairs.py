@@ -302,7 +302,8 @@ def _index_of(specs: Sequence[TensorSpec], name: str, side: str) -> int:
         return int(name)
     name_list = _abridge([_name(spec) for spec in specs])
     raise UsageError(
-        f"--state: the model has no {side} {name[:_MAX_NAME_CHARS]!a}; it has {name_list}"
+        f"--state: the model has no {side} {name[:_MAX_NAME_CHARS]!a}; it has {name_list}. Give "
+        "one of these"
     )
 
 

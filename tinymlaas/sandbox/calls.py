@@ -223,7 +223,10 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
         ) as process:
             process.send(job_request)
             if (answer := read_answer(process.receive)) is None:
-                raise MachineFault(f"{job_name} was stopped: its process was killed")
+                raise MachineFault(
+                    f"{job_name} was stopped: its process was killed. Check the machine's load and "
+                    "free memory, and try again"
+                )
         return _decode_answer(answer, returns, job_name)
 
     def converse(connection: socket.socket) -> bytearray | None:
@@ -242,7 +245,10 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
             answer = converse(connection)
             failure = reason() if answer is None else None
     if answer is None:
-        raise failure or MachineFault(f"{job_name} was stopped: its sandbox was killed")
+        raise failure or MachineFault(
+            f"{job_name} was stopped: its sandbox was killed. Check the machine's load and free "
+            "memory, and try again"
+        )
     return _decode_answer(answer, returns, job_name)
 
 

@@ -33,6 +33,7 @@ class JobOutOfMemory(CompilerCrashed):
     """A sandbox job could not allocate memory."""
 
     is_defect = False
+    hints = ()
     leaves_sandbox = True
 
 

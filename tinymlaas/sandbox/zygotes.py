@@ -246,7 +246,9 @@ class _Zygote:
         status = (self._process.poll() if self._process else None) or 0
         # Like a shell, bubblewrap exits with 128 plus the signal that has ended its child.
         if is_killed_from_outside(status) or is_killed_from_outside(128 - status):
-            return MachineFault("the sandbox was killed")
+            return MachineFault(
+                "the sandbox was killed. Check the machine's load and free memory, and try again"
+            )
         return _error_from_output(self._read_log())
 
     def kill(self) -> None:

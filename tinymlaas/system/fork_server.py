@@ -104,7 +104,8 @@ def _explain_start_errors() -> Iterator[None]:
         ) from None
     except EOFError:  # the fork server or its child died; the next call starts a new one
         raise MachineFault(
-            "no child process can be started: is there too little memory, or too many processes?"
+            "no child process can be started: is there too little memory, or too many processes? "
+            "Free some, and try again"
         ) from None
 
 
@@ -135,7 +136,10 @@ def check(seconds: float) -> None:
     process.join(seconds)
     if process.exitcode != 0:
         process.kill()
-        raise MachineFault("an empty process does not end normally")
+        raise MachineFault(
+            "an empty process does not end normally. Check the machine's load and free memory, "
+            "and try again"
+        )
     process.close()
 
 

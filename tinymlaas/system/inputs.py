@@ -34,7 +34,7 @@ def read_input(path: Path, file_kind: str, limit: int) -> bytes:
             too_large = os.fstat(file.fileno()).st_size > limit
             data = b"" if too_large else read_at_most(file, limit + 1)
     except FileNotFoundError:
-        raise UsageError(f"there is no file {path}") from None
+        raise UsageError(f"there is no file {path}. Check the path") from None
     except OSError as error:
         raise UsageError(
             f"cannot read the {file_kind} {path}: {error.strerror or error}. Check the path and "

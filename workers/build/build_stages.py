@@ -339,7 +339,10 @@ class Stages:
         try:
             golden = self._verification.load_reference(files).golden
         except (Rejection, CompilerCrashed):  # a module that needs a reference has failed already
-            reason = "no reference runs the model, so its outputs are unknown"
+            reason = (
+                "no reference runs the model, so its outputs are unknown. Decode them in your "
+                "firmware"
+            )
             return _BoxDecision(notes=(Code.NO_BOXES(why=reason),) if facts.is_stated else ())
         layout, note, warning = facts.decide(list_real_outputs(facts, golden))
         return _BoxDecision(

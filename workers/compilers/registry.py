@@ -43,7 +43,9 @@ class CompilerRegistry:
         if name in FOR_ACCELERATORS:
             return discover_accelerators().get(name)
         available_names = ", ".join(sorted(self.compilers)) or "none"
-        raise UsageError(f"no compiler is called '{name}'; there are: {available_names}")
+        raise UsageError(
+            f"no compiler is called '{name}'; there are: {available_names}. Give one of these"
+        )
 
     def is_built_in(self, name: str) -> bool:
         """Return whether the compiler `name` comes with tinymlaas, and is no user's plugin."""
@@ -192,4 +194,6 @@ def load_single_compiler(name: str, folders: Sequence[Path] = ()) -> Compiler:
     if name in FOR_ACCELERATORS:
         return discover_accelerators().get(name)
     available_names = ", ".join(list_compiler_names(folders)) or "none"
-    raise UsageError(f"no compiler is called '{name}'; there are: {available_names}")
+    raise UsageError(
+        f"no compiler is called '{name}'; there are: {available_names}. Give one of these"
+    )

@@ -113,14 +113,19 @@ class MachineHealth:
             except OSError as error:
                 raise MachineFault(f"{name}: {_describe(error)}") from None
             if status != 0:
-                raise MachineFault(f"{name} --version ends with status {status}")
+                raise MachineFault(
+                    f"{name} --version ends with status {status}. Install that tool again"
+                )
             self._tool_stamps[path] = stamp
 
     def _check_toolchains(self) -> None:
         """Raise MachineFault if a C compiler that worked at start-up fails on a trivial file."""
         for path in self._working_compilers:
             if not _can_compile(path):
-                raise MachineFault(f"{Path(path).name} no longer compiles a trivial function")
+                raise MachineFault(
+                    f"{Path(path).name} no longer compiles a trivial function. Install that tool "
+                    "again"
+                )
 
 
 def resume_stopped_children() -> None:
@@ -162,7 +167,7 @@ def _check_temporary_folder() -> None:
         file.write(b"?")
     usage = shutil.disk_usage(folder)
     if usage.total and usage.free < MIN_FREE_BYTES:  # a tmpfs without a limit reports no size
-        raise MachineFault(f"less than {MIN_FREE_BYTES >> 20} MiB are free")
+        raise MachineFault(f"less than {MIN_FREE_BYTES >> 20} MiB are free. Free some disk space")
 
 
 def _check_processes() -> None:

@@ -166,7 +166,10 @@ def run_task(
                 receiver.close()
                 _kill_process_group(process)
         if end.status is TaskStatus.FAILED and not (folder / "log").exists():
-            lost = MachineFault("the task's temporary files are missing")
+            lost = MachineFault(
+                "the task's temporary files are missing. Check that nothing cleans the folder in "
+                "TMPDIR, and try again"
+            )
             end = end.model_copy(update={"reasons": (*end.reasons, *lost.reasons)})
         return end, _read_log_tail(folder / "log", _LOG_BYTES)
 
@@ -284,7 +287,10 @@ def _describe_crash(exitcode: int | None, log: Path) -> str:
         reason = f"the task was killed by {signal.Signals(-exitcode).name}"
         return MachineFault(reason).reasons[0] if is_killed_from_outside(exitcode) else reason
     if exitcode == _FORK_SERVER_DIED:
-        return MachineFault("the task was killed together with its fork server").reasons[0]
+        return MachineFault(
+            "the task was killed together with its fork server. Check the machine's load and free "
+            "memory, and try again"
+        ).reasons[0]
     return f"the task crashed: {last_log_line(log)}"
 
 

@@ -41,7 +41,7 @@ def test_inspect_rejects_a_bad_model(cli: Cli, tmp_path: Path, name: str) -> Non
 def test_missing_model_file_is_reported(cli: Cli) -> None:
     ran = cli("compile", "nowhere.onnx", "--board", BOARD, "--json")
     assert ran.status == 2
-    assert ran.json["reasons"] == ["there is no file nowhere.onnx"]
+    assert ran.json["reasons"] == ["there is no file nowhere.onnx. Check the path"]
 
 
 def test_unknown_board_suggests_the_nearest(cli: Cli, tmp_path: Path) -> None:

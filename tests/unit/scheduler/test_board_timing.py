@@ -124,7 +124,7 @@ def test_unauthorised_tenant_gets_neither_board_nor_stored_times():
     world = Lab()
     winner(world)
     assert winner(world, "b").cycle_level == "modelled"
-    assert notes(world).endswith("the owner of pool lab has not given access to the tenant b")
+    assert "the owner of pool lab has not given access to the tenant b. Ask" in notes(world)
     assert len(world.timed()) == 1
 
 
@@ -143,7 +143,9 @@ def test_job_notes_at_once_that_the_farm_lacks_the_board():
     world.policy = Policy(boards={"lab": "another"})
     world.kill_scheduler()
     assert (winner(world).cycle_level, world.now) == ("modelled", 1.0)
-    assert notes(world) == "the time was not measured on a board: no worker owns a board"
+    assert notes(world).startswith(
+        "the time was not measured on a board: no worker owns a board. Ask"
+    )
 
 
 @pytest.mark.parametrize(("boards", "why"), [(0, "it has no worker"), (1, "no probe is there")])
@@ -157,7 +159,7 @@ def test_absent_board_delays_a_job_by_the_configured_wait(boards, why):
     )
     chosen = winner(world)
     assert (chosen.compiler, chosen.cycle_level, chosen.on_board) == ("aa", "modelled", None)
-    assert notes(world).endswith(f"pool lab had no working board for 30 s: {why}")
+    assert f"pool lab had no working board for 30 s: {why}. Ask" in notes(world)
     assert world.events[0].milliseconds == 1000 * (1 + WAIT)
     (answer,) = (event for queue, event in world.replies if queue == "reply.me")
     assert answer.data.waits_for == ("pool lab, which has no working board now",)
@@ -174,7 +176,7 @@ def test_a_board_that_answers_but_fails_every_task_is_given_up():
     world = Lab()
     world.fails = True
     assert winner(world).cycle_level == "modelled"
-    assert notes(world).endswith("the link was lost")
+    assert "the link was lost. Ask" in notes(world)
     assert len(world.timed()) == 1 + Policy.retries
 
 
@@ -182,7 +184,9 @@ def test_unstable_cycle_counts_are_ignored_and_measured_again():
     world = Lab()
     world.unsteady = True
     assert (winner(world).cycle_level, len(world.timed())) == ("modelled", 1)
-    assert notes(world) == "the time was not measured on a board: the counts are unsteady"
+    assert notes(world).startswith(
+        "the time was not measured on a board: the counts are unsteady. Ask"
+    )
     world.unsteady = False
     assert winner(world, job="2").cycle_level == "measured"
 
@@ -231,7 +235,7 @@ def test_if_no_module_works_the_board_may_be_at_fault():
     world = Lab()
     world.broken = {module(name): "it faulted" for name in MODELLED}
     assert (winner(world).compiler, len(world.timed())) == ("aa", 1)
-    assert notes(world).endswith("aa cannot run there: it faulted")
+    assert "aa cannot run there: it faulted. Ask" in notes(world)
 
 
 def test_measured_rivals_are_not_compared_with_a_modelled_winner():
@@ -239,7 +243,7 @@ def test_measured_rivals_are_not_compared_with_a_modelled_winner():
     world.skipped = {module("aa"): "it is too large"}
     assert winner(world).compiler == "aa"
     assert {each.cycle_level for each in by_compiler(world).values()} == {"modelled"}
-    assert notes(world).endswith("aa cannot run there: it is too large")
+    assert "aa cannot run there: it is too large. Ask" in notes(world)
 
 
 def test_a_rival_that_cannot_run_is_named():

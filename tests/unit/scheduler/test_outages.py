@@ -121,7 +121,7 @@ def test_a_failed_candidate_is_noted() -> None:
     build_all(world)
     assert ended(world)[0].state is JobState.DONE
     (note,) = world.events[0].user_notes
-    assert note == "the module was chosen without dd, which failed: it crashed"
+    assert note.startswith("the module was chosen without dd, which failed: it crashed. The module")
 
 
 @pytest.mark.parametrize(

@@ -100,5 +100,8 @@ class Repository:
         done = subprocess.run(command, cwd=self.root, capture_output=True, check=False)
         # With --quiet, status 1 only means that the revision does not exist.
         if done.returncode and not (done.returncode == 1 and "--quiet" in arguments):
-            raise Failure(f"git {arguments[0]}: {done.stderr.decode(errors='replace')}")
+            raise Failure(
+                f"git {arguments[0]}: {done.stderr.decode(errors='replace')}. Check the repository "
+                "with 'git status'"
+            )
         return done.stdout

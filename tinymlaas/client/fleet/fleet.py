@@ -477,7 +477,10 @@ class Fleet(Devices):
             if not obstacles:
                 raise _no_matching_device_error(order)
             obstacle = obstacles.most_common(1)[0][0]
-            raise UsageError(f"no device can install the update; {examples[obstacle]}: {obstacle}")
+            raise UsageError(
+                f"no device can install the update; {examples[obstacle]}: {obstacle}. Choose other "
+                "devices with --to, or make an update that suits these"
+            )
         earlier = self._find_earlier_rollout(files, running) if order.images else ""
         order = order.model_copy(update={"devices": target_count, "returns_to": earlier})
         for data in files:

@@ -155,7 +155,8 @@ class Devices:
             key = re.sub(r"^0x|[\s:]", "", key.lower())
             if not re.fullmatch(r"([0-9a-f]{2}){16,64}", key):
                 raise UsageError(
-                    "a device's DTLS key has 16 to 64 bytes, written as hexadecimal digits"
+                    "a device's DTLS key has 16 to 64 bytes, written as hexadecimal digits. Give "
+                    "a key of that form"
                 )
             if len(names) != 1:
                 raise UsageError("each device needs its own key: give only one name with a key")
@@ -429,7 +430,8 @@ def _same_labels_for(
 def _check_name(name: str) -> None:
     if not re.fullmatch(DEVICE, name):
         raise UsageError(
-            f"{name[:130]!a} is not a device name: 1 to 120 ASCII characters, without blanks"
+            f"{name[:130]!a} is not a device name: 1 to 120 ASCII characters, without blanks. "
+            "Choose another name"
         )
 
 
@@ -438,12 +440,18 @@ def _validate_labels(labels: Mapping[str, str]) -> dict[str, str]:
     lowered_labels = {label.lower(): value for label, value in labels.items()}
     for label, value in lowered_labels.items():
         if len(value) > MAX_VALUE or not value.isprintable():
-            raise UsageError(f"label {label[:80]} takes up to {MAX_VALUE} printable characters")
+            raise UsageError(
+                f"label {label[:80]} takes up to {MAX_VALUE} printable characters. Give it another "
+                "value"
+            )
         if label == BOARD_LABEL:
             if value and not facts_from_profile(value.lower()):
                 raise UsageError(f"there is no board {value[:80]!a}: see 'tinymlaas boards'")
         elif label in DeviceFacts.model_fields:
             raise UsageError(f"devices report '{label}' themselves: choose another label")
         if not re.fullmatch(LABEL_NAME, label):
-            raise UsageError(f"{label[:80]!a} is not a label: a letter, then up to 62 of a-z0-9_.-")
+            raise UsageError(
+                f"{label[:80]!a} is not a label: a letter, then up to 62 of a-z0-9_.-. Choose "
+                "another name"
+            )
     return lowered_labels

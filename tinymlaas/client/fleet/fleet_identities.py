@@ -40,7 +40,10 @@ def track_identity_change(store: FleetStore, new: Mapping[str, str | None]) -> I
         return
     for name, identity in new.items():
         if identity and not re.fullmatch(IDENTITY, identity):
-            raise UsageError(f"the identity of {name} must be 1 to 128 ASCII characters")
+            raise UsageError(
+                f"the identity of {name} must be 1 to 128 ASCII characters. Give it another "
+                "identity"
+            )
     index = store.identities.current()
     # An earlier release may have enrolled identities without adding them to the index.
     if custom_count > (index.tags.get(IDENTIFIED, 0) if index else 0):

@@ -141,7 +141,8 @@ def sign(module_image: Image, key: str | None = None) -> tuple[bytes, tuple[str,
     min_version = 1 if module_image.code_id is None else 2  # the linked weights count as version 1
     if not min_version <= module_image.version <= _MAX_VERSION:
         raise UsageError(
-            f"an image's version is a whole number from {min_version} to {_MAX_VERSION:,}"
+            f"an image's version is a whole number from {min_version} to {_MAX_VERSION:,}. Give a "
+            "--version in that range"
         )
     remarks: list[str] = []
     signer = ImageKeys(from_environment(), remarks).find_signers(key)[0]

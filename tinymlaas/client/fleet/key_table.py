@@ -125,7 +125,9 @@ def read(
                 "that are written otherwise, give --key-format"
             )
         if cells[identity_column] and not re.fullmatch(IDENTITY, cells[identity_column]):
-            raise UsageError(f"line {number}: a PSK identity has 1 to 128 ASCII characters")
+            raise UsageError(
+                f"line {number}: a PSK identity has 1 to 128 ASCII characters. Correct that line"
+            )
         entry = Enrolled(
             key=secret.hex(),
             labels={label: cells[column] for label, column in labels.items()},
@@ -261,7 +263,9 @@ def _index_of(titles: list[str], user_column: str) -> int:
         return plain.index(_normalise(user_column))
     if re.fullmatch("[0-9]{1,4}", user_column) and 0 < int(user_column) <= len(titles):
         return int(user_column) - 1
-    raise UsageError(f"there is no column {user_column[:40]!a}, only {_format_titles(titles)}")
+    raise UsageError(
+        f"there is no column {user_column[:40]!a}, only {_format_titles(titles)}. Give one of these"
+    )
 
 
 def _format_titles(titles: list[str]) -> str:
@@ -301,6 +305,7 @@ def _parse_device_name(number: int, cell: str) -> str:
         )
     if not re.fullmatch(DEVICE, cell):
         raise UsageError(
-            f"line {number}: a device name has 1 to 120 ASCII characters, without blanks"
+            f"line {number}: a device name has 1 to 120 ASCII characters, without blanks. Correct "
+            "that line"
         )
     return cell

@@ -329,7 +329,7 @@ def _resolve_detector_settings(
     except ValueError:
         raise UsageError(
             "--threshold is a score such as 0.8, --smooth is 1 to 1,024 hops, --pause is a number "
-            "of hops, and --ignore names up to 32 classes"
+            "of hops, and --ignore names up to 32 classes. Correct the option that differs"
         ) from None
 
 

@@ -195,7 +195,8 @@ class JobAccess:
             return parse_stored(data, JobEnded)
         except ValidationError:
             raise JobLost(
-                f"the record of job {key[1]} cannot be read: was it written by a newer version?"
+                f"the record of job {key[1]} cannot be read: was it written by a newer version? If "
+                "so, upgrade tinymlaas"
             ) from None
 
     def find_end_event(self, key: EventKey) -> JobEnded | None:

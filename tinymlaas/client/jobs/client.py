@@ -268,7 +268,9 @@ class Client(JobClient):
         for status in self.watch(job_id, seconds_left):
             if status.final:
                 return status
-        raise NotFinished(f"job {job_id} has not ended")  # pragma: no cover - `watch` ends final
+        raise NotFinished(
+            f"job {job_id} has not ended. 'tinymlaas watch' follows it further"
+        )  # pragma: no cover - `watch` ends final
 
     def _wait_for_end(self, key: EventKey, seconds: float) -> JobEnded | None:
         """Wait up to `seconds` for a job's final event; None leaves the decision to `watch`."""

@@ -82,7 +82,11 @@ def _list_page(
         page, notes = read()
     else:  # people look at this list in an outage, too
         try:
-            page, notes = run_within(_STORE_SECONDS, read, StoreError("the store does not answer"))
+            page, notes = run_within(
+                _STORE_SECONDS,
+                read,
+                StoreError("the store does not answer. Run 'tinymlaas doctor' to check the farm"),
+            )
         except StoreError as error:
             page = job_history.Page(from_scheduler.ended[:max_jobs], None)
             notes = (f"only the jobs that the scheduler remembers are listed: {error}",)

@@ -7,8 +7,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from tinymlaas.contract.accelerators import FPGA
-from tinymlaas.contract.codes import Code
-from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.codes import Code, Message
+from tinymlaas.contract.errors import CompilerCrashed, ReasonCode, Rejection, UnsupportedModel
 from tinymlaas.contract.quoting import command_line
 from tinymlaas.contract.requests.options import BOARD, OPTIONS, Options, to_arguments
 from tinymlaas.contract.text import path_text
@@ -31,9 +31,39 @@ def hints_for_failed_job(job: JobStatus) -> Iterator[str]:
     causes = {report.cause for report in job.candidates}
     if job.status is JobState.FAILED and ReasonCode.NOT_INSTALLED in causes:
         yield Code.RUN_DOCTOR()
+    if job.status is JobState.FAILED and _needs_crash_hint(job):
+        yield Code.RETRY_OR_REPORT()
+    if job.status is JobState.REJECTED and _is_unsupported(job.candidates):
+        yield Code.REPLACE_LAYER()
     yield from (_describe_way(way, _write_changes(way)) for way in job.ways)
     if job.status is JobState.REJECTED and ReasonCode.TOO_LARGE in causes:
         yield _larger_board_hint(job.candidates, Path("MODEL"), Options())
+
+
+def _has_code(messages: Iterable[str], *codes: str) -> bool:
+    return any(isinstance(message, Message) and message.code in codes for message in messages)
+
+
+def _needs_crash_hint(result: CompileResult | JobStatus) -> bool:
+    """Return whether a step of the job has crashed, and no note asks for a report already."""
+    defect_codes = (Code.OWN_COMPILER_DEFECT.code, Code.ADAPTER_DEFECT.code)
+    has_crashed = _has_code(result.reasons, CompilerCrashed.code)
+    return has_crashed and not _has_code(result.notes, *defect_codes)
+
+
+def _is_unsupported(reports: Sequence[CandidateReport]) -> bool:
+    """Return whether a compiler refuses the model, and none would take it with other limits."""
+    from tinymlaas.contract.results.report import CandidateStatus
+
+    if any(
+        report.status is not CandidateStatus.REJECTED
+        or report.cause in (ReasonCode.TOO_LARGE, ReasonCode.OVER_LIMIT)
+        for report in reports
+    ):
+        return False
+    # The scheduler refuses the operators that a compiler does not list, with the general code.
+    reasons = (reason for report in reports if report.cause is None for reason in report.reasons)
+    return _has_code(reasons, UnsupportedModel.code, Rejection.code)
 
 
 def _exceeds_fpga(reports: Sequence[CandidateReport]) -> bool:
@@ -76,8 +106,12 @@ def next_steps(
         ReasonCode.NOT_INSTALLED in causes or failed_before_building
     ):
         yield Code.RUN_DOCTOR()
+    if result.status is ResultStatus.FAILED and _needs_crash_hint(result):
+        yield Code.RETRY_OR_REPORT()
     if result.status is not ResultStatus.REJECTED:
         return
+    if _is_unsupported(result.candidates):
+        yield Code.REPLACE_LAYER()
     if not quantised and causes - {ReasonCode.OTHER_FORMAT} == {ReasonCode.NEEDS_INT8}:
         yield Code.MAY_WORK_AS_INT8(advice=_TRY_INT8)
     file = (model if isinstance(model, Path) else getattr(model, "origin", None)) or Path("MODEL")

@@ -172,7 +172,10 @@ def check_argument_types(directory: object, farm: object, progress: object) -> N
     """Raise UsageError if one of these arguments of `compile` is of the wrong type."""
 
     def refuse(name: str, value: object, expectation: str) -> UsageError:
-        return UsageError(f"`{name}` is {expectation}, not of the type {type(value).__name__}")
+        return UsageError(
+            f"`{name}` is {expectation}, not of the type {type(value).__name__}. Give a value of "
+            "the right type"
+        )
 
     if not isinstance(directory, str | PathLike):
         raise refuse("directory", directory, "a path (samples go into `data`)")

@@ -165,7 +165,10 @@ class Detector(Model):
         for name in ignored_names:
             if name not in number_by_name:
                 has = ", ".join(map(ascii, classes[:8])) or f"0 to {scores - 1}"
-                raise UsageError(f"{flag}: the module has no class {name[:80]!a}; it has {has}")
+                raise UsageError(
+                    f"{flag}: the module has no class {name[:80]!a}; it has {has}. Give one of "
+                    "these"
+                )
         return [number_by_name[name] for name in ignored_names]
 
     def mask(self, scores: int, classes: Sequence[str], flag: str = "--ignore") -> int:

@@ -131,7 +131,8 @@ class _Fitter:
         shapes = [f"{x.name[:60]!r} {list(x.shape)}" for x in self._outputs[:_MAX_SHAPES_SHOWN]]
         shapes += ["…"] * (len(self._outputs) > _MAX_SHAPES_SHOWN)
         return UsageError(
-            f"--heads does not fit the outputs: {reason}. The outputs are {', '.join(shapes)}"
+            f"--heads does not fit the outputs: {reason}. The outputs are {', '.join(shapes)}. "
+            "Correct the description of the heads"
         )
 
     def _find_outputs(self, names: Sequence[str]) -> list[int]:

@@ -131,7 +131,9 @@ def infer_meanings(outputs: Sequence[Array], context: Context) -> tuple[OutputMe
     """
     if unknown := sorted(context.stated.keys() - {*context.outputs, EVERY_OUTPUT}):
         names = ", ".join(repr(name[:60]) for name in context.outputs[:8])
-        raise UsageError(f"--meaning: the model has no output {unknown[0]!r}; it has {names}")
+        raise UsageError(
+            f"--meaning: the model has no output {unknown[0]!r}; it has {names}. Give one of these"
+        )
     meanings = []
     reconstructs = any(_has_same_size_as_input(array, context) for array in outputs)
     for position, (name, raw) in enumerate(zip(context.outputs, outputs, strict=True)):
@@ -151,7 +153,10 @@ def infer_meanings(outputs: Sequence[Array], context: Context) -> tuple[OutputMe
         if stated_meaning is not None and (
             problem := _why_impossible(stated_meaning, values, context)
         ):
-            raise UsageError(f"--meaning: output {name!r} cannot be {stated_meaning}: {problem}")
+            raise UsageError(
+                f"--meaning: output {name!r} cannot be {stated_meaning}: {problem}. Give another "
+                "meaning, or leave the option out"
+            )
         output = _Output(values, raw.ndim - 1, position, context)
         meaning, unclear = (stated_meaning, False) if stated_meaning else _infer_meaning(output)
         task, axis = _find_task(meaning, output, unclear=unclear)

@@ -115,7 +115,10 @@ class DetectorFacts:
             return self._follow_description(self.heads, outputs)
         names = [output.name for output in self.summary.outputs]
         if unknown_names := sorted(self.meanings.keys() - {*names, EVERY_OUTPUT}):
-            reason = f"--meaning names {unknown_names[0][:60]!r}, but it has no such output"
+            reason = (
+                f"--meaning names {unknown_names[0][:60]!r}, but it has no such output. Correct "
+                "that name"
+            )
             return LayoutDecision(note=Code.NO_BOXES(why=reason) if self.is_stated else None)
         clues = self._gather_clues()
         choice = self._guess(outputs, clues)
@@ -169,7 +172,10 @@ class DetectorFacts:
         step = max((spec.quantization.scale for spec in specs if spec.quantization), default=0)
         limits = (doubt.reason for doubt in self._list_limits(layout))
         if reason := next(limits, "") or raw_heads.find_contradiction(outputs, layout, step):
-            raise UsageError(f"--heads does not fit the model, since {reason}")
+            raise UsageError(
+                f"--heads does not fit the model, since {reason}. Correct the description of the "
+                "heads"
+            )
         layout = self._map_to_pixels(layout)
         return LayoutDecision(
             layout, Code.BOX_LAYOUT(layout=self._describe(layout), unit=layout.unit)

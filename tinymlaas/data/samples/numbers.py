@@ -117,4 +117,4 @@ def _check_finite(rows: Array, spec: TensorSpec, file_indices: Array, name: str)
             f"{problem}: fill in its missing values. For the models that can take NaN, see "
             "docs/models/classical-models.md#missing-values"
         )
-    raise UsageError(f"{problem}, or a number beyond {rows.dtype}")
+    raise UsageError(f"{problem}, or a number beyond {rows.dtype}. Correct or remove such values")

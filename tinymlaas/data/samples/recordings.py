@@ -295,7 +295,10 @@ def split_into_hops(
     padded_length = max(-(-length // hop), window.hops) * hop if are_clips else length
     hops, leftover_steps = divmod(count * padded_length, hop)
     if not hops:
-        raise UsageError(f"{name}: has {leftover_steps:,} steps of time, and a hop takes {hop:,}")
+        raise UsageError(
+            f"{name}: has {leftover_steps:,} steps of time, and a hop takes {hop:,}. Give a longer "
+            "recording"
+        )
     if limit is not None and not are_clips and hops > limit:
         hops = limit
         leftover_steps = 0

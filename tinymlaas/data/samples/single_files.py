@@ -63,7 +63,9 @@ def read_signal(
         name = table.name
     elif is_sound_file(path := Path(source)):
         if is_motion:
-            raise UsageError(f"{path}: features of motion need a log or an array, not sound")
+            raise UsageError(
+                f"{path}: features of motion need a log or an array, not sound. Give a sensor's log"
+            )
         samples, rate = read_sound_file(path, features.sample_rate, max_samples)
         if rate == features.sample_rate:
             return Signal(samples, (), rate)

@@ -211,7 +211,7 @@ class UserFile:
                 too_large = is_regular_file and status.st_size > limit
                 data = b"" if too_large else read_at_most(file, min(limit, _MAX_BYTES) + 1)
         except FileNotFoundError:
-            raise UsageError(f"there is no file {path}") from None
+            raise UsageError(f"there is no file {path}. Check the path") from None
         except OSError as error:
             raise UsageError(
                 f"cannot read the {what} {path}: {error.strerror or error}. Check the path and its "
@@ -243,10 +243,7 @@ class UserFile:
             for start in (lack.start, *lack.others[:_MAX_RANGES]):
                 excerpt = self._grow(excerpt, MissingRange(start, lack.size))
             if excerpt.held <= held_bytes:
-                raise CompilerCrashed(
-                    f"reading {self.name} repeatedly asks for the same part. Please report this "
-                    "bug, with the file if you can"
-                )
+                raise CompilerCrashed(f"reading {self.name} repeatedly asks for the same part")
         return answer, excerpt
 
     def head(self, size: int) -> bytes:

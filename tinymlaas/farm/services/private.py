@@ -144,5 +144,5 @@ class PrivateServer(ABC):
     @property
     def _started_state(self) -> State:
         if self._state is None:
-            raise Failure(f"{self._TITLE} was not started")
+            raise Failure(f"{self._TITLE} was not started. Start the farm again")
         return self._state

@@ -44,7 +44,10 @@ def run_on_zeros(data: bytes, inputs: Mapping[int, Shape]) -> Any:
             interpreter.invoke()
     except (RuntimeError, TypeError, ValueError) as error:  # a subgraph may lack its vectors
         reason = first_line(error)
-        raise UnsupportedModel(f"the model cannot take these shapes: {reason}") from error
+        raise UnsupportedModel(
+            f"the model cannot take these shapes: {reason}. Check --shape, or convert the model "
+            "with the shapes that you need"
+        ) from error
     return interpreter
 
 

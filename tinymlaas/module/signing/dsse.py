@@ -26,6 +26,18 @@ _WHAT = "the signature envelope"
 _URL_SAFE = str.maketrans("-_", "+/")
 
 
+class DamagedCopy(VerificationError):
+    """A signed file, its envelope or the statement in that is malformed or was edited."""
+
+    hints = ("do not use this copy: get the file and its signature again from their source",)
+
+
+class UntrustedSignature(VerificationError):
+    """No trusted key has made an envelope's signature."""
+
+    hints = ("check that you trust the signer's key or keyring. If you do, get the file again",)
+
+
 @dataclass(frozen=True)
 class Envelope:
     """A parsed DSSE signature envelope whose signature has not been verified yet."""
@@ -69,14 +81,12 @@ def split_envelopes(data: bytes) -> tuple[bytes, ...]:
         VerificationError: too many or too large, or there is something else than lines of JSON.
     """
     if len(data) > MAX_ENVELOPE_BYTES:
-        raise VerificationError(f"{_WHAT} is malformed: larger than {MAX_ENVELOPE_BYTES} bytes")
+        raise DamagedCopy(f"{_WHAT} is malformed: larger than {MAX_ENVELOPE_BYTES} bytes")
     lines = tuple(data.removesuffix(b"\n").split(b"\n", MAX_ENVELOPES))
     if len(lines) > MAX_ENVELOPES:
-        raise VerificationError(f"there are more than {MAX_ENVELOPES} signature envelopes")
+        raise DamagedCopy(f"there are more than {MAX_ENVELOPES} signature envelopes")
     if any(not line or line != line.strip() for line in lines):
-        raise VerificationError(
-            f"{_WHAT} is malformed: whitespace before, after or between envelopes"
-        )
+        raise DamagedCopy(f"{_WHAT} is malformed: whitespace before, after or between envelopes")
     return lines
 
 
@@ -91,22 +101,20 @@ def verify_envelope(
     """
     envelope = parse(data)
     if envelope.payload_type != payload_type:
-        raise VerificationError(
+        raise DamagedCopy(
             f"{_WHAT} has the wrong payload type: {envelope.payload_type[:80]!a}, not "
             f"{payload_type!a}"
         )
     if fault := non_canonical_reason(envelope.signature):
-        raise VerificationError(
-            f"{_WHAT} was edited: the signature is not by a trusted key: {fault}"
-        )
+        raise DamagedCopy(f"{_WHAT} was edited: the signature is not by a trusted key: {fault}")
     signed = pae(envelope.payload_type, envelope.payload)
     for key in keys:
         if key.verifies(envelope.signature, signed):
             if envelope.keyid not in {"", key.fingerprint}:
-                raise VerificationError(f"{_WHAT} was edited: its keyid is not that of its signer")
+                raise DamagedCopy(f"{_WHAT} was edited: its keyid is not that of its signer")
             return envelope.payload, key
     trusted = ", ".join(f"sha256:{key.fingerprint[:16]}…" for key in keys) or "none"
-    raise VerificationError(
+    raise UntrustedSignature(
         f"the signature is not by a trusted key ({trusted}): another key has signed, or the "
         "envelope was changed since"
     )
@@ -137,18 +145,18 @@ def parse(data: bytes) -> Envelope:
         VerificationError: it is no DSSE envelope with exactly one signature.
     """
     if len(data) > MAX_ENVELOPE_BYTES:
-        raise VerificationError(f"{_WHAT} is malformed: larger than {MAX_ENVELOPE_BYTES} bytes")
+        raise DamagedCopy(f"{_WHAT} is malformed: larger than {MAX_ENVELOPE_BYTES} bytes")
     value = strict_json.loads(data, _WHAT)
     if not isinstance(value, dict):
-        raise VerificationError(f"{_WHAT} is malformed: it is not a JSON object")
+        raise DamagedCopy(f"{_WHAT} is malformed: it is not a JSON object")
     signatures = value.get("signatures")
     if not isinstance(signatures, list):
-        raise VerificationError(f"{_WHAT} is malformed: it has no list of signatures")
+        raise DamagedCopy(f"{_WHAT} is malformed: it has no list of signatures")
     if len(signatures) != 1:
         count = len(signatures) or "no"
-        raise VerificationError(f"{_WHAT} has {count} signatures; exactly one is accepted")
+        raise DamagedCopy(f"{_WHAT} has {count} signatures; exactly one is accepted")
     if not isinstance(signatures[0], dict):
-        raise VerificationError(f"{_WHAT} is malformed: the signature is not a JSON object")
+        raise DamagedCopy(f"{_WHAT} is malformed: the signature is not a JSON object")
     return Envelope(
         payload_type=_required_string(value, "payloadType"),
         payload=_decode_base64(value, "payload"),
@@ -160,9 +168,9 @@ def parse(data: bytes) -> Envelope:
 def _required_string(value: dict[str, Any], name: str) -> str:
     text = value.get(name)
     if not isinstance(text, str):
-        raise VerificationError(f"{_WHAT} is malformed: {name} is missing or not a string")
+        raise DamagedCopy(f"{_WHAT} is malformed: {name} is missing or not a string")
     if not text.isprintable():  # also lone surrogates, which have no UTF-8 encoding
-        raise VerificationError(f"{_WHAT} is malformed: {name} is not plain text")
+        raise DamagedCopy(f"{_WHAT} is malformed: {name} is not plain text")
     return text
 
 
@@ -173,7 +181,7 @@ def _decode_base64(value: dict[str, Any], name: str) -> bytes:
     try:
         data = base64.b64decode(standard, validate=True)
     except (binascii.Error, ValueError):
-        raise VerificationError(f"{_WHAT} is malformed: {name} is not base64") from None
+        raise DamagedCopy(f"{_WHAT} is malformed: {name} is not base64") from None
     if text not in {base64.b64encode(data).decode(), base64.urlsafe_b64encode(data).decode()}:
-        raise VerificationError(f"{_WHAT} is malformed: {name} is not canonical base64")
+        raise DamagedCopy(f"{_WHAT} is malformed: {name} is not canonical base64")
     return data

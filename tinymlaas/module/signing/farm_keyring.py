@@ -34,7 +34,9 @@ def read_farm_keyring(path: Path | None) -> Keyring | None:
     except OSError as error:
         reason = error.strerror or type(error).__name__
         fault = Fault(cause=Cause.KEYRING, summary=f"the keyring cannot be read: {reason}")
-        raise StoreFault(f"cannot read {path}: {reason}", fault=fault) from error
+        raise StoreFault(
+            f"cannot read {path}: {reason}. Check the path and its permissions", fault=fault
+        ) from error
     except VerificationError as error:
         fault = Fault(cause=Cause.KEYRING, summary=f"the keyring is not valid: {str(error)[:300]}")
         raise StoreFault(f"{path}: {error}", fault=fault) from error

@@ -189,9 +189,11 @@ def load_signer(pem: bytes) -> LocalSigner:
     try:
         key = serialization.load_pem_private_key(pem, password=None)
     except (ValueError, TypeError, UnsupportedAlgorithm):
-        raise StoreError("it is not an unencrypted PEM private key") from None
+        raise StoreError(
+            "it is not an unencrypted PEM private key. Use a key of that kind"
+        ) from None
     if not isinstance(key, ec.EllipticCurvePrivateKey) or not isinstance(key.curve, ec.SECP256R1):
-        raise StoreError("it is not an ECDSA P-256 key")
+        raise StoreError("it is not an ECDSA P-256 key. Use a key of that kind")
     return LocalSigner.from_private_key(key)
 
 

@@ -18,7 +18,6 @@ from tinymlaas.contract import strict_json
 from tinymlaas.contract.base import omittable
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import canonical_json, sha256
-from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.module.manifest import CompilerUsed, ModuleManifest
@@ -28,6 +27,7 @@ from tinymlaas.module.archive import MANIFEST_PATH, Archive, printable, read_arc
 from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import GENERATED, SBOM_PATH, SBOM_TYPE
 from tinymlaas.module.signing import dsse
+from tinymlaas.module.signing.dsse import DamagedCopy
 from tinymlaas.module.signing.keys import Signer
 from tinymlaas.targets.simulator_choice import UNICORN_NAME
 
@@ -212,9 +212,7 @@ class Statement(_InTotoModel):
         digests = [s.digest.sha256 for s in self.subject if (s.name == MANIFEST_PATH) is manifest]
         if len(digests) != 1:
             subject_kind = "manifest" if manifest else "archive"
-            raise VerificationError(
-                f"the signed statement names {len(digests)} {subject_kind}s, not one"
-            )
+            raise DamagedCopy(f"the signed statement names {len(digests)} {subject_kind}s, not one")
         return digests[0]
 
 
@@ -324,7 +322,7 @@ def decode_statement(payload: bytes) -> Statement:
     label = "the signed statement"
     value = strict_json.loads(payload, label)
     if not isinstance(value, dict):
-        raise VerificationError(f"{label} is malformed: it is not a JSON object")
+        raise DamagedCopy(f"{label} is malformed: it is not a JSON object")
     _expect(value.get("_type"), STATEMENT_TYPE, "the signed statement's type")
     _expect(value.get("predicateType"), PREDICATE_TYPE, "the signed statement's predicate type")
     statement = strict_json.validate(value, Statement, label)
@@ -334,7 +332,7 @@ def decode_statement(payload: bytes) -> Statement:
 
 def _expect(actual: object, expected: str, label: str) -> None:
     if actual != expected:
-        raise VerificationError(f"{label} is {printable(str(actual))}, not {expected}")
+        raise DamagedCopy(f"{label} is {printable(str(actual))}, not {expected}")
 
 
 def _dependencies(archive: Archive) -> tuple[ResourceDescriptor, ...]:

@@ -64,7 +64,10 @@ class RemoteSigner:
             try:
                 self._key = load_public_key(self._send_request(ASK_KEY))
             except VerificationError as error:
-                raise Failure(f"the signer's key cannot be used: {error}") from error
+                raise Failure(
+                    f"the signer's key cannot be used: {error}. Check that key, and start the "
+                    "signer again"
+                ) from error
         return self._key
 
     def sign(self, data: bytes) -> bytes:
@@ -83,7 +86,7 @@ class RemoteSigner:
 
     def _send_request(self, request: bytes) -> bytes:
         if len(request) > MAX_FRAME_BYTES:
-            raise Failure(f"{len(request):,} bytes are too many to sign")
+            raise Failure(f"{len(request):,} bytes are too many to sign. Please report this bug")
         deadline = time.monotonic() + self._seconds
         while True:
             try:
@@ -101,7 +104,10 @@ class RemoteSigner:
         content = answer[1:]
         if kind == DONE:
             return content
-        raise SignatureRefused(f"the signer refuses: {content.decode(errors='replace')}")
+        raise SignatureRefused(
+            f"the signer refuses: {content.decode(errors='replace')}. Check that this signer was "
+            "started for this pool or purpose, and with the same version of tinymlaas"
+        )
 
     def _exchange_frames(self, request: bytes) -> bytes:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as connection:

@@ -125,7 +125,10 @@ class SignerProcess:
         ready = StartReport.from_json_line(process.stdout.readline())
         if ready is None:
             self._kill_process()
-            raise Failure("the signer ended while starting; its output is on stderr")
+            raise Failure(
+                "the signer ended while starting; its output is on stderr. Mend what that says, "
+                "and start it again"
+            )
         return ready
 
     def _kill_process(self) -> None:

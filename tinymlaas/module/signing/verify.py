@@ -110,7 +110,7 @@ def verify_module(
     for other in statements[1:]:
         _check_same_statement(first, other)
     if sha256(archive) != first.archive_digest:
-        raise VerificationError(*archive_changes.describe_changes(archive, first.manifest_digest))
+        raise dsse.DamagedCopy(*archive_changes.describe_changes(archive, first.manifest_digest))
     parsed_archive = read_archive(archive)
     for statement in statements:
         _check_matches_manifest(parsed_archive, statement)
@@ -207,7 +207,10 @@ def _check_matches_manifest(archive: Archive, statement: Statement) -> None:
         manifest.name,
         manifest.target,
     ):
-        raise VerificationError("the signed statement is about another model, name or target")
+        raise VerificationError(
+            "the signed statement is about another model, name or target. Fetch or compile the "
+            "module again"
+        )
     pool = builder_name(statement.predicate.run_details.builder.id)
     if pool not in {None, builder_name(LOCAL_BUILDER), *pools_of(manifest.compiler.name)}:
         raise VerificationError(

@@ -158,7 +158,7 @@ def _wrap_parser_errors() -> Iterator[None]:
         yield
     except _parser_errors() as error:
         reason = str(error)[:100] or type(error).__name__
-        raise DamagedObject(f"it is not a valid ELF file: {reason}") from None
+        raise DamagedObject(f"a compiled object is not a valid ELF file: {reason}") from None
 
 
 def iter_archive_members(archive: bytes) -> Iterator[bytes]:

@@ -96,7 +96,9 @@ class ElfObject:
             self._symtab_index = next(tables, 0)
             self.symbols = list(self._read_symbols())
         except (struct.error, IndexError, ValueError):
-            raise DamagedObject("it is not a valid ELF file: its symbols cannot be read") from None
+            raise DamagedObject(
+                "a compiled object is not a valid ELF file: its symbols cannot be read"
+            ) from None
         # The relocation tables, by the number of the section that they apply to.
         self._relocations = {s.info: s for s in self.sections if s.kind in (_REL, _RELA)}
 

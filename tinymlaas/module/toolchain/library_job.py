@@ -247,4 +247,7 @@ def _archive_objects(toolchain: Toolchain, library: Path, cwd: Path) -> None:
     command = toolchain.command("ar", ("rcsD", *no_plugin_options(toolchain, cwd / "obj")))
     done = tools.run([*command, library.name, *objects], cwd, _TIMEOUT)
     if done.returncode != 0:
-        raise ToolchainError(f"{Path(command[0]).name} failed: {first_error(done.stderr)}")
+        raise ToolchainError(
+            f"{Path(command[0]).name} failed: {first_error(done.stderr)}. Run 'tinymlaas doctor' "
+            "to check the tools"
+        )

@@ -138,7 +138,10 @@ class ObjdumpListing(Listing):
         command += record_of(core).objdump_flags
         done = tools.run(command, program.parent, _TIMEOUT)
         if done.returncode != 0:
-            raise ToolchainError(f"objdump cannot read the module: {done.stderr.strip()[:200]}")
+            raise ToolchainError(
+                f"objdump cannot read the module: {done.stderr.strip()[:200]}. Run 'tinymlaas "
+                "doctor' to check the tools"
+            )
         tables, _, code = done.stdout.partition("\nDisassembly of section")
         self.sections = {
             name: _to_range(address, size) for name, size, address in _SECTION.findall(tables)

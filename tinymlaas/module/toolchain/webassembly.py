@@ -57,7 +57,9 @@ def link(module: LinkInputs, folder: Path) -> Path:
     if missing := sorted(set(re.findall(r"undefined symbol: (\w+)", done.stderr))):
         raise CompilerCrashed(f"the module needs {', '.join(missing[:5])}, which wasi-libc lacks")
     if done.returncode != 0:
-        raise LinkRejected(f"wasm-ld cannot link the module: {first_error(done.stderr)}")
+        raise LinkRejected(
+            f"wasm-ld cannot link the module: {first_error(done.stderr)}. Try another --compiler"
+        )
     return folder / f"{name}.wasm"
 
 

@@ -307,7 +307,8 @@ def _run_targets(target: CapabilityClass, cache: Path | None) -> Iterator[RunTar
     machines = machines_for(target)
     if not machines:
         raise CannotSimulate(
-            f"no simulated machine runs code for {target.cpu or target.core.value}"
+            f"no simulated machine runs code for {target.cpu or target.core.value}. Test the "
+            "module on your board"
         )
     for machine in machines:
         if isinstance(machine, Chip):

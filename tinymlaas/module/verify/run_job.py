@@ -267,7 +267,10 @@ class RunFolder:
                 raise error(
                     f"the simulator of {machine_name} was ended by {name}: {_error_of(done)}"
                 )
-            raise RunFailed(f"the module crashed on {machine_name}: {name}")
+            raise RunFailed(
+                f"the module crashed on {machine_name}: {name}. Compile the model with another "
+                "--compiler, and please report this"
+            )
         return done
 
     def read_result(self, number: int, work: ModuleWork | None = None) -> JobResult:

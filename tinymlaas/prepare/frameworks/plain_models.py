@@ -65,7 +65,8 @@ class _ExternalWeights:
             raise UsageError(
                 f"the model {self._model} needs bytes {byte_range.offset:,} to "
                 f"{byte_range.offset + max(length, 0):,} of {byte_range.name}, which has {size:,}. "
-                "The two files are from different exports, or one is truncated"
+                "The two files are from different exports, or one is truncated. Export the model "
+                "again, and copy both"
             )
         self._left -= length
         if self._left < 0:

@@ -471,7 +471,10 @@ def _choose_classes(
     normal = next((label for label in trained if normal_name in (None, names[label])), None)
     if normal is None:
         class_list = name_list([names[label] for label in trained])
-        raise UsageError(f"the normal class must be one of those for training: {class_list}")
+        raise UsageError(
+            f"the normal class must be one of those for training: {class_list}. Give one of these "
+            "as --normal"
+        )
     new_numbers = {label: int(label != normal) for label in range(len(names))}
     return new_numbers, (NORMAL_CLASS, ANOMALY_CLASS), True
 

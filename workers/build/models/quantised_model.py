@@ -598,7 +598,9 @@ def quantise_with_cache(
 
 
 def _note_unplayed_data(outcome: QuantisationOutcome) -> QuantisationOutcome:
-    note = Code.DATA_NOT_PLAYED(why=f"it is larger than {MAX_OUT_BYTES >> 20} MiB")
+    note = Code.DATA_NOT_PLAYED(
+        why=f"it is larger than {MAX_OUT_BYTES >> 20} MiB. Give a shorter recording"
+    )
     report = outcome.report.model_copy(update={"warnings": (*outcome.report.warnings, note)})
     return outcome.model_copy(update={"report": report})
 

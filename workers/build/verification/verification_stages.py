@@ -321,13 +321,18 @@ class VerificationStages:
         target = self._task.target
         try:
             if compiled.driver_symbols:
-                raise CannotSimulate("it calls a driver, and its compiler does not answer 'run'")
+                raise CannotSimulate(
+                    "it calls a driver, and its compiler does not answer 'run'. Test the module "
+                    "on your board"
+                )
             view = self._make_arena_view(compiled)
             dumped_samples = view.samples_to_show(reference.inner, target)
             simulation = self._simulate(compiled, library, reference, dumped_samples)
         except CannotSimulate as error:
             if compiled.accelerator is not None:
-                raise UnsupportedModel(f"its command streams cannot be verified: {error}") from None
+                raise UnsupportedModel(
+                    f"its command streams cannot be verified: {error}. Try another --compiler"
+                ) from None
             return LinkAndRunOutcome(
                 footprint, golden=reference.golden, remark=f"linked but not run: {error}"
             )

@@ -94,7 +94,7 @@ def optimise(
                 f"Ethos{product.upper()}", data, "TFLITE", system, options=options
             )
     except (RuntimeError, ValueError) as error:
-        raise UnsupportedModel(f"Vela cannot compile it: {error}") from None
+        raise UnsupportedModel(f"Vela cannot compile it: {error}. Try another --compiler") from None
     file = bytes(compilation.model)
     report = compilation.perf_report
     return VelaOutput(from_tflite.read(file), _offsets(file), report.totalCycles, report.macCount)

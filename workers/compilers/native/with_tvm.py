@@ -218,7 +218,9 @@ def _renumber_steps(
         for v, ns in ((part.values, part_boundary), (values, boundary))
     ]
     if sizes[0] != sizes[1]:
-        raise UnsupportedModel(f"{origin}: TVM changes the types or sizes of its tensors")
+        raise UnsupportedModel(
+            f"{origin}: TVM changes the types or sizes of its tensors. Try another --compiler"
+        )
     numbers = dict(zip(part_boundary, boundary, strict=True))
     # The part's inner tensors get numbers above all that are in use.
     first = max(values) + 1

@@ -84,7 +84,9 @@ def call_nncase(work: Callable[[], None], action: str) -> None:
         # A negative status is the signal that ended the child. A kill is not the model's fault.
         if not started.exists() or -status == signal.SIGKILL:
             sys.exit(reason)
-        raise UnsupportedModel(f"nncase cannot {action} the model: {reason}")
+        raise UnsupportedModel(
+            f"nncase cannot {action} the model: {reason}. Try another --compiler"
+        )
 
 
 def _prepare_environment() -> None:

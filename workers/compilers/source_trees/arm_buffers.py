@@ -76,9 +76,15 @@ def _run(command: list[str]) -> str:
             command, capture_output=True, text=True, timeout=_TIMEOUT, check=False
         )
     except (OSError, subprocess.TimeoutExpired) as error:
-        raise ToolchainError(f"asking CMSIS-NN for its buffer sizes failed: {error}") from None
+        raise ToolchainError(
+            f"asking CMSIS-NN for its buffer sizes failed: {error}. Run 'tinymlaas doctor' to "
+            "check the tools"
+        ) from None
     if done.returncode:
         lines = done.stderr.strip().splitlines() or ["it printed nothing"]
         reason = next((line for line in lines if "error" in line or "undefined" in line), lines[0])
-        raise ToolchainError(f"asking CMSIS-NN for its buffer sizes failed: {reason}")
+        raise ToolchainError(
+            f"asking CMSIS-NN for its buffer sizes failed: {reason}. Run 'tinymlaas doctor' to "
+            "check the tools"
+        )
     return done.stdout

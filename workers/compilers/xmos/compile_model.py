@@ -166,7 +166,9 @@ def _run_xcore_opt(model: Path, optimised: Path, prefix: str, threads: str) -> N
         if process.returncode:
             lines = _ERROR.findall(process.stderr) or process.stderr.strip().splitlines()[:1]
             reason = lines[0] if lines else f"it ended with status {process.returncode}"
-            raise UnsupportedModel(f"xcore-opt cannot compile the model: {reason}")
+            raise UnsupportedModel(
+                f"xcore-opt cannot compile the model: {reason}. Try another --compiler"
+            )
         shutil.copyfile(Path(scratch, optimised.name), optimised)
         for source in (f"{optimised.name}.cpp", f"{optimised.name}.h"):
             optimised.with_name(source).write_text(_DATE.sub("", Path(scratch, source).read_text()))

@@ -58,4 +58,4 @@ def test_damaged_object_file_raises_only_a_typed_error(tmp_path):
             except DamagedObject as error:
                 refused.append(str(error))
     assert len(refused) > len(sound) // 2
-    assert all(said.startswith("it is not a valid ELF file: ") for said in refused)
+    assert all(said.startswith("a compiled object is not a valid ELF file: ") for said in refused)

@@ -26,7 +26,9 @@ def test_a_broken_tool_is_a_fault_and_an_upgraded_one_is_not(
     assert machine.check().summary == "a worker has lost a tool: gcc: No such file or directory"
     gcc.touch(0o755)
     gcc.write_text("#!/bin/sh\nexit 1\n")
-    assert machine.check().summary.endswith("gcc --version ends with status 1")
+    assert machine.check().summary.endswith(
+        "gcc --version ends with status 1. Install that tool again"
+    )
     gcc.write_text("#!/bin/sh\n")
     assert (machine.check(), machine.fault) == (None, None)
 
@@ -61,4 +63,8 @@ def test_a_full_disk_is_a_fault(tmp_path: Path) -> None:
     """
     small_disk = ["bwrap", "--dev-bind", "/", "/", "--size", str(8 << 20), "--tmpfs", tmp_path]
     printed = subprocess.check_output([*small_disk, sys.executable, "-c", code], text=True)
-    assert printed.splitlines() == ["well", "less than 4 MiB are free", "No space left on device"]
+    assert printed.splitlines() == [
+        "well",
+        "less than 4 MiB are free. Free some disk space",
+        "No space left on device",
+    ]

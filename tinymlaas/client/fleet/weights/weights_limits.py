@@ -119,8 +119,8 @@ def _drop_limits(limits: ModuleLimits, names: Sequence[str]) -> ModuleLimits:
     known_names = [*fields, *(limit.subject for limit in metrics)]
     if unknown_names := [name for name in names if name not in known_names]:
         raise UsageError(
-            f"--drop-limit: the module has no limit {name_list(unknown_names)} to drop; "
-            f"it has {name_list(known_names) or 'none'}"
+            f"--drop-limit: the module has no limit {name_list(unknown_names)} to drop; it has "
+            f"{name_list(known_names) or 'none'}. Name only limits that it has"
         )
     remaining_metrics = tuple(limit for limit in metrics if limit.subject not in names)
     dropped_fields = {field: None for name, field in fields.items() if name in names}

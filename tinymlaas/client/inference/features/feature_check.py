@@ -80,7 +80,10 @@ def _load_clip(
     if signal.ndim != (2 if definition.kind == "motion" else 1):
         raise UsageError(f"give the samples of one clip, not an array of {list(signal.shape)}")
     if signal.size > MAX_CLIP_SAMPLES:
-        raise UsageError(f"the clip has more than {MAX_CLIP_SAMPLES:,} samples: a second is enough")
+        raise UsageError(
+            f"the clip has more than {MAX_CLIP_SAMPLES:,} samples: a second is enough. Give a "
+            "shorter clip"
+        )
     if recording and recording.sound_rate and isinstance(clip, str | PathLike):
         return lambda rate: read_sound_file(Path(clip), rate)[0], recording.sound_rate
     return lambda _: signal, definition.sample_rate

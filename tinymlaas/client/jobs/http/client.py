@@ -366,9 +366,11 @@ class HttpClient(JobClient):
                 )
             if signed := dsse.signed_by(download("/provenance"), [signers[stem]]):
                 return dsse.join_envelopes(signed)
-            raise ObjectNotFound(
+            error = ObjectNotFound(
                 f"key {stem[:16]}… has not signed the module. Give a key that has signed it"
             )
+            error.hints = ()  # a new job would not add this key's signature
+            raise error
 
         return read
 

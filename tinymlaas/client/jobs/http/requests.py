@@ -267,7 +267,7 @@ class Requests:
         return self._not_a_farm(explanation)
 
     def _not_a_farm(self, reason: str) -> Failure:
-        return Failure(f"{self.url} is not the HTTP API of a farm: {reason}")
+        return Failure(f"{self.url} is not the HTTP API of a farm: {reason}. Check the farm's URL")
 
 
 def route_to_farm(url: str) -> Route:

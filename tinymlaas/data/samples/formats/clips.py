@@ -304,7 +304,7 @@ def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
     """Return the rate, the length and the first sample of each recording in a packed folder."""
     format_error = UsageError(
         f"{name}: '{RATE}' must be one integer, beside int16 clips in '{ANONYMOUS}'; or it and "
-        f"'{LENGTHS}' have a positive integer for each clip"
+        f"'{LENGTHS}' have a positive integer for each clip. Save the file again in that form"
     )
 
     def integers(array: str) -> Array:

@@ -271,7 +271,8 @@ def _file_offsets(arrays: Arrays, name: str, files: str = PICTURES, lengths: str
         if (sizes >= 0).all() and sizes.sum() == content.bytes:
             return np.concatenate([[0], sizes.cumsum()])
     raise UsageError(
-        f"{name}: '{files}' must be the bytes of files, with the size of each in '{lengths}'"
+        f"{name}: '{files}' must be the bytes of files, with the size of each in '{lengths}'. Save "
+        "the file again in that form"
     )
 
 

@@ -390,7 +390,8 @@ def attach_groups(options: Options) -> Options:
     # Of a pair (x, y), only x tells whether both options have the same samples.
     if len({id(x[0] if isinstance(x, tuple) else x) for x in fitting.values()}) > 1:
         raise UsageError(
-            f"`groups` fits both `data` and `calibration`: give each its own, {example}"
+            "`groups` fits both `data` and `calibration`, so it is unclear whose samples it "
+            f"describes: give each its own, {example}"
         )
     grouped: dict[str, Any] = {name: add_groups(x, groups.ravel()) for name, x in fitting.items()}
     return replace(options, groups=None, **grouped)

@@ -118,7 +118,7 @@ def read_sound(
     """
     start = file_types.read_start(file)
     if not is_sound(start):
-        raise UsageError(f"{name}: is not {file_types.SOUND.name}")
+        raise UsageError(f"{name}: is not {file_types.SOUND.name}. Convert it to WAV")
     if file_types.WAV.matches(start) and (wav := open_uncompressed(file, size, name)):
         return Sound(name, wav.rate, wav.channels, wav.frames, wav.read_mono)
     if size > compressed_sound.MAX_BYTES:

@@ -207,7 +207,7 @@ def _read_boxes(values: Array, picture: TensorSpec, file: str) -> Truth:
         "in unused rows"
     )
     if values.ndim != 3 or values.shape[2] != _BOX:
-        raise UsageError(f"{form}; it has {values.shape}")
+        raise UsageError(f"{form}; it has {values.shape}. Save the file again in that form")
     boxes = values.astype(np.float64)
     boxes[(boxes[..., 3:] <= 0).any(axis=-1), 0] = NO_BOX  # rows of zeros fill up too
     used = boxes[boxes[..., 0] != NO_BOX]

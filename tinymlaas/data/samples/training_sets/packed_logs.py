@@ -69,7 +69,8 @@ def pack_logs(folder: LogFolder) -> dict[str, Any]:
 def unpack_logs(packed: Arrays, name: str) -> FileList:
     """Return the logs in the `packed` folder `name`; raise UsageError for malformed arrays."""
     format_error = UsageError(
-        f"{name}: '{LOGS}' must be the bytes of files, with '{SIZES}' and '{NAMES}' for each"
+        f"{name}: '{LOGS}' must be the bytes of files, with '{SIZES}' and '{NAMES}' for each. Pack "
+        "the folder again"
     )
     arrays = (LOGS, SIZES, NAMES if NAMES in packed.names else _NAMES_OF_CUT_LOGS, LABELS, GROUPS)
     if not {*arrays[:3]} <= set(packed.names):
@@ -139,7 +140,10 @@ def _read_periods(packed: Arrays, count: int, name: str) -> list[list[Period]]:
     heads = packed.head(_PERIODS), packed.head(_PERIOD_LABELS)
     alike = heads[0].dtype.kind == "f" and heads[0].shape == heads[1].shape
     if not alike or len(heads[0].shape) != 1 or max(x.bytes for x in heads) > _MAX_NAME_BYTES:
-        raise UsageError(f"{name}: '{_PERIODS}' must have an end for each of '{_PERIOD_LABELS}'")
+        raise UsageError(
+            f"{name}: '{_PERIODS}' must have an end for each of '{_PERIOD_LABELS}'. Pack the "
+            "folder again"
+        )
     ends = np.asarray(packed.get(_PERIODS))
     labels = np.asarray(packed.get(_PERIOD_LABELS))
     edges = enumerate(pairwise(np.searchsorted(ends, np.arange(count + 1), "right")))

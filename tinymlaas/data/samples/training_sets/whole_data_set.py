@@ -181,13 +181,16 @@ class DataSet:
         step = length if step is None else step
         width = self.recordings[0].readings.shape[1]
         if length < 1 or step < 1:
-            raise UsageError("a window and its step have at least one reading each")
+            raise UsageError(
+                "a window and its step have at least one reading each. Give a length and a step "
+                "of 1 or more"
+            )
         sizes = np.array([len(member.readings) for member in self.recordings])
         counts = np.maximum((sizes - length) // step + 1, int(pad))
         if (total := int(counts.sum())) * length * width > MAX_VALUES:
             raise UsageError(
-                f"{total:,} windows of {length:,} readings are more than {MAX_VALUES:,} values: "
-                "take a longer step"
+                f"{total:,} windows of {length:,} readings with {width:,} channels are more than "
+                f"{MAX_VALUES:,} values: take a longer step"
             )
         # `owners` has each window's recording, and `edges` the first window of each recording.
         starts = [

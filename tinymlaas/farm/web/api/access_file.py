@@ -288,7 +288,9 @@ def _parse(content: bytes, path: Path) -> AccessFile:
             f"the access file {path} is not valid TOML: {error}. Correct the file"
         ) from None
     except ValidationError as error:
-        raise UsageError(f"the access file {path}: {format_error(error)}") from None
+        raise UsageError(
+            f"the access file {path}: {format_error(error)}. Correct the file"
+        ) from None
 
 
 def to_expiry(text: str) -> datetime | None:

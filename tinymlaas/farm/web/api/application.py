@@ -239,7 +239,11 @@ def _no_route_error(path: str) -> HttpError:
     allowed = ", ".join(method for route in routes for method in route.methods or ())
     if not allowed:
         return HttpError(HTTPStatus.NOT_FOUND, f"there is no such path: {DOCUMENT} lists them")
-    return HttpError(HTTPStatus.METHOD_NOT_ALLOWED, f"use {allowed}", headers={"Allow": allowed})
+    return HttpError(
+        HTTPStatus.METHOD_NOT_ALLOWED,
+        f"this path does not take that method: use {allowed}",
+        headers={"Allow": allowed},
+    )
 
 
 @functools.cache

@@ -390,7 +390,7 @@ async def _to_field(name: str, part: str | UploadFile, is_file: bool, encoding: 
         try:
             return part if isinstance(part, str) else decode_class_file(await part.read(), encoding)
         except ValueError as error:
-            raise UsageError(f"classes: {error}") from None
+            raise UsageError(f"classes: {error}. Correct that field") from None
     if not isinstance(part, str):  # a browser's Blob, or curl's -F race=@race.json
         part = decode_text(await part.read(), any_bytes=True)
     if name in OPTIONS and OPTIONS[name].wire_type is str:  # such as the pattern {label}/*

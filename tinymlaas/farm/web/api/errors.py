@@ -93,7 +93,10 @@ def as_http_error(error: Exception) -> HttpError:
         )
     if isinstance(error, TinymlaasError):
         return _from_tinymlaas_error(error)
-    return HttpError(HTTPStatus.INTERNAL_SERVER_ERROR, "see the scheduler's log")
+    return HttpError(
+        HTTPStatus.INTERNAL_SERVER_ERROR,
+        "the scheduler has failed on this request: see the scheduler's log",
+    )
 
 
 def _from_tinymlaas_error(error: TinymlaasError) -> HttpError:

@@ -43,7 +43,9 @@ def resolve_kubernetes_rule(rule: OidcRule, environment: Mapping[str, str]) -> O
     if keys is None and rule.jwks_file is None:
         host = environment.get("KUBERNETES_SERVICE_HOST")
         if not host:
-            raise UsageError(f"{needs} jwks_uri when the scheduler is not in a pod")
+            raise UsageError(
+                f"{needs} jwks_uri when the scheduler is not in a pod. Set it in the access file"
+            )
         host = f"[{host}]" if ":" in host else host
         keys = f"https://{host}:{environment.get('KUBERNETES_SERVICE_PORT', '443')}/openid/v1/jwks"
     ca_file = rule.ca_file or token_file.with_name("ca.crt")

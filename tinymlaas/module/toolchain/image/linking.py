@@ -212,7 +212,9 @@ def _align_code(objcopy: str, objects: Sequence[str]) -> None:
     for path in objects:
         done = tools.run([objcopy, "--set-section-alignment", ".text*=16", path], Path(), _TIMEOUT)
         if done.returncode != 0:
-            raise ToolchainError(f"the image cannot be linked: {first_error(done.stderr)}")
+            raise ToolchainError(
+                f"the image cannot be linked: {first_error(done.stderr)}. Try another --compiler"
+            )
 
 
 def _link(
@@ -232,9 +234,14 @@ def _link(
     ]
     done = tools.run(toolchain.link_command(flags, arguments), Path(), _TIMEOUT)
     if missing := sorted(set(UNDEFINED.findall(done.stderr))):
-        raise NoImage(f"the module calls {', '.join(missing[:5])}, which its sources lack")
+        raise NoImage(
+            f"the module calls {', '.join(missing[:5])}, which its sources lack: compile it with "
+            "another compiler"
+        )
     if done.returncode != 0:
-        raise ToolchainError(f"the image cannot be linked: {first_error(done.stderr)}")
+        raise ToolchainError(
+            f"the image cannot be linked: {first_error(done.stderr)}. Try another --compiler"
+        )
     with Path(program).open("rb") as stream:
         elf = ELFFile(stream)
         writable = elf.get_section_by_name(".writable")

@@ -117,7 +117,7 @@ def _open_tcp(address: str) -> _SerialLink:
             f"--serial {address}: write host and port after ://, as in tcp://bench:4000"
         )
     if int(port) > _MAX_PORT:  # glibc would take it modulo 65,536, and so reach another server
-        raise UsageError(f"--serial {address}: a port is at most {_MAX_PORT}")
+        raise UsageError(f"--serial {address}: a port is at most {_MAX_PORT}. Give a valid port")
     url = f"socket://[{host}]:{port}" if ":" in host else f"socket://{host}:{port}"
     try:
         connection = serial.serial_for_url(url, timeout=0)

@@ -56,7 +56,7 @@ def _raise_emulation_error(error: BaseException | None, accelerator: str) -> Non
     if isinstance(error, UnsupportedCommand):
         raise UnsupportedModel(
             f"the command stream for {accelerator} cannot be verified: the interpreter does not "
-            f"know {error}"
+            f"know {error}. Try another --compiler"
         )
     if isinstance(error, BadStream):
         raise RunFailed(

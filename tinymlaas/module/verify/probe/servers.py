@@ -130,7 +130,10 @@ def openocd_arguments(scripts: Sequence[str], probe_id: str | None, *, flash: bo
         first.append("gdb_memory_map disable")
     if probe_id:
         if not re.fullmatch(r"[\w:.-]+", probe_id):
-            raise UsageError("--probe-id is a serial number: letters, digits and : . - _")
+            raise UsageError(
+                "--probe-id is a serial number: letters, digits and : . - _. Give the probe's own "
+                "number"
+            )
         first.append(f"adapter serial {probe_id}")
     return [
         *(word for command in first for word in ("-c", command)),

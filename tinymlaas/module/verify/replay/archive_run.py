@@ -380,7 +380,7 @@ def verify_output_file(archive: Archive, stream: bytes, name: str) -> Verificati
     except harness_streams.BrokenStream as error:
         raise VerificationError(
             f"{name} is not what the harness of this module writes: {error}; did it run to "
-            "completion?"
+            "completion? Run it again, and save all of its output"
         ) from None
     counts = [m.count - answer.empty.count for m in answer.samples]
     has_counts = min(counts, default=0) > 0  # this harness counts instructions or nothing

@@ -105,7 +105,10 @@ def _run_harness(bench: RunFolder, command: Sequence[str]) -> JobResult:
     machine_name = record_of(bench.job.target.core).runner or HOST
     done = bench.run_command(command, machine_name)
     if done.returncode != 0:
-        raise RunFailed(f"the module failed on {machine_name}: {done.stderr}")
+        raise RunFailed(
+            f"the module failed on {machine_name}: {done.stderr}. Compile the model with another "
+            "--compiler, and please report this"
+        )
     return bench.read_result(0)
 
 

@@ -93,10 +93,14 @@ def run_in_mspdebug(job: RunJob) -> JobResult:
     end = re.search(r"^end: (.*)", text, re.MULTILINE)
     if end is None:
         raise RunFailed(
-            f"the module crashed on {MACHINE}: a jump out of the program or an unknown instruction"
+            f"the module crashed on {MACHINE}: a jump out of the program or an unknown "
+            "instruction. Compile the model with another --compiler, and please report this"
         )
     if end[1]:
-        raise RunFailed(f"the module failed on {MACHINE}: {end[1]}")
+        raise RunFailed(
+            f"the module failed on {MACHINE}: {end[1]}. Compile the model with another --compiler, "
+            "and please report this"
+        )
     stream = bytes.fromhex("".join(_DATA_LINE.findall(text)))
     marks = [int(count) for count in re.findall(r"^Instruction count: (\d+)", text, re.MULTILINE)]
     calls = [after - before for before, after in zip(marks[::2], marks[1::2], strict=False)]

@@ -182,7 +182,7 @@ def _run(bench: RunFolder, chip: Chip, program: Path, *, earlier_inputs: int) ->
     if not lines or lines[-1][0] != "E":
         raise RunFailed(
             f"the module crashed on {chip.name}: a jump out of the program or an unknown "
-            "instruction"
+            "instruction. Compile the model with another --compiler, and please report this"
         )
     reason = lines[-1][1].strip()
     if reason:

@@ -96,7 +96,8 @@ def list_designs(
         steps = int(np.clip(window_readings / step, _MIN_STEPS, _MAX_CHOSEN_STEPS))
     if not _MIN_STEPS <= steps <= _MAX_STEPS:
         raise UsageError(
-            f"with --stream, --window is {_MIN_STEPS * step:,} to {_MAX_STEPS * step:,} readings"
+            f"with --stream, --window is {_MIN_STEPS * step:,} to {_MAX_STEPS * step:,} readings. "
+            "Give a window in that range"
         )
     hop = request.stream if isinstance(request.stream, int) else max(steps // _HOPS_PER_WINDOW, 1)
     if hop > steps // 2:

@@ -299,7 +299,10 @@ def test_full_farm_tells_the_client_when_to_retry() -> None:
 
 def test_internal_error_gets_a_response_and_head_gets_no_body() -> None:
     http = Http(served(Mock(status=Mock(side_effect=KeyError("secret")))), ACME)
-    assert http.reason("GET", "/v1/jobs/a", 500) == "see the scheduler's log"
+    assert (
+        http.reason("GET", "/v1/jobs/a", 500)
+        == "the scheduler has failed on this request: see the scheduler's log"
+    )
     answer = http.session.head(f"{http.url}/v1/boards/RPI-PICO")
     assert (answer.status_code, answer.content) == (200, b"")
     assert "given twice" in http.reason("GET", "/v1/jobs/a?wait=1&wait=2", 400)
