@@ -192,12 +192,13 @@ class BuiltModule:
         if self.switches.esp_nn:
             calls = sum(esp_nn.has_esp_nn_call(code) for _, _, code in self.module.live_steps())
             return (_CALLS_ESP_NN.format(calls) if calls else _NO_ESP_NN,)
-        # `dots` are kernels for dot-product instructions, which the module selects at run time.
+        # The module selects dot-product instructions and wider vectors at run time.
         vectors = None if self.core is Core.HOST else simd_set_for_core(self.core)
         if vectors is None or vectors.dots is None:
             return ()
+        headers = {vectors.dots.header, *([vectors.widened.header] if vectors.widened else [])}
         selects_kernels_at_run_time = any(
-            vectors.dots.header in code.library for _, _, code in self.module.live_steps()
+            headers.intersection(code.library) for _, _, code in self.module.live_steps()
         )
         return (_UNVERIFIED_KERNELS,) if selects_kernels_at_run_time else ()
 

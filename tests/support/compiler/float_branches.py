@@ -6,13 +6,15 @@ import numpy as np
 import onnx
 from onnx import TensorProto, helper, numpy_helper
 
-_CHANNELS = (1, 3, 4, 7, 8, 9, 12, 16, 21, 24, 40)
+FEW_CHANNELS = (1, 3, 4, 7, 8, 9, 12, 16, 21, 24, 40)
+MANY_CHANNELS = (16, 17, 32, 48, 56, 65, 72, 88, 100, 136)  # for several vectors of AVX-512
 
 
 class Branches:
     """A model under construction. Each `draw_` method adds a branch with its own input."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, channels=FEW_CHANNELS) -> None:
+        self.channels = channels
         self.rng = np.random.default_rng(seed)
         self.nodes: list[onnx.NodeProto] = []
         self.constants: list[TensorProto] = []
@@ -68,9 +70,13 @@ class Branches:
         self.outputs.append(x)
 
     def draw_convolution(self, kind: str = "plain") -> None:
-        groups = {"plain": 1, "grouped": self.pick(2, 3), "depthwise": self.pick(*_CHANNELS)}[kind]
-        inputs = groups * (1 if kind == "depthwise" else self.pick(*_CHANNELS))
-        outputs = groups * (self.pick(1, 1, 2) if kind == "depthwise" else self.pick(*_CHANNELS))
+        groups = {"plain": 1, "grouped": self.pick(2, 3), "depthwise": self.pick(*self.channels)}[
+            kind
+        ]
+        inputs = groups * (1 if kind == "depthwise" else self.pick(*self.channels))
+        outputs = groups * (
+            self.pick(1, 1, 2) if kind == "depthwise" else self.pick(*self.channels)
+        )
         window = self.pick((1, 1), (3, 3), (3, 3), (1, 5), (5, 2), (4, 1))
         dilations = self.pick((1, 1), (1, 1), (2, 3))
         reach = [(size - 1) * step + 1 for size, step in zip(window, dilations, strict=True)]
@@ -93,7 +99,7 @@ class Branches:
         self.finish(y, (outputs, 1, 1), x if outputs == channels else None)
 
     def draw_matmul(self) -> None:
-        rows, depth, columns = (self.pick(*_CHANNELS, 50) for _ in range(3))
+        rows, depth, columns = (self.pick(*self.channels, 50) for _ in range(3))
         operands = []
         for batch, shape in (((2, 1), (rows, depth)), (self.pick((), (3,)), (depth, columns))):
             if self.pick(False, True):
@@ -105,7 +111,7 @@ class Branches:
         self.finish(self.add_node("MatMul", *operands), (columns,))
 
     def draw_formula(self) -> None:
-        shape = [self.pick(1, 2, 3), self.pick(1, 5), self.pick(*_CHANNELS)]
+        shape = [self.pick(1, 2, 3), self.pick(1, 5), self.pick(*self.channels)]
         x = self.add_input(*shape)
         for _ in range(3):
             other = self.add_input(*(self.pick(1, size) for size in shape))
@@ -116,18 +122,18 @@ class Branches:
 
     def draw_rows(self) -> None:
         for operator in ("Softmax", "LayerNormalization"):
-            size = self.pick(*_CHANNELS[1:], 133, 700)
+            size = self.pick(*self.channels[1:], 133, 700)
             gains = [self.add_weights(size) for _ in range(2 * (operator != "Softmax"))]
             self.outputs.append(self.add_node(operator, self.add_input(3, size), *gains, axis=-1))
 
     def draw_reduction(self) -> None:
         for axis in (1, 2):
-            x = self.add_input(2, self.pick(3, 20, 70), self.pick(*_CHANNELS, 300))
+            x = self.add_input(2, self.pick(3, 20, 70), self.pick(*self.channels, 300))
             operator = self.pick("ReduceMean", "ReduceSum", "ReduceMax", "ReduceMin")
             self.outputs.append(self.add_node(operator, x, self.add_constant(np.int64([axis]))))
 
     def draw_pool(self) -> None:
-        x = self.add_input(self.pick(1, 2), self.pick(*_CHANNELS), *self.rng.integers(3, 16, 2))
+        x = self.add_input(self.pick(1, 2), self.pick(*self.channels), *self.rng.integers(3, 16, 2))
         window = {"kernel_shape": self.pick((2, 2), (3, 3)), "strides": self.pick((1, 1), (2, 2))}
         pads = self.rng.integers(0, 2, 4).tolist()
         operator = self.pick("MaxPool", "AveragePool")
@@ -135,13 +141,15 @@ class Branches:
         self.outputs.append(self.add_node("GlobalAveragePool", x))
 
     def draw_movement(self) -> None:
-        x = self.add_input(self.pick(*_CHANNELS), 9, self.pick(*_CHANNELS), self.pick(2, 11))
+        x = self.add_input(
+            self.pick(*self.channels), 9, self.pick(*self.channels), self.pick(2, 11)
+        )
         self.outputs.append(self.add_node("Transpose", x, perm=self.rng.permutation(4).tolist()))
         self.outputs.append(self.add_node("Concat", x, self.add_node("Neg", x), axis=2))
 
     def draw_recurrent(self) -> None:
         for operator, gates in (("LSTM", 4), ("GRU", 3)):
-            units, depth = self.pick(*_CHANNELS), self.pick(*_CHANNELS)
+            units, depth = self.pick(*self.channels), self.pick(*self.channels)
             shapes = ((gates * units, depth), (gates * units, units), (2 * gates * units,))
             arrays = [self.add_weights(1, *shape, scale=0.3) for shape in shapes]
             attributes = {"hidden_size": units, "direction": self.pick("forward", "reverse")}
@@ -151,9 +159,9 @@ class Branches:
             self.outputs.append(self.add_node(operator, x, *arrays, **attributes))
 
 
-def draw_branches(seed: int) -> Branches:
+def draw_branches(seed: int, channels=FEW_CHANNELS) -> Branches:
     """Return a model with one or two branches of each kind."""
-    branches = Branches(seed)
+    branches = Branches(seed, channels)
     for kind in ("plain", "grouped", "depthwise"):
         branches.draw_convolution(kind)
     branches.draw_winograd()

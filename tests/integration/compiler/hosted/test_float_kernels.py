@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 
 from tests.integration.compiler.hosted.cross_runs import build_program, run_program
-from tests.support.compiler.float_branches import Branches, draw_branches
+from tests.support.compiler.float_branches import MANY_CHANNELS, Branches, draw_branches
 from tests.support.optional import optional
 from tinymlaas.compiler.layers.formulas import ActivatedF32Layer, FormulaF32Layer
 from tinymlaas.compiler.switches import parse
@@ -24,6 +24,11 @@ pytestmark = pytest.mark.skipif(
 )
 OTHER_CORES = [Core.AARCH64, Core.ARMV7, Core.WASM32]
 SANITIZERS = ("-O0", "-fsanitize=address,undefined", "-fno-sanitize-recover")
+# A program that is built with these takes the processor to lack the extension in $LACKS.
+HIDING_FLAGS = (
+    *("-include", "stdlib.h"),
+    '-D__builtin_cpu_supports(x)=(__builtin_cpu_supports(x) && strcmp(x, getenv("LACKS")))',
+)
 MAGNITUDES = [0, 1e-30, 1e-4, 0.3, 1, 3.9, 4.6, 9, 21, 44, 86, 88, 88.6, 89, 200, 1e9, 3e38, np.inf]
 EXTREMES = np.float32([*MAGNITUDES, *np.negative(MAGNITUDES), np.nan])
 CURVES = {
@@ -44,10 +49,19 @@ def compile_branches(branches: Branches, core: Core = Core.X86_64, **options: st
 
 
 def run(branches: Branches, folder: Path, core: Core = Core.X86_64, *flags: str):
+    """Return the outputs. On x86-64 they must be the same with and without AVX-512."""
     built = compile_branches(branches, core)
-    runner = build_program(built, core, folder, *flags)
     inputs = dict(zip(built.program.inputs, branches.inputs.values(), strict=True))
-    return list(run_program(built, folder, runner, inputs))
+    if core is not Core.X86_64:
+        return list(run_program(built, folder, build_program(built, core, folder, *flags), inputs))
+    build_program(built, core, folder, *flags, *HIDING_FLAGS)
+    outputs, avx2_outputs = (
+        list(run_program(built, folder, ["env", f"LACKS={extension}"], inputs))
+        for extension in ("", "avx512vnni")
+    )
+    for name, output, avx2_output in zip(branches.outputs, outputs, avx2_outputs, strict=True):
+        np.testing.assert_array_equal(output, avx2_output, err_msg=name)
+    return outputs
 
 
 def check(branches: Branches, folder: Path, core: Core = Core.X86_64, *flags: str) -> None:
@@ -75,6 +89,41 @@ def test_random_layers_agree_with_onnxruntime_on_every_core(core, seed, tmp_path
 @pytest.mark.parametrize("seed", [7, 8])
 def test_kernels_have_no_undefined_behaviour(seed, flag, tmp_path):
     check(draw_branches(seed), tmp_path, Core.X86_64, flag, *SANITIZERS)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(10, 14))
+def test_wide_layers_agree_with_onnxruntime(seed, tmp_path):
+    check(draw_branches(seed, MANY_CHANNELS), tmp_path)
+
+
+@pytest.mark.slow
+def test_wide_vectors_stay_within_weights_that_are_packed_for_avx2(tmp_path):
+    """Panels of 8 or 24 filters end in the middle of a vector, and the last ones may be missing."""
+    branches = Branches(14)
+    for side, channels, filters in ((16, 72, 72), (12, 128, 40), (40, 17, 24), (16, 32, 120)):
+        x = branches.add_input(1, channels, side, side)
+        for window, pads in (((3, 3), [1] * 4), ((1, 1), [0] * 4)):
+            y = branches.add_convolution(x, channels, filters, window, pads=pads)
+            branches.outputs.append(y)
+    check(branches, tmp_path, Core.X86_64, *SANITIZERS)
+    source = (tmp_path / "model.c").read_text()
+    assert "wide_load_halves(panel" in source
+    assert "wide_load_halves(w +" in source
+
+
+@pytest.mark.slow
+def test_a_processor_without_avx512_meets_none_of_its_instructions(tmp_path):
+    branches = draw_branches(0)
+    built = compile_branches(branches)
+    build_program(built, Core.X86_64, tmp_path)
+    inputs = dict(zip(built.program.inputs, branches.inputs.values(), strict=True))
+    outputs, haswell_outputs = (
+        np.concatenate(list(run_program(built, tmp_path, runner, inputs)))
+        for runner in ([], ["qemu-x86_64", "-cpu", "Haswell"])
+    )
+    assert "WIDE_KERNEL(product" in built.source
+    np.testing.assert_allclose(haswell_outputs, outputs, 0, 1e-4)
 
 
 @pytest.mark.slow

@@ -65,9 +65,14 @@ class SimdSet:
     dots: DotProductSet | None = None
 
     @property
+    def header(self) -> str:
+        """The name of the kernel library header that defines this set's operations."""
+        return f"nn_{self.name}.h"
+
+    @property
     def library(self) -> tuple[str, ...]:
         """The kernel library headers that this SIMD instruction set's kernels need."""
-        return f"nn_{self.name}.h", "nn_vector.h"
+        return self.header, "nn_vector.h"
 
     @property
     def integer_library(self) -> tuple[str, ...]:
@@ -80,6 +85,11 @@ class SimdSet:
     def wide(self) -> bool:
         """Whether some processors of this architecture have 16-lane vectors (AVX-512 VNNI)."""
         return self.dots is not None and _AVX512_VNNI in self.dots.tiers
+
+    @property
+    def widened(self) -> SimdSet | None:
+        """The set with wider vectors that some processors of this architecture have too."""
+        return _AVX512 if self.wide else None
 
     @property
     def max_sums(self) -> int:
@@ -116,6 +126,7 @@ _DOTS = {
     "vnni": DotProductSet("vnni", (_AVX512_VNNI, _AVX_VNNI, _AVX2, _SCALAR), offset=128),
     "sdot": DotProductSet("sdot", (_SDOT, _NEON, _SCALAR)),
 }
+_AVX512 = SimdSet("avx512", 16, ((6, 64),))
 
 
 def simd_set_for_core(core: Core) -> SimdSet | None:

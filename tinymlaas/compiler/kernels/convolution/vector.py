@@ -113,7 +113,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
     # packer checks that, and otherwise selects the general routine.
     modest = folded is not None and (context.updatable or simd_requantisation(folded) is not None)
     dots = vectors.dots is not None and depthwise and modest
-    wide = dots and vectors.wide and width % 16 == 0
+    wide = (dots or scaling.numbers == "scaled") and vectors.wide and width % 16 == 0
     kernel = ConvKernel(
         depthwise=depthwise,
         numbers=scaling.numbers,
@@ -174,7 +174,7 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         # The output may overwrite the copied input, but not input 1: the residual, or the rows'
         # scales.
         preserved=(1,) if scaling.residual or scaling.numbers == "scaled" else (),
-        library=vectors.integer_library if dots else vectors.library,
+        library=vectors.integer_library if dots or wide else vectors.library,
     )
     return code if folded is None else finish_for_simd(code, folded, context)
 

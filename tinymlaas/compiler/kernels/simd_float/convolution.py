@@ -73,11 +73,10 @@ def kernel(
     plane = padded_input_layout(g)
     line = g.out_width if len(_list_pixel_loops(g, plane)) > 1 else 0
     tile = choose_tile(vectors, g.pixels, g.out_channels // groups, line=line)
-    product = describe_product(layer, g, plane, tile)
+    product = describe_product(layer, g, plane, tile).with_wide_tile(vectors)
     blocks = _split_into_blocks(g, product)
     if layer.weights.size >= _MIN_PREFETCHED_WEIGHTS and g.pixels > tile.rows:
-        tiles = -(-min(blocks.pixels, g.pixels) // tile.rows)
-        product = replace(product, prefetch_bytes=-(-4 * tile.columns // tiles))
+        product = replace(product, prefetch_rows=min(blocks.pixels, g.pixels))
     snippet = product.render(vectors)
     body = render_body(
         "simd_float/convolution.c.j2",
@@ -85,7 +84,7 @@ def kernel(
         g=g,
         plane=plane,
         product=product,
-        multiply=snippet.name,
+        multiply=snippet.fastest,
         groups=groups,
         blocks=blocks,
         activation=activation,
@@ -155,13 +154,12 @@ def _split_into_blocks(g: Geometry, product: Product) -> Blocks:
     cache_floats = _FIRST_CACHE_FLOATS if weights <= _FIRST_CACHE_FLOATS else _SECOND_CACHE_FLOATS
     pixel_floats = min(product.depth * g.out_channels // product.columns, _count_new_inputs(g))
     max_pixels = max(cache_floats // (pixel_floats + g.out_channels), 8 * tile.rows)
-    count = max(round(g.pixels / max_pixels), 1)
-    pixels = round_up(-(-g.pixels // count), tile.rows)
-    count = max((g.pixels - tile.rows) // pixels + 1, 1)  # the last block has a whole tile
+    count, pixels = product.split_rows(max(round(g.pixels / max_pixels), 1))
     is_large = weights * g.pixels >= MIN_THREAD_SHARES * THREAD_SHARE_MACS
     if count >= MIN_THREAD_SHARES or not is_large:
         return Blocks(count, pixels, product.columns, is_shared=is_large)
-    channels = min(round_up(-(-g.out_channels // MIN_THREAD_SHARES), tile.columns), product.columns)
+    share = -(-g.out_channels // MIN_THREAD_SHARES)
+    channels = min(round_up(share, product.tiles[-1].columns), product.columns)
     return Blocks(count, pixels, channels, shares_channels=channels < g.out_channels)
 
 

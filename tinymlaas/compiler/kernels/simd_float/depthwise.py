@@ -19,6 +19,7 @@ from tinymlaas.compiler.kernels.simd_float.formula import Activation
 from tinymlaas.compiler.kernels.simd_float.functions import (
     MIN_THREAD_SHARES,
     THREAD_SHARE_MACS,
+    gains_from_wide,
     make_kernel,
     render_function,
 )
@@ -72,6 +73,7 @@ def kernel(
         "simd_float/depthwise_rows.c.j2",
         "depthwise",
         vectors,
+        wide=gains_from_wide(vectors, g.out_channels),
         g=replace(g, channels=g.out_channels),
         pixels=pixels,
         runs=_list_tile_runs(g, pixels),
@@ -81,7 +83,7 @@ def kernel(
         "simd_float/depthwise.c.j2",
         name=function,
         g=g,
-        convolve=snippet.name,
+        convolve=snippet.fastest,
         block_rows=max(_BLOCK_FLOATS // (g.out_width * g.out_channels), 1),
         is_shared=layer.weights.size * g.pixels >= MIN_THREAD_SHARES * THREAD_SHARE_MACS,
         activation=activation,

@@ -4,10 +4,15 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet, body_of, parameter_names
+from tinymlaas.compiler.kernels.common.code import KernelCode, body_of, parameter_names
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
-from tinymlaas.compiler.kernels.simd_float.functions import make_kernel, render_function
+from tinymlaas.compiler.kernels.simd_float.functions import (
+    Function,
+    gains_from_wide,
+    make_kernel,
+    render_function,
+)
 from tinymlaas.compiler.layers.float32 import ActivationF32Layer, BinaryF32Layer
 from tinymlaas.compiler.layers.formulas import ActivatedF32Layer, FormulaF32Layer, to_formula
 from tinymlaas.compiler.strides import Shape, merge
@@ -31,7 +36,7 @@ class Activation:
         count_per_row: What the function's count grows by with each row.
     """
 
-    snippet: Snippet
+    snippet: Function
     operands: tuple[tuple[str, int], ...]
     columns: int
     count_per_row: int
@@ -41,7 +46,7 @@ class Activation:
         rows = f"(float *)out + ({first}) * {self.columns}"
         operands = [f"(const float *){name} + ({first}) * {step}" for name, step in self.operands]
         count = f"(({last}) - ({first})) * {self.count_per_row}"
-        return f"VEC_KERNEL({self.snippet.name})({', '.join([rows, *operands, rows, count])});"
+        return f"{self.snippet.fastest}({', '.join([rows, *operands, rows, count])});"
 
 
 def has_vector_form(layer: ActivationF32Layer | BinaryF32Layer) -> bool:
@@ -67,7 +72,7 @@ def kernel(layer: FormulaF32Layer, function: str, context: KernelContext) -> Ker
     snippet = _render(layer, counts, steps, context)
     inputs, _ = parameter_names(len(steps), 1)
     operands = "".join(f"(const float *){name}, " for name in inputs)
-    call = f"VEC_KERNEL({snippet.name})({operands}(float *)out, {counts[0]});"
+    call = f"{snippet.fastest}({operands}(float *)out, {counts[0]});"
     body = body_of([call], inputs=len(inputs))
     return make_kernel(function, body, simd_set_of(context), [snippet], in_place=True)
 
@@ -90,15 +95,17 @@ def write_activation(layer: ActivatedF32Layer, context: KernelContext) -> Activa
 
 def _render(
     layer: FormulaF32Layer, counts: Shape, steps: list[Shape], context: KernelContext
-) -> Snippet:
+) -> Function:
     """Return the function that computes a formula in the loops `counts`.
 
     It is told the first count at run time. `steps` are each operand's strides in these loops.
     """
+    vectors = simd_set_of(context)
     return render_function(
         "simd_float/formula.c.j2",
         "formula",
-        simd_set_of(context),
+        vectors,
+        wide=gains_from_wide(vectors, counts[-1]),
         terms=layer.terms,
         inner_counts=counts[1:],
         steps=steps,

@@ -36,7 +36,7 @@ def kernel(
         taps=((layer.depth, depth_step),),
         columns=layer.columns,
         result_step=layer.columns,
-    )
+    ).with_wide_tile(vectors)
     multiply = product.render(vectors)
     panels, rest = divmod(layer.columns, tile.columns)
     column_step, tap_step = layer.steps(1)
@@ -47,15 +47,15 @@ def kernel(
     macs = layer.rows * layer.columns * layer.depth
     is_shared = macs >= MIN_THREAD_SHARES * THREAD_SHARE_MACS
     block_count = max(layer.rows * layer.depth // _BLOCK_FLOATS, MIN_THREAD_SHARES * is_shared, 1)
-    block_rows = round_up(-(-layer.rows // block_count), tile.rows)
+    block_count, block_rows = product.split_rows(block_count)
     body = render_body(
         "simd_float/matmul.c.j2",
         layer=layer,
         panel_columns=tile.columns,
         packers=[packer and packer.name for packer in packers],
-        multiply=multiply.name,
+        multiply=multiply.fastest,
         block_rows=block_rows,
-        block_count=(layer.rows - tile.rows) // block_rows + 1,
+        block_count=block_count,
         is_shared=is_shared,
         activation=activation,
     )

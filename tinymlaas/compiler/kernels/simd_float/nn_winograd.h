@@ -1,7 +1,7 @@
 /* The transforms of Winograd's F(4x4, 3x3), with a channel in each lane. They interpolate at 0, a,
    -a, b, -b and infinity, for a = 1 / sqrt(2) and b = sqrt(2), which rounds less than 1 and 2 do.
-   All constant divisors are in the transform of the outputs. */
-#include "nn_vector_f32.h"
+   All constant divisors are in the transform of the outputs. They suit vectors of any width. */
+#include "nn_winograd_check.h"
 #if defined(VEC_LANES)
 #define NN_POINT_A 0.707106781f
 #define NN_POINT_B 1.41421356f
@@ -11,34 +11,12 @@
 #define NN_PART(share) 0 /* one thread uses the same buffers again */
 #endif
 
-/* Distances count floats. The three last steps lead from one of the 36 points to the next. */
+/* Distances count floats. The two last steps lead from one of the 36 points to the next. */
 typedef struct {
   ptrdiff_t patches, patch_columns, plane_step, channels, depth, height, width, out_channels, panel;
-  ptrdiff_t input_step, filter_step, sum_step;
+  ptrdiff_t input_step, sum_step;
   float low, high;
-} nn_winograd;
-
-/* Whether an image may be transformed. The rounding error of an input reaches all outputs of its
-   patch, also those whose windows do not have it. So no input may be NaN or infinite, and either
-   all are `harmless`, or no pixel is far smaller than another. */
-NN_ONCE VEC_TARGET int vec_winograd_suits(const float *x, ptrdiff_t pixels, ptrdiff_t channels, float harmless) {
-  const ptrdiff_t size = pixels * channels;
-  vec_u32 beyond = (vec_u32)~(vec_abs(vec_load_f32(x + size - VEC_LANES)) <= vec_all_f32(harmless));
-  NN_UNROLL_4 for (ptrdiff_t i = 0; i < size - VEC_LANES; i += VEC_LANES) {
-    beyond |= (vec_u32)~(vec_abs(vec_load_f32(x + i)) <= vec_all_f32(harmless));
-  }
-  uint32_t any_beyond = 0;
-  for (int lane = 0; lane < VEC_LANES; lane++) any_beyond |= beyond[lane];
-  if (!any_beyond) return 1;
-  vec_f32 largest = vec_all_f32(0.0f), smallest = vec_all_f32(1e15f);
-  for (; pixels > 0; pixels--, x += channels) {
-    vec_f32 pixel = vec_abs(vec_load_f32(x + channels - VEC_LANES));
-    for (ptrdiff_t i = 0; i < channels - VEC_LANES; i += VEC_LANES) pixel = vec_larger(pixel, vec_abs(vec_load_f32(x + i)));
-    pixel = vec_largest(pixel);
-    largest = vec_larger(largest, pixel), smallest = vec_at_most(smallest, pixel);
-  }
-  return largest[0] <= 256.0f * smallest[0];
-}
+} vec_winograd;
 
 /* These two transform one line, whose results lie `step` apart. */
 VEC_INLINE void vec_winograd_input_line(const float *from, ptrdiff_t from_step, float *to, ptrdiff_t step) {
@@ -66,8 +44,8 @@ VEC_INLINE void vec_winograd_output_line(const float *from, ptrdiff_t from_step,
 
 /* Transforms `count` patches from `first` on, to [point][patch][channel]. The last patch of the
    image is repeated to fill a tile. */
-NN_ONCE VEC_TARGET void vec_winograd_inputs(const nn_winograd *shape, const float *plane, float *to, ptrdiff_t first, ptrdiff_t count) {
-  const nn_winograd g = *shape;
+NN_ONCE VEC_TARGET void vec_winograd_inputs(const vec_winograd *shape, const float *plane, float *to, ptrdiff_t first, ptrdiff_t count) {
+  const vec_winograd g = *shape;
   ptrdiff_t row = first / g.patch_columns, column = first % g.patch_columns;
   for (ptrdiff_t patch = first; patch < first + count; patch++) {
     const float *const corner = plane + 4 * (row * g.plane_step + column * g.channels);
@@ -80,34 +58,22 @@ NN_ONCE VEC_TARGET void vec_winograd_inputs(const nn_winograd *shape, const floa
   }
 }
 
-/* Transforms `count` input channels of a panel of filters [channel][tap][filter] to the six points of
-   one `row`, as [point][channel][filter]. So few points fit the first-level cache. */
-NN_ONCE VEC_TARGET void vec_winograd_filters(const nn_winograd *shape, const float *weights, float *to, ptrdiff_t count, ptrdiff_t row) {
-  static const float places[6] = {0.0f, NN_POINT_A, -NN_POINT_A, NN_POINT_B, -NN_POINT_B, 0.0f}, squares[6] = {0.0f, 0.5f, 0.5f, 2.0f, 2.0f, 0.0f};
-  const ptrdiff_t tap = shape->panel, step = shape->filter_step, first = row == 5 ? 6 * tap : 0;
-  const float place = places[row], square = squares[row];
-  for (; count > 0; count--, weights += 8 * tap) {
-    for (const float *const end = weights + tap; weights < end; weights += VEC_LANES, to += VEC_LANES) {
-      vec_f32 g[3];
-      NN_UNROLL for (ptrdiff_t i = 0; i < 3; i++) {
-        const float *const w = weights + i * tap;
-        g[i] = vec_load_f32(w + first) + place * vec_load_f32(w + 3 * tap) + square * vec_load_f32(w + 6 * tap);
-      }
-      const vec_f32 even_a = g[0] + 0.5f * g[2], even_b = g[0] + 2.0f * g[2];
-      vec_store_f32(to, g[0]);
-      vec_store_f32(to + step, even_a + NN_POINT_A * g[1]);
-      vec_store_f32(to + 2 * step, even_a - NN_POINT_A * g[1]);
-      vec_store_f32(to + 3 * step, even_b + NN_POINT_B * g[1]);
-      vec_store_f32(to + 4 * step, even_b - NN_POINT_B * g[1]);
-      vec_store_f32(to + 5 * step, g[2]);
-    }
-  }
+/* Transforms one vector of filters to the six points of a row, which lie `step` apart. `g` has its
+   three columns, each of which is transformed already. */
+VEC_INLINE void vec_winograd_filter_line(const vec_f32 *g, float *to, ptrdiff_t step) {
+  const vec_f32 even_a = g[0] + 0.5f * g[2], even_b = g[0] + 2.0f * g[2];
+  vec_store_f32(to, g[0]);
+  vec_store_f32(to + step, even_a + NN_POINT_A * g[1]);
+  vec_store_f32(to + 2 * step, even_a - NN_POINT_A * g[1]);
+  vec_store_f32(to + 3 * step, even_b + NN_POINT_B * g[1]);
+  vec_store_f32(to + 4 * step, even_b - NN_POINT_B * g[1]);
+  vec_store_f32(to + 5 * step, g[2]);
 }
 
 /* Transforms the products of `count` patches with the panel from `channel` on to their outputs. */
-NN_ONCE VEC_TARGET void vec_winograd_outputs(const nn_winograd *shape, const float *sums, const float *bias,
+NN_ONCE VEC_TARGET void vec_winograd_outputs(const vec_winograd *shape, const float *sums, const float *bias,
     const float *residual, float *y, ptrdiff_t first, ptrdiff_t count, ptrdiff_t channel) {
-  const nn_winograd g = *shape;
+  const vec_winograd g = *shape;
   const vec_f32 low = vec_all_f32(g.low), high = vec_all_f32(g.high);
   const ptrdiff_t last_channel = channel + g.panel < g.out_channels ? channel + g.panel : g.out_channels;
   ptrdiff_t top = first / g.patch_columns * 4, left = first % g.patch_columns * 4;
@@ -115,7 +81,7 @@ NN_ONCE VEC_TARGET void vec_winograd_outputs(const nn_winograd *shape, const flo
     const ptrdiff_t rows = g.height - top < 4 ? g.height - top : 4, columns = g.width - left < 4 ? g.width - left : 4;
     for (ptrdiff_t c = channel; c < last_channel; c += VEC_LANES) {
       const ptrdiff_t floats = last_channel - c;
-      const vec_f32 offset = vec_load_f32(bias + c);
+      const vec_f32 offset = floats < VEC_LANES ? vec_load_first(bias + c, floats) : vec_load_f32(bias + c);
       vec_f32 half[4][6];
       for (ptrdiff_t i = 0; i < 6; i++) vec_winograd_output_line(sums + (c - channel) + i * g.sum_step, 6 * g.sum_step, &half[0][i], 6);
       for (ptrdiff_t i = 0; i < rows; i++) {

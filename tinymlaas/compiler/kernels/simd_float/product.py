@@ -1,17 +1,18 @@
 """Describes the matrix product at the core of convolutions, dense layers and recurrent layers.
 
 A *tile* is the rows and columns of the result whose sums stay in registers. The weights are packed
-in *panels*, each of which has the columns of one tile for all taps.
+in *panels*, each of which has the columns of one tile for all taps. AVX-512 reads the same
+panels, several at a time, and adds the terms of each sum in the same order.
 """
 
 from __future__ import annotations
 
-from dataclasses import dataclass
-from math import prod
+from dataclasses import dataclass, replace
+from math import lcm, prod
 
-from tinymlaas.compiler.kernels.common.code import Snippet
+from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.vectors import SimdSet
-from tinymlaas.compiler.kernels.simd_float.functions import render_function
+from tinymlaas.compiler.kernels.simd_float.functions import Function, render_function
 from tinymlaas.compiler.layers.float32 import UNBOUNDED, Bounds
 
 Loop = tuple[int, int]  # a count, and a stride in floats
@@ -26,7 +27,7 @@ _MAX_ROW_POINTERS = 8  # that fit the integer registers
 
 @dataclass(frozen=True)
 class Tile:
-    """The `rows` and `columns` of a tile. The columns fill whole vectors."""
+    """The `rows` and `columns` of a tile. The columns fill whole panels."""
 
     rows: int
     columns: int
@@ -45,7 +46,9 @@ class Product:
         has_bias: Whether a number for each column is added to the sums.
         has_residual: Whether a matrix that is laid out like the result is added too.
         bounds: The smallest and the largest result.
-        prefetch_bytes: How much of the next panel is fetched into the cache with each tap.
+        prefetch_rows: If not 0, the next tile's weights are fetched into the cache while so many
+            rows are computed.
+        wide_tile: The size of a tile with AVX-512; None if that is not used.
     """
 
     tile: Tile
@@ -56,7 +59,8 @@ class Product:
     has_bias: bool = False
     has_residual: bool = False
     bounds: Bounds = UNBOUNDED
-    prefetch_bytes: int = 0
+    prefetch_rows: int = 0
+    wide_tile: Tile | None = None
 
     @property
     def depth(self) -> int:
@@ -64,14 +68,42 @@ class Product:
         return prod(count for count, _ in self.taps)
 
     @property
-    def has_even_rows(self) -> bool:
-        """Whether the input's rows are equally far apart within every tile."""
-        return len(self.rows) == 1 or self.rows[1][0] % self.tile.rows == 0
+    def tiles(self) -> tuple[Tile, ...]:
+        """The tiles of all instruction sets."""
+        return (self.tile, self.wide_tile) if self.wide_tile else (self.tile,)
 
-    def render(self, vectors: SimdSet) -> Snippet:
-        """Return the C function."""
+    def has_even_rows(self, tile: Tile) -> bool:
+        """Return whether the input's rows are equally far apart within every `tile`."""
+        return len(self.rows) == 1 or self.rows[1][0] % tile.rows == 0
+
+    def with_wide_tile(self, vectors: SimdSet) -> Product:
+        """Return this product with the fastest tile for AVX-512, if that gains anything."""
+        wide = vectors.widened
+        if wide is None or self.columns <= vectors.lanes:
+            return self
+        rows = prod(count for count, _ in self.rows)
+        line = self.rows[1][0] if len(self.rows) > 1 else 0
+        tiles = list_tiles(wide, rows, line=line, panel=self.tile.columns)
+        tile = min(tiles, key=lambda tile: estimate_tap_cost(wide, tile, rows, self.columns))
+        return replace(self, wide_tile=tile)
+
+    def split_rows(self, count: int) -> tuple[int, int]:
+        """Split the rows into about `count` blocks of whole tiles; return their count and size.
+
+        The last block has the rest, which is at least one tile.
+        """
+        rows = prod(count for count, _ in self.rows)
+        tile_rows = [tile.rows for tile in self.tiles]
+        size = round_up(-(-rows // count), lcm(*tile_rows))
+        return (rows - max(tile_rows)) // size + 1, size
+
+    def render(self, vectors: SimdSet, only: str = "") -> Function:
+        """Return the C function; with `only`, just its form with that prefix."""
         stem = f"product_{self.tile.rows}x{self.tile.columns}"
-        return render_function("simd_float/product.c.j2", stem, vectors, product=self)
+        wide = self.wide_tile is not None
+        return render_function(
+            "simd_float/product.c.j2", stem, vectors, wide=wide, only=only, product=self
+        )
 
 
 def choose_tile(vectors: SimdSet, rows: int, columns: int, *, line: int = 0) -> Tile:
@@ -83,15 +115,20 @@ def choose_tile(vectors: SimdSet, rows: int, columns: int, *, line: int = 0) -> 
     return min(tiles, key=lambda tile: estimate_tap_cost(vectors, tile, rows, columns))
 
 
-def list_tiles(vectors: SimdSet, rows: int, *, line: int = 0) -> list[Tile]:
-    """Return the tiles of up to `rows` rows whose sums and weights fit the registers."""
+def list_tiles(vectors: SimdSet, rows: int, *, line: int = 0, panel: int = 0) -> list[Tile]:
+    """Return the tiles of up to `rows` rows whose sums and weights fit the registers.
+
+    If the weights are packed already, `panel` is the width of their panels.
+    """
     max_sums = vectors.max_sums
+    panel = panel or vectors.lanes
     return [
-        Tile(tile_rows, count * vectors.lanes)
+        Tile(tile_rows, count * vectors.lanes // panel * panel)
         for tile_rows in range(1, min(rows, max_sums) + 1)
         if tile_rows <= _MAX_ROW_POINTERS or line % tile_rows == 0
         for count in range(1, min(max_sums // tile_rows, _MAX_TILE_VECTORS) + 1)
         if tile_rows == 1 or (tile_rows + 1) * count <= vectors.registers
+        if count * vectors.lanes >= panel
     ]
 
 

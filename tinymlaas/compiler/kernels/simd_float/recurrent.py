@@ -8,12 +8,17 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
-from tinymlaas.compiler.kernels.simd_float.functions import make_kernel, render_function
+from tinymlaas.compiler.kernels.simd_float.functions import (
+    Function,
+    gains_from_wide,
+    make_kernel,
+    render_function,
+)
 from tinymlaas.compiler.kernels.simd_float.product import Product, choose_tile
 from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
 from tinymlaas.compiler.packers.simd import pack_lanes
@@ -30,7 +35,7 @@ def kernel(layer: RecurrentF32Layer, function: str, context: KernelContext) -> K
     gates = gate_rows // units
     width = round_up(units, vectors.lanes)
     constants: list[Constant] = []
-    functions: dict[str, Snippet] = {}
+    functions: dict[str, Function] = {}
 
     def add_product(role: str, matrix: int, own_gates: slice, rows: int) -> None:
         weights, bias = (
@@ -40,7 +45,7 @@ def kernel(layer: RecurrentF32Layer, function: str, context: KernelContext) -> K
         columns, depth = len(weights) * width, weights.shape[2]
         tile = choose_tile(vectors, rows, columns)
         product = Product(tile, ((rows, depth),), ((depth, 1),), columns, gates * width, True)
-        functions[role] = product.render(vectors)
+        functions[role] = product.with_wide_tile(vectors).render(vectors)
         for key, array in (("weights", weights), ("bias", bias)):
             packed = pack_lanes(array.reshape(columns, -1), tile.columns, 1)
             constants.append(Constant(f"{function}_{role}_{key}", packed))
@@ -56,6 +61,7 @@ def kernel(layer: RecurrentF32Layer, function: str, context: KernelContext) -> K
             "simd_float/recurrent_cell.c.j2",
             layer.kind,
             vectors,
+            wide=gains_from_wide(vectors, units),
             layer=layer,
             role=role,
             width=width,
@@ -65,7 +71,7 @@ def kernel(layer: RecurrentF32Layer, function: str, context: KernelContext) -> K
         name=function,
         layer=layer,
         width=width,
-        functions={role: snippet.name for role, snippet in functions.items()},
+        functions={role: snippet.fastest for role, snippet in functions.items()},
     )
     floats = (layer.steps + 1) * layer.batch * gates * width + layer.batch * units
     return make_kernel(

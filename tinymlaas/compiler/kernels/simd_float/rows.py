@@ -3,12 +3,18 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from math import prod
 
-from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, body_of
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, body_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
-from tinymlaas.compiler.kernels.simd_float.functions import make_kernel, render_function
+from tinymlaas.compiler.kernels.simd_float.functions import (
+    Function,
+    gains_from_wide,
+    make_kernel,
+    render_function,
+)
 from tinymlaas.compiler.layers.float32 import (
     UNBOUNDED,
     PoolF32Layer,
@@ -40,7 +46,7 @@ def layer_norm(layer: LayerNormF32Layer, function: str, context: KernelContext) 
     arrays = {f"{function}_gains": layer.gains, f"{function}_offsets": layer.offsets}
     constants = [Constant(name, data) for name, data in arrays.items() if data is not None]
     names = ", ".join("NULL" if data is None else name for name, data in arrays.items())
-    call = f"VEC_KERNEL({snippet.name})((const float *)in, {names}, (float *)out);"
+    call = f"{snippet.fastest}((const float *)in, {names}, (float *)out);"
     return make_kernel(function, body_of([call]), vectors, [snippet], constants, in_place=True)
 
 
@@ -93,8 +99,14 @@ def pool(layer: PoolF32Layer, function: str, context: KernelContext) -> KernelCo
         return reduce(mean, function, context)
     if channels < vectors.lanes or layer.pairwise:
         return None
-    group = _count_group_vectors(channels, vectors.lanes)
-    snippet = render_function("simd_float/pool.c.j2", "pool", vectors, layer=layer, group=group)
+    snippet = render_function(
+        "simd_float/pool.c.j2",
+        "pool",
+        vectors,
+        wide=gains_from_wide(vectors, channels),
+        layer=layer,
+        count_group_vectors=partial(_count_group_vectors, channels),
+    )
     return _call(snippet, function, context)
 
 
@@ -105,6 +117,6 @@ def _count_group_vectors(channels: int, lanes: int) -> int:
     return -(-channels // (groups * lanes))
 
 
-def _call(snippet: Snippet, function: str, context: KernelContext) -> KernelCode:
-    call = f"VEC_KERNEL({snippet.name})((const float *)in, (float *)out);"
+def _call(snippet: Function, function: str, context: KernelContext) -> KernelCode:
+    call = f"{snippet.fastest}((const float *)in, (float *)out);"
     return make_kernel(function, body_of([call]), simd_set_of(context), [snippet])

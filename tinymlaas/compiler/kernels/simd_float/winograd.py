@@ -5,12 +5,14 @@ each of which is a matrix product over the channels; see Lavin and Gray, "Fast a
 convolutional neural networks". The filters are transformed at run time. So the module is no larger,
 deep layers read a quarter as much memory, and the direct convolution can share the weights.
 
-That direct convolution takes every input which the transforms would spoil; see ``nn_winograd.h``.
+That direct convolution takes every input which the transforms would spoil; see
+``nn_winograd_check.h``.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
+from math import lcm
 
 import numpy as np
 
@@ -27,7 +29,10 @@ from tinymlaas.compiler.kernels.simd_float.functions import (
     CACHE_LINE_FLOATS,
     MIN_THREAD_SHARES,
     THREAD_SHARE_MACS,
+    Function,
     make_kernel,
+    render_function,
+    widen_header,
 )
 from tinymlaas.compiler.kernels.simd_float.product import (
     Product,
@@ -52,6 +57,7 @@ _BLOCK_FLOATS = 48 << 10  # of transformed patches: they stay in the second-leve
 _MIN_BLOCK_PATCHES = 24
 _MAX_ONE_BLOCK_PATCHES = 64
 _CHUNK_CHANNELS = 64
+_MAX_WIDE_COLUMNS = 32  # the transformed filters of a wider panel leave the first-level cache
 _DIRECT_ROWS = 4  # that convolution seldom runs, so its code is kept short
 # An input times a weight, up to which the transforms' rounding errors are too small to matter.
 _HARMLESS_PRODUCT = 64.0
@@ -67,6 +73,7 @@ class Plan:
     threads share the blocks.
 
     Attributes:
+        tile: The tile of the products. Its columns are a panel of transformed filters.
         patch_columns: The patches in a row of the image.
         patches: The patches of the image.
         block: The patches that are transformed at a time.
@@ -80,6 +87,7 @@ class Plan:
         sum_step: The same for the products.
     """
 
+    tile: Tile
     patch_columns: int
     patches: int
     block: int
@@ -103,9 +111,19 @@ class Plan:
         return self.filter_step * (_POINTS * self.panels if self.blocks > 1 else _LINE * self.parts)
 
     @property
-    def sum_floats(self) -> int:
-        """The size of all buffers for products."""
-        return _POINTS * self.sum_step * self.parts
+    def floats(self) -> int:
+        """The size of all buffers. Those for the products are the last."""
+        return self.input_floats + self.filter_floats + _POINTS * self.sum_step * self.parts
+
+
+@dataclass(frozen=True)
+class Form:
+    """A layer's `plan` for the vectors whose operations have this `prefix`, and its C functions."""
+
+    prefix: str
+    plan: Plan
+    transform_filters: Function
+    multiply: Function
 
 
 def kernel(
@@ -126,22 +144,18 @@ def kernel(
     largest_weight = float(np.abs(layer.weights).max())
     if not 1 / _MAX_WEIGHT < largest_weight < _MAX_WEIGHT:
         return None
-    plan = _make_plan(vectors, g, patches, tile)
+    forms = [_render_form("vec", vectors, g, _make_plan(vectors, g, patches, tile), tile.columns)]
+    headers = []
+    if wide_plan := _make_wide_plan(vectors, g, patches, tile.columns):
+        forms.insert(0, _render_form("wide", vectors, g, wide_plan, tile.columns))
+        headers.append(widen_header("nn_winograd.h"))
+    depth = max(form.plan.depth for form in forms)
     whole_patches = replace(
         g,
         out_height=round_up(g.out_height, _PATCH_OUTPUTS),
         out_width=round_up(g.out_width, _PATCH_OUTPUTS),
     )
-    plane = padded_input_layout(whole_patches, plan.depth - g.channels, copied=True)
-    point_product = Product(
-        tile=tile,
-        rows=((plan.block, plan.depth),),
-        taps=((plan.chunk, 1),),
-        columns=tile.columns,
-        result_step=tile.columns,
-        has_residual=plan.chunk < g.channels,
-    )
-    multiply = point_product.render(vectors)
+    plane = padded_input_layout(whole_patches, depth - g.channels, copied=True)
     # The weights have the taps of each channel together, so that they are read as one stream.
     direct = describe_product(layer, g, plane, replace(tile, rows=min(tile.rows, _DIRECT_ROWS)))
     taps = ((g.channels, 1), (3, plane.step), (3, g.channels))
@@ -153,25 +167,52 @@ def kernel(
         layer=layer,
         g=g,
         plane=plane,
-        plan=plan,
-        tile=tile,
-        multiply=multiply.name,
+        forms=forms,
+        stored_columns=tile.columns,
         convolve=convolve.name,
         harmless_input=_HARMLESS_PRODUCT / largest_weight,
         activation=activation,
     )
-    buffer_floats = plan.input_floats + plan.filter_floats + plan.sum_floats
+    functions = [x for form in forms for x in (form.transform_filters, form.multiply)]
+    buffer_floats = max(form.plan.floats for form in forms)
     code = make_kernel(
         function,
         body,
         vectors,
-        [multiply, convolve, activation.snippet if activation else None],
+        [*headers, *functions, convolve, activation.snippet if activation else None],
         pack_panels(by_channel, function, context, tile),
         scratch_floats=round_up(plane.size, CACHE_LINE_FLOATS) + buffer_floats,
         in_place=g.batch == 1,
     )
     library = (*code.library, "nn_winograd.h")
     return replace(code, library=library, preserved=tuple(range(1, body.inputs)))
+
+
+def _render_form(
+    prefix: str, vectors: SimdSet, g: Geometry, plan: Plan, stored_columns: int
+) -> Form:
+    """Render the functions of a plan. The weights are stored in panels of `stored_columns`."""
+    is_wide = prefix == "wide"
+    transform_filters = render_function(
+        "simd_float/winograd_filters.c.j2",
+        "filters",
+        vectors,
+        wide=is_wide,
+        only=prefix,
+        channels=g.channels,
+        plan=plan,
+        stored_columns=stored_columns,
+    )
+    point_product = Product(
+        tile=plan.tile,
+        rows=((plan.block, plan.depth),),
+        taps=((plan.chunk, 1),),
+        columns=plan.tile.columns,
+        result_step=plan.tile.columns,
+        has_residual=plan.chunk < g.channels,
+        wide_tile=plan.tile if is_wide else None,
+    )
+    return Form(prefix, plan, transform_filters, point_product.render(vectors, only=prefix))
 
 
 def _is_allowed(context: KernelContext) -> bool:
@@ -194,6 +235,23 @@ def _estimate_cost(vectors: SimdSet, g: Geometry, patches: int, tile: Tile) -> f
     return _POINTS * products + transforms / vectors.lanes
 
 
+def _make_wide_plan(
+    vectors: SimdSet, g: Geometry, patches: int, stored_columns: int
+) -> Plan | None:
+    """Return the plan for AVX-512, whose panels are whole stored ones; None for few channels."""
+    wide = vectors.widened
+    if wide is None or min(g.channels, g.out_channels) < wide.lanes:
+        return None
+    min_columns = lcm(stored_columns, wide.lanes)
+    tiles = [
+        tile
+        for tile in list_tiles(wide, patches, panel=min_columns)
+        if tile.columns <= max(min_columns, _MAX_WIDE_COLUMNS)
+    ]
+    tile = min(tiles, key=lambda x: _estimate_cost(wide, g, patches, x))
+    return _make_plan(wide, g, patches, tile)
+
+
 def _make_plan(vectors: SimdSet, g: Geometry, patches: int, tile: Tile) -> Plan:
     depth = round_up(g.channels, vectors.lanes)
     max_block = max(_BLOCK_FLOATS // (_POINTS * depth), _MIN_BLOCK_PATCHES)
@@ -208,6 +266,7 @@ def _make_plan(vectors: SimdSet, g: Geometry, patches: int, tile: Tile) -> Plan:
     macs = _POINTS * patches * g.channels * g.out_channels
     is_large = macs >= MIN_THREAD_SHARES * THREAD_SHARE_MACS
     return Plan(
+        tile=tile,
         patch_columns=-(-g.out_width // _PATCH_OUTPUTS),
         patches=patches,
         block=block,

@@ -9,6 +9,17 @@ VEC_INLINE vec_f32 vec_load_f32(const float *at) { vec_f32 x; memcpy(&x, at, siz
 VEC_INLINE void vec_store_f32(float *at, vec_f32 x) { memcpy(at, &x, sizeof x); }
 VEC_INLINE vec_f32 vec_to_f32(vec_i32 x) { return __builtin_convertvector(x, vec_f32); }
 VEC_INLINE vec_i32 vec_to_i32(vec_f32 x) { return __builtin_convertvector(x, vec_i32); }
+/* The compiler must have x in a register here. So it loads x only once, and turns no loop into memcpy. */
+VEC_INLINE vec_f32 vec_in_register(vec_f32 x) {
+#if defined(__x86_64__)
+  __asm("" : "+x"(x));
+#elif defined(__ARM_NEON)
+  __asm("" : "+w"(x));
+#else
+  __asm("" : "+r"(x));
+#endif
+  return x;
+}
 /* `low` and `high` are those of int8 unless `bounded`. */
 VEC_INLINE void vec_store_within(int8_t *at, vec_i32 x, vec_i32 low, vec_i32 high, int bounded) {
 #if !defined(VEC_SATURATES)

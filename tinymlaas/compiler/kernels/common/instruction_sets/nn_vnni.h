@@ -1,10 +1,7 @@
 /* Dot products of four bytes on x86-64, chosen at run time: wide_ is AVX-512 VNNI, dot_ is AVX-VNNI,
    and vec_ does the same with AVX2 from inputs of int16. See vector_quads.c.j2. */
-#include "nn_avx2.h"
-#if !defined(VEC_LANES)
-#define NN_LINED
-#else
-#define NN_LINED _Alignas(64)
+#include "nn_avx512.h"
+#if defined(VEC_LANES)
 typedef struct { vec_i32 low, high; } vec_sums, vec_quads; /* two lanes for each channel */
 typedef vec_i32 vec_taps;
 VEC_INLINE vec_quads vec_load_quads(const int8_t *w) { return (vec_quads){vec_load_pairs(w), vec_load_pairs(w + 16)}; }
@@ -41,18 +38,9 @@ VEC_INLINE dot_sums dot_add_quads(dot_sums sum, dot_quads w, dot_taps x) {
 VEC_INLINE vec_i32 dot_total(dot_sums sum) { return sum; }
 #endif
 
-#if !defined(NN_NO_DOT_PRODUCTS)
-#define WIDE_TARGET __attribute__((target("avx512f,avx512bw,avx512vl,avx512vnni")))
-#define WIDE_USABLE (__builtin_cpu_supports("avx512vnni") && __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512vl"))
-#define WIDE_INLINE NN_ALWAYS_INLINE WIDE_TARGET
-#define WIDE_OP(name, a, b) \
-  __extension__({ wide_i32 r_; __asm(name " %2, %1, %0" : "=v"(r_) : "v"(a), "v"(b)); r_; })
-#define WIDE_LOAD(name, at, bytes) \
-  __extension__({ wide_i32 r_; __asm(name " %1, %0" : "=v"(r_) : "m"(*(const char(*)[bytes])(at))); r_; })
-typedef int32_t wide_i32 __attribute__((vector_size(64)));
+#if defined(WIDE_LANES)
 typedef uint64_t wide_u64 __attribute__((vector_size(64)));
-typedef wide_i32 wide_i16, wide_sums, wide_quads, wide_taps;
-WIDE_INLINE wide_i32 wide_all_i32(int32_t x) { return x - (wide_i32){0}; }
+typedef wide_i32 wide_i16, wide_pairs, wide_sums, wide_quads, wide_taps;
 WIDE_INLINE wide_i32 wide_load_i32(const int32_t *at) { return WIDE_LOAD("vmovdqu32", at, 64); }
 WIDE_INLINE wide_quads wide_load_quads(const int8_t *w) { return WIDE_LOAD("vmovdqu32", w, 64); }
 WIDE_INLINE wide_taps wide_load_taps(const int8_t *x) { return WIDE_LOAD("vpbroadcastd", x, 4); }
@@ -65,6 +53,10 @@ WIDE_INLINE wide_i16 wide_load_i16(const int16_t *at) { return WIDE_LOAD("vpmovz
 WIDE_INLINE wide_i32 wide_mac_i16(wide_i32 sum, wide_i16 a, wide_i16 b) {
   __asm("vpdpwssd %2, %1, %0" : "+v"(sum) : "v"(a), "v"(b));
   return sum;
+}
+WIDE_INLINE wide_pairs wide_load_pairs(const int8_t *at) { return WIDE_LOAD("vpmovsxbw", at, 32); }
+WIDE_INLINE wide_i32 wide_dot(wide_i32 sum, wide_pairs w, const int16_t *x) {
+  return wide_mac_i16(sum, w, WIDE_LOAD("vpbroadcastd", x, 4));
 }
 WIDE_INLINE wide_i32 wide_scale(wide_i32 sum, wide_i32 multiplier, wide_i32 shift) {
   const wide_i32 four = sum * 4;
@@ -84,9 +76,4 @@ WIDE_INLINE void wide_store_i8(int8_t *at, wide_i32 x) {
   memcpy(at, &bytes, 16);
 }
 #endif
-#endif
-#if defined(WIDE_USABLE)
-#define WIDE_KERNEL(name) (WIDE_USABLE ? wide_##name : VEC_KERNEL(name))
-#else
-#define WIDE_KERNEL VEC_KERNEL
 #endif
