@@ -70,9 +70,8 @@ class Branches:
         self.outputs.append(x)
 
     def draw_convolution(self, kind: str = "plain") -> None:
-        groups = {"plain": 1, "grouped": self.pick(2, 3), "depthwise": self.pick(*self.channels)}[
-            kind
-        ]
+        counts = {"plain": 1, "grouped": self.pick(2, 3), "depthwise": self.pick(*self.channels)}
+        groups = counts[kind]
         inputs = groups * (1 if kind == "depthwise" else self.pick(*self.channels))
         outputs = groups * (
             self.pick(1, 1, 2) if kind == "depthwise" else self.pick(*self.channels)

@@ -22,6 +22,7 @@ _MIN_BUSY_SUMS = 8  # two multipliers with a latency of four cycles wait if ther
 _INPUT_COST = 0.3
 _WEIGHTS_COST = 0.6
 _MAX_TILE_VECTORS = 8
+_MAX_CACHED_WEIGHTS = 8 << 10  # that stay in a first-level cache
 _MAX_ROW_POINTERS = 8  # that fit the integer registers
 
 
@@ -68,6 +69,11 @@ class Product:
         return prod(count for count, _ in self.taps)
 
     @property
+    def row_count(self) -> int:
+        """The rows of the result."""
+        return prod(count for count, _ in self.rows)
+
+    @property
     def tiles(self) -> tuple[Tile, ...]:
         """The tiles of all instruction sets."""
         return (self.tile, self.wide_tile) if self.wide_tile else (self.tile,)
@@ -81,7 +87,10 @@ class Product:
         wide = vectors.widened
         if wide is None or self.columns <= vectors.lanes:
             return self
-        rows = prod(count for count, _ in self.rows)
+        rows = self.row_count
+        if rows == 1 and self.depth * self.columns > _MAX_CACHED_WEIGHTS:
+            # One row waits for its weights, and these come fastest as a single stream.
+            return replace(self, wide_tile=self.tile)
         line = self.rows[1][0] if len(self.rows) > 1 else 0
         tiles = list_tiles(wide, rows, line=line, panel=self.tile.columns)
         tile = min(tiles, key=lambda tile: estimate_tap_cost(wide, tile, rows, self.columns))
@@ -92,10 +101,9 @@ class Product:
 
         The last block has the rest, which is at least one tile.
         """
-        rows = prod(count for count, _ in self.rows)
         tile_rows = [tile.rows for tile in self.tiles]
-        size = round_up(-(-rows // count), lcm(*tile_rows))
-        return (rows - max(tile_rows)) // size + 1, size
+        size = round_up(-(-self.row_count // count), lcm(*tile_rows))
+        return (self.row_count - max(tile_rows)) // size + 1, size
 
     def render(self, vectors: SimdSet, only: str = "") -> Function:
         """Return the C function; with `only`, just its form with that prefix."""
