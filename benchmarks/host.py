@@ -4,6 +4,9 @@ That is LiteRT with XNNPACK for TFLite, and onnxruntime for ONNX. Each model is 
 board `host` as a user would, and the delivered library is called. Both engines have one thread and
 take turns; their fastest inferences in the thread's processor time count. Both include a call from
 Python, whose cost the last line gives. The status is 1 if a model is slower than with its peer.
+
+``--ncnn`` also converts each ONNX file for ncnn, and gives our ratio to that. It needs
+``pip install --no-deps ncnn pnnx``.
 """
 
 from __future__ import annotations
@@ -14,13 +17,14 @@ import logging
 import os
 import platform
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
 import time
 import zipfile
 from collections.abc import Callable, Iterator, Sequence
-from importlib import import_module
+from importlib import import_module, metadata
 from pathlib import Path
 from statistics import geometric_mean
 from types import SimpleNamespace
@@ -39,15 +43,20 @@ from tinymlaas.module.archive import read_archive
 
 MLPERF_MODELS = ("kws", "ic", "vww", "ad")
 # Those of /proc/cpuinfo by which a module chooses its kernels; the last two are Arm's.
-_EXTENSIONS = ("avx2", "fma", "avx_vnni", "avx512_vnni", "asimd", "asimddp")
+_EXTENSIONS = ("avx2", "fma", "avx_vnni", "avx512f", "avx512_vnni", "asimd", "asimddp")
 _SECONDS = 1.5  # for each comparison
 _TURN = 3  # inferences
 _CALIBRATION_SAMPLES = 4
-# Twelve independent sums of eight floats keep the multipliers of AVX2 and NEON busy.
-_PEAK_MACS = 12 * 8 * 20_000
+_NCNN_TOLERANCE = 1e-3  # of the largest output
+# Twelve independent sums keep the multipliers of AVX-512, AVX2 and NEON busy.
 _PEAK_SOURCE = """
+#if defined(__AVX512F__)
+typedef float lanes __attribute__((vector_size(64)));
+#else
 typedef float lanes __attribute__((vector_size(32)));
+#endif
 lanes sums[12], factor;
+const int macs = 20000 * sizeof sums / sizeof(float);
 void run(void) {
   lanes own[12], x = factor;
   __builtin_memcpy(own, sums, sizeof own);
@@ -105,6 +114,41 @@ def load_peer(model: Path, threads: int = 1) -> tuple[Engine, list[np.ndarray]]:
     return (lambda: interpreter.set_tensor(tensor["index"], sample), interpreter.invoke), [sample]
 
 
+def load_ncnn(model: Path, samples: Sequence[np.ndarray], folder: Path) -> Engine | None:
+    """Convert an ONNX file for ncnn, in float32; None unless it then agrees with onnxruntime."""
+    ncnn = import_module("ncnn")
+    # The converter's Python package would import PyTorch.
+    converter = str(metadata.distribution("pnnx").locate_file("pnnx/pnnx"))
+    work = Path(tempfile.mkdtemp(dir=folder))
+    shutil.copyfile(model, work / "model.onnx")
+    command = [converter, "model.onnx", "fp16=0"]
+    subprocess.run(command, cwd=work, capture_output=True, check=False)
+    net = ncnn.Net()
+    net.opt.num_threads = 1
+    net.opt.use_fp16_storage = net.opt.use_bf16_storage = False
+    stem = work / "model.ncnn"
+    if net.load_param(f"{stem}.param") or net.load_model(f"{stem}.bin"):
+        return None
+    inputs = [ncnn.Mat(sample[0] if len(sample) == 1 else sample).clone() for sample in samples]
+    input_names, output_names = net.input_names(), sorted(net.output_names())
+
+    def invoke() -> list[object]:
+        with net.create_extractor() as extractor:
+            for name, matrix in zip(input_names, inputs, strict=True):
+                extractor.input(name, matrix)
+            return [extractor.extract(name)[1] for name in output_names]
+
+    session = ort.InferenceSession(model)
+    feeds = {x.name: sample for x, sample in zip(session.get_inputs(), samples, strict=True)}
+    actual, expected = (
+        np.concatenate([np.array(output).ravel() for output in outputs])
+        for outputs in (invoke(), session.run(None, feeds))
+    )
+    tolerance = _NCNN_TOLERANCE * abs(expected).max()
+    agrees = actual.shape == expected.shape and np.allclose(actual, expected, 0, tolerance)
+    return (int, invoke) if agrees else None
+
+
 def _draw_feeds(session: ort.InferenceSession, rng: np.random.Generator) -> dict[str, np.ndarray]:
     return {
         tensor.name: np.float32(rng.normal(size=[n if type(n) is int else 1 for n in tensor.shape]))
@@ -144,11 +188,22 @@ def time_engines(
     return [sorted(times)[len(times) // 20] / 1e3 for times in durations]
 
 
-def load_peak_loop(folder: Path) -> Engine:
-    """Return an engine that does `_PEAK_MACS` multiply-adds of floats, and nothing else."""
+def compare_with_ncnn(
+    engine: Engine, model: Path, samples: Sequence[np.ndarray], folder: Path
+) -> str:
+    """Return the cells with our time, that of ncnn, and their ratio."""
+    if (peer := load_ncnn(model, samples, folder)) is None:
+        return "no right conversion"
+    ours, theirs = time_engines([engine, peer])
+    return f"{ours:9.1f} {theirs:9.1f} {ours / theirs:6.2f}"
+
+
+def load_peak_loop(folder: Path) -> tuple[Engine, int]:
+    """Return an engine that does nothing but multiply-adds of floats, and their number."""
     command = ["gcc", "-O2", "-march=native", "-shared", "-fPIC", "-xc", "-", "-o", "peak.so"]
     subprocess.run(command, input=_PEAK_SOURCE.encode(), cwd=folder, check=True)
-    return int, ctypes.CDLL(str(folder / "peak.so")).run
+    library = ctypes.CDLL(str(folder / "peak.so"))
+    return (int, library.run), ctypes.c_int.in_dll(library, "macs").value
 
 
 def describe_processor() -> str:
@@ -178,6 +233,7 @@ def main() -> int:
     parser.add_argument("models", nargs="*", help="default: MLPerf Tiny, and six larger networks")
     parser.add_argument("--int8", action="store_true", help="quantise the ONNX files first")
     parser.add_argument("--threads", type=int, default=1, help="also compare with so many threads")
+    parser.add_argument("--ncnn", action="store_true", help="also compare float ONNX with ncnn")
     mlperf.add_option(parser)
     arguments = parser.parse_args()
     print(describe_processor())
@@ -186,16 +242,19 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as name:
         folder = Path(name)
         os.environ["TINYMLAAS_STORE"] = str(folder / "store")
-        peak_loop = load_peak_loop(folder)
+        peak_loop, peak_macs = load_peak_loop(folder)
         for model in list_models(arguments, folder):
             module = tinymlaas.compile(model, "host", folder).path
             peer, samples = load_peer(model)
-            ours, theirs, peak = time_engines([load_module(module, samples), peer, peak_loop])
+            engine = load_module(module, samples)
+            ours, theirs, peak = time_engines([engine, peer, peak_loop])
             ratios.append(ours / theirs)
             # This counts the model's multiply-adds, of which Winograd's method saves some.
             macs = inspect(model.read_bytes(), model.name).summary.macs
-            share = macs / ours / (_PEAK_MACS / peak)
+            share = macs / ours / (peak_macs / peak)
             line = f"{model.stem:18} {ours:9.1f} {theirs:9.1f} {ratios[-1]:6.2f} {share:14.0%}"
+            if arguments.ncnn and model.suffix == ".onnx" and not arguments.int8:
+                line += f"   ncnn: {compare_with_ncnn(engine, model, samples, folder)}"
             if (threads := arguments.threads) > 1:
                 engines = [load_module(module, samples, threads), load_peer(model, threads)[0]]
                 ours, theirs = (time_engines([x], time.monotonic_ns)[0] for x in engines)
