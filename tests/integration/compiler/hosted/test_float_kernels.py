@@ -28,6 +28,7 @@ SANITIZERS = ("-O0", "-fsanitize=address,undefined", "-fno-sanitize-recover")
 HIDING_FLAGS = (
     *("-include", "stdlib.h"),
     '-D__builtin_cpu_supports(x)=(__builtin_cpu_supports(x) && strcmp(x, getenv("LACKS")))',
+    "--param=avoid-fma-max-bits=0",  # a newer gcc leaves some sums of narrow vectors unfused
 )
 MAGNITUDES = [0, 1e-30, 1e-4, 0.3, 1, 3.9, 4.6, 9, 21, 44, 86, 88, 88.6, 89, 200, 1e9, 3e38, np.inf]
 EXTREMES = np.float32([*MAGNITUDES, *np.negative(MAGNITUDES), np.nan])

@@ -72,17 +72,17 @@ def make_kernel(
     in_place: bool = False,
 ) -> KernelCode:
     """Return a layer's kernel. Its scratch has room to begin at a cache line."""
-    snippets = list(filter(None, snippets))
-    if vectors.widened and any(isinstance(x, Function) and x.is_wide for x in snippets):
+    functions = list(filter(None, snippets))
+    if vectors.widened and any(isinstance(x, Function) and x.is_wide for x in functions):
         vectors = vectors.widened
-        snippets.insert(0, widen_header("nn_each_lane_f32.h"))
+        functions.insert(0, widen_header("nn_each_lane_f32.h"))
         constants = (replace(constant, lined=True) for constant in constants)
     return KernelCode(
         function,
         body,
         tuple(constants),
         scratch_bytes=4 * (scratch_floats + CACHE_LINE_FLOATS) if scratch_floats else 0,
-        snippets=tuple(snippets),
+        snippets=tuple(functions),
         best_alignment=4 * vectors.lanes,
         in_place=in_place,
         library=(*vectors.library, "nn_vector_f32.h"),

@@ -68,20 +68,21 @@ def reduce(
     terms, (term_steps,) = merge([n for n, _ in layer.reduced], [step for _, step in layer.reduced])
     if len(terms) != 1 or not prod(counts) * terms[0]:
         return None
-    values = {"kind": kind, "counts": counts, "steps": steps, "terms": terms[0]}
+    render_reduction = partial(
+        render_function, kind=kind, counts=counts, steps=steps, terms=terms[0]
+    )
     if steps[-1:] == (1,) and counts[-1] >= vectors.lanes:
         is_pairwise = isinstance(layer, ReduceF32Layer) and layer.pairwise
-        snippet = render_function(
+        snippet = render_reduction(
             "simd_float/reduce_columns.c.j2",
             "reduce",
             vectors,
-            **values,
             term_step=term_steps[0],
             is_pairwise=is_pairwise,
             group=_count_group_vectors(counts[-1], vectors.lanes),
         )
     elif term_steps == (1,) and terms[0] >= vectors.lanes and not getattr(layer, "in_order", False):
-        snippet = render_function("simd_float/reduce_rows.c.j2", "reduce", vectors, **values)
+        snippet = render_reduction("simd_float/reduce_rows.c.j2", "reduce", vectors)
     else:
         return None
     return _call(snippet, function, context)
