@@ -67,7 +67,8 @@ class Position(NamedTuple):
         """
         if not re.fullmatch(CURSOR, cursor):
             raise UsageError(
-                "cursor: give the value of `next` from the page before in the list of jobs"
+                "cursor: this value is malformed. Give the value of `next` from the page before "
+                "in the list of jobs"
             )
         time, _, job_id = cursor.partition(".")
         return Position(int(time), job_id)

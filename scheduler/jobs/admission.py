@@ -115,7 +115,10 @@ class Quota:
         if not limits:
             return
         if not self.known(tenant):
-            raise FarmBusy(f"the usage of tenant {tenant} is being read: try again later")
+            raise FarmBusy(
+                f"the usage of tenant {tenant} is being read, so the farm cannot check its "
+                "monthly limits yet: try again later"
+            )
         now = self.now()
         used = self.used(tenant, month_of(now))
         renewed = next_month(now)

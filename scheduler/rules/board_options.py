@@ -88,7 +88,10 @@ def npu_speed_options(options: Mapping[str, str], compiler: str) -> dict[str, st
     speeds = {name: options[name] for name in (NPU_FLASH, NPU_RAM) if name in options}
     for name, speed in speeds.items():
         if not re.fullmatch(r"[0-9]{1,12}(\.[0-9]{1,6})?", speed) or not float(speed):
-            raise UsageError(f"option {name} is the bytes in a cycle of the NPU, such as 0.125")
+            raise UsageError(
+                f"option {name} is the bytes in a cycle of the NPU that this memory delivers, and "
+                "must be a number above 0, such as 0.125"
+            )
     return speeds if compiler == COMPILER_OF[ETHOS_U[0]] else {}
 
 
@@ -111,7 +114,7 @@ def fast_ram_options(user_options: Mapping[str, str]) -> dict[str, str]:
                 "0" if ram_options[FAST_RAM] == "0" else str(parse_size(ram_options[FAST_RAM]))
             )
         except ValueError:
-            raise UsageError(f"option {FAST_RAM} is a size, such as 65536 or 64KiB") from None
+            raise UsageError(f"option {FAST_RAM} is a size: write it like 65536 or 64KiB") from None
     return ram_options
 
 

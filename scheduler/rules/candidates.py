@@ -72,7 +72,10 @@ def list_candidates(
     user_options = dict(options or {})
     if (limit := user_options.pop(RAM_LIMIT, None)) is not None:  # as a candidate's report has it
         if not re.fullmatch("[0-9]{1,13}", limit):
-            raise UsageError(f"option {RAM_LIMIT} is a number of bytes: use --max-ram")
+            raise UsageError(
+                f"option {RAM_LIMIT} is a number of bytes, in digits only. For a size such as "
+                "64KiB, use --max-ram"
+            )
         candidates = list_candidates(
             descriptions,
             objective,

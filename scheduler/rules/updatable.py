@@ -39,7 +39,10 @@ def choose_for_updatable(
     if not capable_compilers and order.compiler not in RACES:
         raise _conflict(f"--compiler {order.compiler}, whose pool has no option {WEIGHTS_BLOCK}")
     if not capable_compilers:
-        raise UsageError("--updatable needs a pool native of this version: start or upgrade it")
+        raise UsageError(
+            "--updatable needs a pool native of this version, but the farm has no such worker. "
+            "Ask the farm's operator to start or upgrade it, or leave --updatable out"
+        )
     # The other variants are for TVM's layers.
     variants = (
         v for v in capable_compilers[0].conditional_variants or () if "decompose" not in v.options

@@ -242,7 +242,7 @@ class StoreWriter:
         files = {}
         image = None
         problem: ObjectUnusable = ObjectNotFound(
-            f"{keys.envelopes_prefix(copy.digest)} has no envelope"
+            f"{keys.envelopes_prefix(copy.digest)} has no envelope with the module's signature"
         )
         for key in envelopes:
             envelope_key = copy.key_for(key)

@@ -156,7 +156,8 @@ def _check_own(message: T, delivery: Delivery) -> T:
     """
     if not delivery.is_from(message.pool):
         raise MalformedMessage(
-            f"a worker of pool {delivery.sender} sent a message about pool {message.pool}"
+            f"a worker of pool {delivery.sender} sent a message about pool {message.pool}, but "
+            "may report only on its own. Check which program uses the sender's RabbitMQ login"
         )
     return message
 

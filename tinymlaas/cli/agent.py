@@ -91,7 +91,10 @@ def agent(
     existing = find_agent_folder(folder)
     is_component = existing.kind == ESP32 if existing else esp32
     if esp32 and not is_component:
-        raise UsageError(f"{folder} has the agent with port.c: for --esp32, name a new folder")
+        raise UsageError(
+            f"--esp32 cannot be used in {folder}, which already holds the agent for other boards "
+            "(the one with port.c). For an ESP32, name a new folder"
+        )
     if not is_component and (partitions or flash_size):
         raise UsageError("--partitions and --flash-size are for an ESP32: add --esp32")
     archive = _read_module(module, board)

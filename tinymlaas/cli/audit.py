@@ -141,7 +141,10 @@ def affected(
 
     output = Output(as_json)
     if not compiler and (source is None or version):
-        raise UsageError("give --compiler NAME, or --from FILE with a model or samples")
+        raise UsageError(
+            "the search for affected modules needs to know what was faulty: give --compiler "
+            "NAME, or --from FILE with a model or samples. --version always needs --compiler"
+        )
     store, findings = _search_stored_modules(local, compiler, version, build)
     if source is not None:
         findings = keep_made_from(findings, source, file_pattern, index)

@@ -456,7 +456,10 @@ def _check_single_run_method(
     given_flags = [name for name, value in other_options.items() if value is not None]
     if len(given_flags) + sum(main_options) > 1:
         also = "".join(f"{name}, " for name in given_flags)
-        raise UsageError(f"give one of {also}--rerun, --layers, --serial and --outputs")
+        raise UsageError(
+            f"only one way to run the module can be chosen at a time: give one of {also}--rerun, "
+            "--layers, --serial and --outputs"
+        )
 
 
 def _show_verification(verification: Verification | None, heading: str, output: Output) -> None:

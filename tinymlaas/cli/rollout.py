@@ -247,7 +247,10 @@ def start(
             images = [read_input(path, "image", _MAX_IMAGE_BYTES) for path in files]
             order = fleet.start_images(images, plan, data=data, modules=modules or (), **limits)
         elif len(files) > 1 or files[0].suffix.lower() == ".zip":
-            raise UsageError("give one model, or images that 'tinymlaas image MODULE.zip' made")
+            raise UsageError(
+                "a rollout takes neither a ZIP file nor several models: give one model, or "
+                "images that 'tinymlaas image MODULE.zip' made"
+            )
         else:
             order = fleet.start(
                 files[0],

@@ -376,7 +376,10 @@ class CompiledModel:
 
     def _require_content(self) -> _Content:
         if self._content is None:
-            raise UsageError("this object does not hold its module: get one from tinymlaas.load")
+            raise UsageError(
+                "this object does not hold its module's code, only a description of it. Open the "
+                "module's ZIP file with tinymlaas.load, and use the object that it returns"
+            )
         return self._content
 
 

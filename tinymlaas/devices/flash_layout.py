@@ -102,8 +102,8 @@ def layout_for_board(device: DeviceProfile, *, bin_safe: bool = False) -> Layout
         journal_page = first_pages[-1]
     if journal_offset < lowest_journal or slots_offset < page_offsets[-1]:
         raise UsageError(
-            f"the flash of {device.name} has too few pages for a firmware, two slots and a "
-            "journal. Choose a board with more flash"
+            f"the flash of {device.name} has too few pages for updates, which need a firmware, "
+            "two slots for modules and a journal of the updates. Choose a board with more flash"
         )
     layout = Layout(
         region.origin + slots_offset,

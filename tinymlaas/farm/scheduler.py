@@ -585,7 +585,11 @@ class _Scheduler:
         self._observer.on_all_jobs_dropped()  # another scheduler takes the unfinished jobs
         self._tracing.close()
         if has_loop_failed:
-            raise RetryableFailure("the scheduler's main loop failed; see the log")
+            raise RetryableFailure(
+                "the scheduler's main loop failed with an unexpected error; see the log. Start "
+                "the scheduler again, and it takes up the unfinished jobs. If this repeats, "
+                "report it as a bug"
+            )
         _log.info("stopped; unfinished requests stay in the broker for the next scheduler")
 
     def _step_back_if_unwell(self) -> None:
@@ -627,7 +631,10 @@ class _Scheduler:
         """Have a standby scheduler do `work` on the store, or do it here if none does."""
         # A successor may have accepted this job's cancellation.
         if isinstance(work, StoreResult) and not self._source.confirm_lock():
-            raise StoreUnavailable("a job's result is left to the next active scheduler")
+            raise StoreUnavailable(
+                "this scheduler cannot confirm that it is still the active one, so a job's "
+                "result is left to the next active scheduler"
+            )
         receipt = self._finisher.delegate_or_perform(self._finishers.delegate, work)
         self._history.remember_sizes(receipt.sizes)
         return receipt

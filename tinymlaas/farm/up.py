@@ -562,7 +562,10 @@ class _Farm:
                 raise settings_error
         for member in needed:
             if not member.running:
-                raise Failure(f"{member.name} {member.describe_exit()}; see {member.log}")
+                raise Failure(
+                    f"{member.name} {member.describe_exit()}; see {member.log}. The farm cannot "
+                    "start without it: mend what that log says, and start the farm again"
+                )
 
     def _drain(self, members: Sequence[FarmMember]) -> None:
         for member in members:

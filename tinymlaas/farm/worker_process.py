@@ -204,7 +204,10 @@ class WorkerProcess(ABC):
             if self._idle and (reason := self._restart_reason(self._worker)):
                 self._worker.announce_leaving()
                 self._publisher.close()
-                raise RetryableFailure(f"{reason}; restart needed")
+                raise RetryableFailure(
+                    f"{reason}; restart needed. Start this worker again, unless 'farm up' or your "
+                    "service manager does so"
+                )
         self._drain(self._worker)
 
     def _take_tasks_if_able(self) -> bool:

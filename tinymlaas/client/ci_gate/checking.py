@@ -187,8 +187,8 @@ def _files_at_commit(
     copies = {name: git.copy_from_commit(commit, file, scratch) for name, file in now.items()}
     if copies[entry.file] is None:
         raise Rejection(
-            f"{entry.file} is not in that commit, the baseline; "
-            "for models outside git use --baseline"
+            f"{entry.file} is not in that commit, the baseline, so there is no earlier model to "
+            "compare with; for models outside git use --baseline"
         )
     return {name: copy or now[name] for name, copy in copies.items()}
 

@@ -60,8 +60,9 @@ def generate_front_end_kernel(source: FeatureSource) -> str:
     features = read_features(source)
     if not isinstance(features, Features) or features.kind != "micro":
         raise UsageError(
-            f'the C front end of TFLM has kind = "micro", not "{features.kind}": give other '
-            "features to 'tinymlaas compile', and feed the module raw samples"
+            f'the C front end of TFLM has kind = "micro", not "{features.kind}", so it cannot '
+            "compute these features. Give them to 'tinymlaas compile' as --features instead, and "
+            "feed the module raw samples"
         )
     definition = features.definition
     keys = {

@@ -98,8 +98,9 @@ def plan_component_upgrade(
     if module is None:
         if hardware.board or hardware.flash_bytes or hardware.partitions:
             raise UsageError(
-                f"{folder.path} keeps its module and its partitions: leave out --board, "
-                "--partitions and --flash-size, or give the module as --for MODULE.zip"
+                f"{folder.path} keeps its module and its partitions when it is upgraded without "
+                "--for. Leave out --board, --partitions and --flash-size; to change these, give "
+                "the module as --for MODULE.zip"
             )
         if "#define TINYMLAAS_ESP_ARENA_BYTES" not in folder.read_text(MODEL_HEADER):
             raise UsageError(

@@ -122,7 +122,10 @@ class Fleet(Devices):
                 or it does not suit one of the `modules`, or is clearly worse on the samples.
         """
         if self._maker is None:
-            raise UsageError("only a client can sign images: send ones that 'tinymlaas image' made")
+            raise UsageError(
+                "this fleet was opened without a client, and only a client can sign images, so "
+                "it cannot roll out a model. Send images that 'tinymlaas image' made"
+            )
         plan = plan or RolloutPlan()
         base_options = Options(
             compiler=compiler, objective=objective, calibration=calibration, data=data
@@ -176,7 +179,10 @@ class Fleet(Devices):
             self._maker.check_weights(images, modules, options)
         if data is not None:
             if self._maker is None:
-                raise UsageError("only a client can run modules on samples: leave the data out")
+                raise UsageError(
+                    "this fleet was opened without a client, and only a client can run modules "
+                    "on samples: leave the data out"
+                )
             target_devices = select_rollout_devices(self._devices_matching_plan(plan), plan)
             plan = self._maker.compare_with_running(self, images, target_devices, plan, options)
         matching = (device.facts for device in self._devices_matching_plan(plan))
@@ -393,7 +399,8 @@ class Fleet(Devices):
         """
         if command not in tuple(Command):
             raise UsageError(
-                f"a rollout can {', '.join(Command)}, not {command[:40]!a}: give such a command"
+                f"a rollout can {', '.join(Command)}, not {command[:40]!a}: give one of these as "
+                "the command"
             )
         order = self._find_rollout_order(rollout_id)
         if command == Command.BACK and order.firmware:

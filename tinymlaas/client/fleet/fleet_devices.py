@@ -217,7 +217,8 @@ class Devices:
             )
             if old.key and changed_credential and not replace:
                 raise UsageError(
-                    f"{name} has another {changed_credential}: give --replace to replace such keys"
+                    f"{name} has another {changed_credential} on record than the one that you "
+                    "import. Check the device's name, or give --replace to replace such keys"
                 )
             outcomes.setdefault(
                 name, "added" if not old.key else "replaced" if changed_credential else "unchanged"

@@ -300,7 +300,8 @@ def _carry_over_valid_keys(
     needed = [*current, *(key for key in valid if names[key] is None)]
     if not needed:
         raise UsageError(
-            "no signing key of the last list is still valid: name the new ones with --key"
+            "no signing key of the last list that was sent to the devices is still valid. Name "
+            "the keys that they are to trust with --key"
         )
     return _select_keys_that_fit([[key, *valid] for key in needed])
 

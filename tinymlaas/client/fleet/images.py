@@ -180,7 +180,10 @@ def write_image(
         unsigned = linked.image
         test_run = linked.ran
     elif address is not None:
-        raise UsageError("an image of weights lies at any address: leave --address out")
+        raise UsageError(
+            "this module is updatable, so its image holds only weights, and an image of weights "
+            "works at any address: leave --address out"
+        )
     else:
         configure_sandbox()
         from tinymlaas.workers.build.updates.image_of_weights import make_own_weights_image

@@ -254,7 +254,10 @@ def _choose_column(
     else:
         if len(titles) == 2:
             return fallback
-    raise UsageError(f"choose the column of {role}s with --{role}-column: {_format_titles(titles)}")
+    raise UsageError(
+        f"the key table's headings do not show which column has the {role}s, so choose the column "
+        f"of {role}s with --{role}-column: {_format_titles(titles)}"
+    )
 
 
 def _index_of(titles: list[str], user_column: str) -> int:

@@ -309,8 +309,9 @@ def write_bundles(
     """
     if output is not None and len(checked.signed) != 1:
         raise UsageError(
-            f"--output: {len(checked.signed)} keys have signed, and each gets its own bundle: "
-            "leave it out"
+            f"--output names one file, but {len(checked.signed)} keys have signed the module, and "
+            "each gets its own bundle. Leave --output out, and the bundles are written beside "
+            "the module"
         )
     inputs = (path, path.with_name(envelope_name(path.name)), *key_files)
     written = []

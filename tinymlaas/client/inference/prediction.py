@@ -66,7 +66,10 @@ def predict(
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
     paths = _list_paths(samples)
     if sequence and len(paths) > 1 and not archive.manifest.is_streaming:
-        raise UsageError("a list of files is no sequence: put them in a folder, and give its path")
+        raise UsageError(
+            "a list of files cannot be run as one sequence of calls: put them in a folder, and "
+            "give its path"
+        )
     packed = None if paths else pack_for_module(samples, "samples", tensors)
     runner = BatchRunner(archive.manifest, tensors, run, None, sequence, Silent())
     files = [packed.file] if packed else paths

@@ -322,7 +322,8 @@ class JobAccess:
         sent = self._orders.get(key)
         if sent is not None and order is not None and order.mark() != sent.order:
             raise Refused(
-                f"job {key[1]} is a different request, {state}: submit this one under another id"
+                f"the id is taken: job {key[1]} is a different request, {state}: submit this one "
+                "under another id"
             )
 
     def _query_order(self, key: EventKey) -> CompileOrder | None:

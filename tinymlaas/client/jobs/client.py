@@ -300,7 +300,10 @@ class Client(JobClient):
             status = self._access.status(key, _ANSWER_SECONDS)
         except NoScheduler as error:
             self._cancel(key)
-            raise NoScheduler(*error.reasons, "the cancellation is queued too") from None
+            raise NoScheduler(
+                *error.reasons,
+                "the cancellation is queued too, and takes effect when a scheduler runs",
+            ) from None
         if status.final:
             return status
         self._cancel(key)

@@ -39,8 +39,8 @@ def replay(access: JobAccess, key: EventKey, send: Send) -> None:
             order = parse(letter, CompileRequested).data
         except MalformedMessage as error:
             raise Rejection(
-                f"the request of job {key[1]} is a dead letter ({reason}) and malformed: {error}. "
-                "Submit the job anew"
+                f"the request of job {key[1]} was set aside as a dead letter ({reason}), and "
+                f"cannot be replayed because it is malformed: {error}. Submit the job anew"
             ) from None
         send(_order_for_resubmission(order))
 

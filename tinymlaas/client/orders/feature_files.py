@@ -61,7 +61,8 @@ def signal_features(source: Features | Mapping[str, Any] | str | PathLike[str] |
     features = read_features(source)
     if isinstance(features, ImageFeatures):
         raise UsageError(
-            "features: this is for audio and motion; for an image, call tinymlaas.compute_features"
+            "features: these describe an image, but this is for audio and motion only; for an "
+            "image, call tinymlaas.compute_features"
         )
     return features
 
@@ -151,7 +152,10 @@ def _read_image_front_end(module: Path) -> ImageFrontEnd:
     data = read_input(module, "module", MAX_ARCHIVE_BYTES)
     front_end = read_archive(data).manifest.front_end
     if not isinstance(front_end, ImageFrontEnd):
-        raise UsageError(f"{module} takes no camera's frames: give the file of the features")
+        raise UsageError(
+            f"{module} takes no camera's frames, and only a module that does can be given as the "
+            "features. Give the TOML file of the features instead"
+        )
     return front_end
 
 

@@ -89,8 +89,8 @@ class _DownloadFolder:
         path = self.folder / name
         if ".." in path.parts or "\0" in name or not path.is_relative_to(self.folder):
             raise UsageError(
-                f"the name {name[:80]!r} leads out of its folder. Download the model yourself, and "
-                "give its file"
+                f"the name {name[:80]!r} of one of its files leads out of its folder, so saving "
+                "it is not safe. Download the model yourself, and give its file"
             )
         path.parent.mkdir(parents=True, exist_ok=True)
         with path.open("wb") as file:
@@ -118,7 +118,10 @@ def _download_weights(model: Path, download: Callable[[str], object]) -> None:
     # This is called only to collect the files' names; its result is dropped.
     inline_external_data(model.read_bytes(), note)
     if len(names) > MAX_OBJECTS:
-        raise UsageError(f"its weights are in more than {MAX_OBJECTS:,} files: zip them")
+        raise UsageError(
+            f"its weights are in more than {MAX_OBJECTS:,} files: zip them with the model, and "
+            "give the address of that ZIP file"
+        )
     for name in sorted(names - {model.name, "", ".", ".."}):
         if re.search(r"[/\\\0]", name):  # reading the model refuses other folders
             continue
@@ -127,7 +130,7 @@ def _download_weights(model: Path, download: Callable[[str], object]) -> None:
         except UsageError as error:
             raise UsageError(
                 f"for its weights in {name[:80]!r}, {error}; or give the address of a ZIP file "
-                "with both"
+                "with both the model and its weights"
             ) from None
 
 

@@ -122,7 +122,10 @@ def open_job_samples(
             index=load_index(options.index),
         )
     if file_role == DATA and options.index is not None:
-        raise UsageError("an index is for files: give the path of the recordings")
+        raise UsageError(
+            "an index is for files, but `data` is not a path: give the path of the recordings, "
+            "or leave the index out"
+        )
     return pack_samples(
         source, file_role.removesuffix(" file"), None if takes_all else CALIBRATION_SAMPLES
     )

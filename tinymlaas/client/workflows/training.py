@@ -256,7 +256,10 @@ def prepare_training(
     options = replace(options, min_accuracy=None).checked(flag)
     check_directory(directory)
     if not isinstance(board, str | PathLike | None):
-        raise UsageError("`board` is a board's name; labels go with their windows, as in (x, y)")
+        raise UsageError(
+            "`board` is a board's name, but another kind of value was given for it. If you meant "
+            "to pass labels: labels go with their windows in the first argument, as in (x, y)"
+        )
     if board is None:
         raise UsageError("name a board with --board; 'tinymlaas boards list' lists them")
     profile = catalog.get(str(board), Overrides.of(options))
@@ -394,7 +397,10 @@ def _follow_module(
             "that it made, or leave --for out"
         )
     if training_fields["window"] not in (None, report.design["window"]):
-        raise UsageError(f"{path} has a window of {report.design['window']}: leave out --window")
+        raise UsageError(
+            f"{path} has a window of {report.design['window']}, and training with --for must keep "
+            "it: leave out --window"
+        )
     module_options = module.asked.build_options() | {
         "name": module.archive.manifest.name,
         "rate": report.rate,
@@ -449,7 +455,9 @@ def _follow_stream(
         return {}
     hop = report.stream.hop
     if requested_hop and requested_hop is not True and str(requested_hop) not in ("auto", str(hop)):
-        raise UsageError(f"{path} has a hop of {hop}: leave out --stream")
+        raise UsageError(
+            f"{path} has a hop of {hop}, and training with --for must keep it: leave out --stream"
+        )
     background = training_fields.get("background")
     return {
         "stream": hop,

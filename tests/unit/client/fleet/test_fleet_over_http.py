@@ -79,7 +79,7 @@ def test_import_changes_an_identity_only_with_replace(url: str) -> None:
     old, new, none = ({"a": Enrolled(key="22" * 16, identity=each)} for each in ("old", "new", ""))
     assert fleet.import_keys(old) == ImportedKeys(added=1)
     assert fleet.import_keys(old) == fleet.import_keys(none) == ImportedKeys(unchanged=1)
-    with pytest.raises(Rejection, match="a has another PSK identity: give --replace"):
+    with pytest.raises(Rejection, match=r"a has another PSK identity .* give --replace"):
         fleet.import_keys(new)
     assert fleet.import_keys(new, replace=True) == ImportedKeys(replaced=1)
 

@@ -114,8 +114,8 @@ def require_built_model(
     model = find_built_model(archive, source_files, _make_scratch_workbench(progress))
     if model.difference is not None:
         raise UsageError(
-            f"the {model.step} model can no longer be reproduced byte for byte: compile your model "
-            "again"
+            f"the {model.step} model that this module was built from can no longer be reproduced "
+            "byte for byte on this machine. Compile your model again, and use the new module"
         )
     return model
 

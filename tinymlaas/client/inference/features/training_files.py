@@ -265,7 +265,7 @@ def _median_length(seconds: Sequence[float], definition: Definition) -> int:
     if samples > _MAX_SAMPLES:
         raise UsageError(
             f"the recordings have {samples:,} samples, and a clip has at most {_MAX_SAMPLES:,}: "
-            "cut them into clips, or set the key samples"
+            "cut them into clips, or set `samples` in the features to a clip's length"
         )
     return samples
 

@@ -57,7 +57,9 @@ class HttpWebhooks:
         try:
             seconds = (parse_age(overlap) if isinstance(overlap, str) else overlap).total_seconds()
         except ValueError as error:
-            raise UsageError(f"overlap: {error}") from None
+            raise UsageError(
+                f"overlap: {error}. Give the time for which the old secret still signs, such as 24h"
+            ) from None
         path = f"{_webhook_url_path(webhook_id)}/secret?{urlencode({'overlap': round(seconds)})}"
         return self._requests.parse(self._requests.call("POST", path), RotatedSecret)
 

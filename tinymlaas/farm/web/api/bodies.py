@@ -218,7 +218,9 @@ class BodyReader:
         media = request.headers.get("content-type", "").partition(";")[0].strip().lower()
         if media not in (JSON, FORM):
             raise HttpError(
-                HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"send {FORM} (curl -F) or {JSON} (curl --json)"
+                HTTPStatus.UNSUPPORTED_MEDIA_TYPE,
+                f"the request's Content-Type is missing or not supported: send {FORM} (curl "
+                f"-F) or {JSON} (curl --json)",
             )
         announced = int(request.headers.get("content-length", 0))
         _check_size(announced)

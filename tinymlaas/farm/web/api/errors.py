@@ -89,13 +89,15 @@ def as_http_error(error: Exception) -> HttpError:
     if isinstance(error, HTTPException | ClientDisconnect):
         return HttpError(
             HTTPStatus.BAD_REQUEST,
-            "the request's body cannot be read. Check its syntax, and send it again",
+            "the request's body cannot be read: it was cut off, or is neither valid JSON nor a "
+            "valid form. Send it again, as curl --json or curl -F does",
         )
     if isinstance(error, TinymlaasError):
         return _from_tinymlaas_error(error)
     return HttpError(
         HTTPStatus.INTERNAL_SERVER_ERROR,
-        "the scheduler has failed on this request: see the scheduler's log",
+        "the scheduler has failed on this request with an internal error. Try again; if this "
+        "repeats, ask the farm's operator to see the scheduler's log",
     )
 
 

@@ -231,7 +231,10 @@ def start_rollout(call: Call, body: NewRollout) -> Response:
     file = body.firmware
     version = body.firmware_version
     if bool(body.images) == (file is not None):
-        raise UsageError("images: give either module images or a firmware for the rollout")
+        raise UsageError(
+            "images: give either module images or a firmware for the rollout. This request has "
+            "both, or neither"
+        )
     if file is None:
         order = fleet.start_images([image.as_stream().read() for image in body.images], body.plan)
     else:

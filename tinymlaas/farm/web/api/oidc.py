@@ -135,7 +135,9 @@ class _SigningKeyCache:
             keys = self._cached_keys(name)
         if not keys and self._asked > self._fetched:  # the last attempt has failed
             raise RetryableFailure(
-                f"the keys of {self._rule.issuer} cannot be fetched: see the scheduler's log"
+                f"the keys of {self._rule.issuer} cannot be fetched, so the farm cannot check "
+                "your token. Try again later, or ask the farm's operator to see the scheduler's "
+                "log"
             )
         return keys
 

@@ -73,7 +73,10 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
         if getattr(order, field):
             raise UsageError(f"{field}: send a file or name it in keep, but not both")
     if not order.model and "model" not in order.keep:
-        raise UsageError("model: send a file, or add keep=model")
+        raise UsageError(
+            "model: send a file, or add keep=model to use the earlier job's model. This request "
+            "has no model"
+        )
     if not _copying.acquire(timeout=_WAIT_SECONDS):
         raise Busy
     with contextlib.ExitStack() as stack:

@@ -61,7 +61,10 @@ def measure_on_new_recordings(call: Call, id: Id, test: NewTest) -> Response:
     archive = _load_module(call, id)
     record = read_record(archive)
     if (report := record.training) is None:
-        raise Rejection(f"job {id} has trained no model: repeat it with the samples as data")
+        raise Rejection(
+            f"job {id} has trained no model, and this request tests only trained ones. To test a "
+            "compiled model, repeat its job with your samples in the field `data`"
+        )
     if report.stream is not None:
         advice = _ON_YOUR_MACHINE.format(command="detect")
         raise Rejection(f"a detector of events is tested on a long recording: {advice}")

@@ -301,7 +301,8 @@ def test_internal_error_gets_a_response_and_head_gets_no_body() -> None:
     http = Http(served(Mock(status=Mock(side_effect=KeyError("secret")))), ACME)
     assert (
         http.reason("GET", "/v1/jobs/a", 500)
-        == "the scheduler has failed on this request: see the scheduler's log"
+        == "the scheduler has failed on this request with an internal error. Try again; if this "
+        "repeats, ask the farm's operator to see the scheduler's log"
     )
     answer = http.session.head(f"{http.url}/v1/boards/RPI-PICO")
     assert (answer.status_code, answer.content) == (200, b"")
