@@ -142,7 +142,8 @@ def _merge_additions(event: dict[str, Any]) -> dict[str, Any]:
         return event | {"data": additions.merge_additions(event.get("data"), further_fields)}
     except (MalformedMessage, ValueError):
         raise MalformedMessage(
-            "additions: this is not JSON in the shape of data. Send them as JSON"
+            "additions: this is not JSON in the shape of the event's field data. Leave the field "
+            "additions out, and put all fields into data"
         ) from None
 
 

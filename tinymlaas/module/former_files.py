@@ -133,7 +133,10 @@ def _parse_side_file(path: Path, kind: type[M], option: str) -> M | None:
     try:
         return parse_stored(read_input(path, "module's record", _MAX_SIDE_FILE_BYTES), kind)
     except ValidationError:
-        raise UsageError(f"{path} is damaged: delete it, and give {option}") from None
+        raise UsageError(
+            f"{path} is damaged: delete it, and give {option} instead, which states what that "
+            "file held"
+        ) from None
 
 
 def _beside(path: Path, suffix: str) -> Path:

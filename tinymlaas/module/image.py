@@ -263,7 +263,10 @@ def decode(data: bytes) -> Image:
         raise VerificationError("the image was changed after it was signed. Make the image again")
     of_weights = image_format == _WEIGHTS
     if of_weights and len(content) < CODE_ID_BYTES:
-        raise VerificationError("the image of weights does not name its code. Make the image again")
+        raise VerificationError(
+            "the image of weights does not name its code: it is too short to hold the id of the "
+            "module that it is for. Make the image again"
+        )
     try:
         target = CapabilityClass(
             core=Core(core.rstrip(b"\0").decode()), fpu=_FPUS[fpu], mve=_MVES[mve], dsp=bool(dsp)

@@ -162,8 +162,8 @@ def _list_thresholds(
     if (detector := record.detector) and (score_output := scores_index(outputs)) is not None:
         if detector.pause > _MAX_PAUSE_HOPS:
             raise UsageError(
-                f"--detector: an image holds a pause of at most {_MAX_PAUSE_HOPS:,}. "
-                "Give a shorter one"
+                f"--detector: an image holds a pause of at most {_MAX_PAUSE_HOPS:,} hops. Give a "
+                "shorter one"
             )
         # The mask has a bit for each ignored class. It is split, as a float holds only 24 bits.
         mask = detector.mask(outputs[score_output].size, record.classes, "--detector")

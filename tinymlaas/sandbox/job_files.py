@@ -40,7 +40,10 @@ def validate_relative_path(path: str) -> str:
     parts = path.split("/")
     plain = all(_PART.fullmatch(part) and part not in {".", ".."} for part in parts)
     if not plain or len(path) > _MAX_PATH_LENGTH or len(parts) > _MAX_PATH_DEPTH:
-        raise CompilerCrashed(f"a file is called {path[:80]!a}: that is not a plain relative name")
+        raise CompilerCrashed(
+            f"a file is called {path[:80]!a}: that is not a plain relative name, so it cannot "
+            "enter or leave the sandbox"
+        )
     return path
 
 

@@ -94,7 +94,10 @@ def compile_filter(profile: Profile) -> bytes:
     try:
         import pyseccomp as libseccomp
     except (ImportError, RuntimeError, OSError) as error:
-        raise NotInstalled(f"no sandbox: {error}", remedy="apt-get install libseccomp2") from None
+        raise NotInstalled(
+            f"no sandbox: the library libseccomp cannot be loaded ({error})",
+            remedy="apt-get install libseccomp2",
+        ) from None
     rules = libseccomp.SyscallFilter(libseccomp.NOTIFY)
     names = [_MEMORY, _FILES, _WAITING, _SIGNALS, _PROCESS, _PAIRS]
     if profile is Profile.TOOLS:

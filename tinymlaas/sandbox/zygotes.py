@@ -247,7 +247,8 @@ class _Zygote:
         # Like a shell, bubblewrap exits with 128 plus the signal that has ended its child.
         if is_killed_from_outside(status) or is_killed_from_outside(128 - status):
             return MachineFault(
-                "the sandbox was killed. Check the machine's load and free memory, and try again"
+                "the sandbox was killed from outside, perhaps by the system for lack of memory. "
+                "Check the machine's load and free memory, and try again"
             )
         return _error_from_output(self._read_log())
 

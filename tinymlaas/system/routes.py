@@ -160,7 +160,8 @@ def find_route(
         _ = parts.port  # the start of a password, if that has an unescaped slash
     except ValueError:
         raise UsageError(
-            "the URL's host or port is malformed; in a password, write / as %2F"
+            "the URL's host or port is malformed. Write the server's address as "
+            "SCHEME://HOST:PORT; in a password, write / as %2F"
         ) from None
     origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
     return Route(origin, find_proxy(url, environment), trust)

@@ -107,7 +107,8 @@ def find_by_name(text: str, user_overrides: Overrides = overrides.NONE) -> Board
     """
     if profile_files.file_of(text):
         raise UnknownBoard(
-            "board must be a name: send your own profile as JSON in the field device"
+            "board must be a name, since a farm reads no files of yours: send your own profile "
+            "as JSON in the field device"
         )
     return find(text, user_overrides)
 

@@ -134,7 +134,8 @@ def add_memories(text: str, derivation: Derived, additions: Mapping[str, str | N
         window = _windows_of(profile).get(name)
         if window is None or name not in list_additions(profile, window.kind):
             raise UnknownBoard(
-                f"+{name} is not known for {profile.mcu}: write a profile with a region called "
+                f"+{name} is not known for {profile.mcu}: tinymlaas has no address for it on this "
+                "chip, or the board has such memory already. Write a profile with a region called "
                 f"{EXTERNAL_FLASH if name == 'flash' else EXTERNAL_RAM}"
             )
         try:

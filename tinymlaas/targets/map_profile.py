@@ -178,7 +178,8 @@ class MapFile:
         if not flash or not ram:
             missing_kind = "RAM" if flash else "flash"
             raise InvalidBoard(
-                f"{self._path} has no region of {missing_kind}: give the board's name"
+                f"the linker map {self._path} has no region of {missing_kind}: give the board's "
+                "name instead of this file"
             )
         flash[1:] = (
             candidate for candidate in flash[1:] if _MORE_FLASH.search(candidate.name.lower())

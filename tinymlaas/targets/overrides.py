@@ -83,7 +83,10 @@ def _resize_memory(
         region for region in profile.memory if region.kind is kind and region.name not in outside
     ]
     if not regions:
-        raise UsageError(f"--{kind}-size: {profile.name} has no memory map; use --max-{kind}")
+        raise UsageError(
+            f"--{kind}-size: {profile.name} has no memory map whose size could be changed. To "
+            f"limit the module's size, use --max-{kind}"
+        )
     main_region = (
         regions[0] if kind is MemoryKind.FLASH else max(regions, key=lambda region: region.length)
     )

@@ -58,8 +58,8 @@ def profile_of(facts: DeviceFacts) -> DeviceProfile:
     boards = [profile for profile in boards if not profile.accelerator]
     if not boards:
         raise Rejection(
-            f"{facts.name} reports the core {facts.core!a}, which no board has: correct its "
-            "port.c, or leave it out with --to"
+            f"the device {facts.name} reports the core {facts.core!a}, which no board has. "
+            "Correct the core in its firmware's port.c, or choose other devices with --to"
         )
 
     def likeness(board: DeviceProfile) -> tuple[bool, bool]:

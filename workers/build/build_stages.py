@@ -617,7 +617,8 @@ class Stages:
             output = add_features_and_streaming(output, self._task)
         if record_of(task.target.core).source_only and output.compiled.objects:
             raise UnsupportedModel(
-                f"it wrote objects, but a module for {task.target.core} is source"
+                f"the compiler wrote object files, but a module for {task.target.core} is source "
+                "code only. Try another --compiler"
             )
         _check_io_matches_model(output.compiled, self._job)
         check_resources(output.compiled)
@@ -679,4 +680,7 @@ def _check_io_matches_model(compiled: Compiled, job: CandidateJob) -> None:
         ("outputs", compiled.outputs, summary.outputs),
     ):
         if [tensor.spec for tensor in tensors] != list(specs):
-            raise CompilerCrashed(f"{job.compiler}: its {side} are not those of the model")
+            raise CompilerCrashed(
+                f"{job.compiler}: its {side} are not those of the model: the compiled module "
+                "declares other names, shapes, types or scales"
+            )

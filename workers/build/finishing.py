@@ -69,7 +69,10 @@ def _pack_and_sign(work: FinishTask, action: str, tools: BuildTools) -> tuple[Ou
         raise Failure(*built.report.reasons)
     if built.archive_digest != work.module:
         path = keys.module_archive(work.module).path
-        raise ObjectNotAuthentic(f"{path} is not the module that its pool builds")
+        raise ObjectNotAuthentic(
+            f"{path} is not the module that its pool builds: building the same job again gave a "
+            "different archive"
+        )
     module = store.get(keys.module_archive(work.module))
     if work.facts != JobFacts():
         archive = read_archive(module)

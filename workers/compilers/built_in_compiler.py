@@ -166,7 +166,10 @@ class BuiltInCompiler:
         else:
             replies = self._estimate_in_sandbox(tasks, model)
         if len(replies) != len(tasks):
-            raise CompilerCrashed("the compiler's estimates are not those of its tasks")
+            raise CompilerCrashed(
+                f"the compiler returned {len(replies)} estimates of size and speed, but was asked "
+                f"for {len(tasks)}"
+            )
         return [
             UnsupportedModel(*trim_reasons(reply.reasons)) if reply.reasons else reply.estimate
             for reply in replies

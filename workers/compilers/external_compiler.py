@@ -126,7 +126,8 @@ class CommandCompiler:
         if (description.name, description.version) != (self._config.name, self._config.version):
             raise CompilerCrashed(
                 f"{subject} says {description.name} {description.version}, its {CONFIG_FILE} says "
-                f"{self._config.name} {self._config.version}"
+                f"{self._config.name} {self._config.version}. The compiler must give the same "
+                "name and version in both"
             )
         return description
 

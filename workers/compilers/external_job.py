@@ -66,7 +66,7 @@ def run_program(command: list[str], folder: str, verb: str, task: Files | None) 
                 start_new_session=True,
             )
         except OSError as error:
-            raise CompilerCrashed(f"cannot be started: {error}") from None
+            raise CompilerCrashed(f"the compiler's program cannot be started: {error}") from None
     stderr_forwarder = _StderrForwarder(process.stderr)
     # Without a sandbox nothing else ends the program's children, or the program if we are killed.
     with guardian.guard_process_group(process.pid):

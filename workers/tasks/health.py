@@ -167,7 +167,10 @@ def _check_temporary_folder() -> None:
         file.write(b"?")
     usage = shutil.disk_usage(folder)
     if usage.total and usage.free < MIN_FREE_BYTES:  # a tmpfs without a limit reports no size
-        raise MachineFault(f"less than {MIN_FREE_BYTES >> 20} MiB are free. Free some disk space")
+        raise MachineFault(
+            f"less than {MIN_FREE_BYTES >> 20} MiB are free in the folder for temporary files. "
+            "Free some disk space there, or set TMPDIR to another folder"
+        )
 
 
 def _check_processes() -> None:

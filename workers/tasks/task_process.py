@@ -288,8 +288,8 @@ def _describe_crash(exitcode: int | None, log: Path) -> str:
         return MachineFault(reason).reasons[0] if is_killed_from_outside(exitcode) else reason
     if exitcode == _FORK_SERVER_DIED:
         return MachineFault(
-            "the task was killed together with its fork server. Check the machine's load and free "
-            "memory, and try again"
+            "the task was killed together with its fork server, perhaps by the system for lack "
+            "of memory. Check the machine's load and free memory, and try again"
         ).reasons[0]
     return f"the task crashed: {last_log_line(log)}"
 

@@ -42,7 +42,7 @@ def test_external_flash_has_more_wait_states_than_the_chips() -> None:
 @pytest.mark.parametrize(
     ("board", "why"),
     [
-        ("rpi-pico+psram=8M", "not known for RP2040: write a profile"),
+        ("rpi-pico+psram=8M", "not known for RP2040: .* Write a profile"),
         ("STM32H750VB+flash", "give the size"),
         ("STM32H750VB+flash=much", "give the size"),
         ("STM32H750VB+sdram=64k", "larger than the chip's"),

@@ -333,5 +333,8 @@ def _samples_per_clip(
             f"takes {frames:,}: change samples or hop"
         )
     if samples * definition.axes > 1 << 24:
-        raise UsageError(f"features: {name} would take {samples:,} samples: make hop smaller")
+        raise UsageError(
+            f"features: {name} would take {samples:,} samples for one inference, which is more "
+            "than a module can hold: make hop smaller"
+        )
     return samples

@@ -79,7 +79,10 @@ class Inspection(CodedModel):
                 )
             return self._with_front_end(camera)
         if summary.stream is not None and features.continuous is False:
-            raise UsageError("features: a stream is continuous: take out continuous = false")
+            raise UsageError(
+                "features: a stream is continuous, and this model is compiled as one: take out "
+                "continuous = false from the --features settings"
+            )
         # Variables are how converters keep a stream's state; an LSTM may well see whole clips.
         has_variables = any(use.name == "ASSIGN_VARIABLE" for use in summary.operators)
         window = window_of(summary.stream, None)

@@ -66,7 +66,10 @@ def check_exportable(archive: Archive) -> None:
     manifest = archive.manifest
     MICROPYTHON.check_core_supported(manifest.target.core)
     if manifest.target.core is Core.HOST and platform.machine() != "x86_64":
-        raise UsageError("MicroPython loads no machine code for this machine: compile for a board")
+        raise UsageError(
+            "MicroPython loads no machine code for this machine's processor, which the module "
+            "was compiled for: compile for a board, with --board"
+        )
     if keyword.iskeyword(manifest.name) or manifest.name in _RESERVED_NAMES:
         raise UsageError(
             f"MicroPython cannot import a model called {manifest.name}: compile it with another "

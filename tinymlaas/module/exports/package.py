@@ -194,7 +194,10 @@ def _check_exportable(archive: Archive, system: BuildSystem) -> None:
     """Raise `UsageError` if the module cannot be exported to `system`."""
     manifest = archive.manifest
     if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
-        raise UsageError("a GPU module is not exported: unpack it, and compile a file of src/gpu/")
+        raise UsageError(
+            "a GPU module is not exported: unpack it, and compile a file of src/gpu/ as part of "
+            "your own program"
+        )
     if manifest.compiler.name == FPGA and "src/fpga/Makefile" in archive.members:
         raise UsageError("an FPGA module is not exported: unpack it, and see src/fpga/Makefile")
     if system is MICROPYTHON:

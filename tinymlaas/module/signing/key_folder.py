@@ -166,7 +166,9 @@ def _key_file_stem(builder: str) -> str:
         return _DEVELOPMENT
     name = builder_name(builder)
     if name is None:
-        raise UsageError(f"{builder[:80]!a} is not a builder id: urn:tinymlaas:builder:<name>:v1")
+        raise UsageError(
+            f"{builder[:80]!a} is not a builder id. Write it as urn:tinymlaas:builder:<name>:v1"
+        )
     return f"builder-{name}"
 
 

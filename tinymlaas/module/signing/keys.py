@@ -177,7 +177,10 @@ def public_key_from_point(point: bytes) -> PublicKey:
         # The prefix 04 marks an uncompressed point.
         return _wrap(ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), b"\4" + point))
     except ValueError:
-        raise VerificationError("a key is not a point of the curve P-256") from None
+        raise VerificationError(
+            "a key is not a point of the curve P-256, so the file that holds this public key is "
+            "damaged. Get that file again from its source"
+        ) from None
 
 
 def load_signer(pem: bytes) -> LocalSigner:

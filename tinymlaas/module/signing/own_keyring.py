@@ -351,7 +351,9 @@ def _find_entry_by_prefix(keyring: Keyring, prefix: str) -> KeyEntry:
         match_count = "no key" if not matches else "more than one key"
         short = len(prefix) < _MIN_PREFIX_CHARS
         problem = f"give at least {_MIN_PREFIX_CHARS} digits" if short else f"{match_count} matches"
-        raise UsageError(f"{prefix[:80]!a}: {problem}; 'tinymlaas keys list' shows them")
+        raise UsageError(
+            f"key fingerprint {prefix[:80]!a}: {problem}; 'tinymlaas keys list' shows them"
+        )
     return matches[0]
 
 

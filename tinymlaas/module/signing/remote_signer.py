@@ -81,7 +81,10 @@ class RemoteSigner:
         signature = self._send_request(ASK_SIGNATURE + data)
         if not key.verifies(signature, data):
             self._key = None
-            raise SignerUnavailable("the signer's key has changed; try again")
+            raise SignerUnavailable(
+                "the signer's key has changed since this process first asked for it; try again, "
+                "which uses the new key"
+            )
         return signature
 
     def _send_request(self, request: bytes) -> bytes:

@@ -116,7 +116,10 @@ class SigningServer:
         if kind == ASK_KEY and not data:
             return self._signer.public_key.pem
         if kind != ASK_SIGNATURE:
-            raise Failure("the request is neither for the key nor for a signature")
+            raise Failure(
+                "the request is neither for the key nor for a signature, and a signer answers "
+                "only these two"
+            )
         statement = self._permission.check(data)
         if (result := parse_result_statement(data)) is not None:
             _log.debug("signing the result %s", result.path)

@@ -152,12 +152,18 @@ def _check_link_result(fitted: LinkResult, target: CapabilityClass) -> None:
     _check_sections(linked.sections, static_bytes, linked.arena_bytes, *vars(linked.share).values())
     regions = placement.regions() if placement is not None else ()
     if not set(regions) <= set(target.memory) or (placement is None) != target.core.hosted:
-        raise CompilerCrashed("linking for the board returned memory that the board does not have")
+        raise CompilerCrashed(
+            "linking for the board returned memory that the board does not have: the module's "
+            "placement does not match the board's profile"
+        )
 
 
 def _check_sections(sections: Sequence[elf_image.Section], *other_sizes: int) -> None:
     if any(size < 0 for size in (*other_sizes, *(section.size for section in sections))):
-        raise CompilerCrashed("the module has sections of impossible sizes")
+        raise CompilerCrashed(
+            "the module has sections of impossible sizes: linking it gave a negative number of "
+            "bytes"
+        )
     unprintable_names = [section.name for section in sections if not section.name.isprintable()]
     if unprintable_names:
         raise CompilerCrashed(

@@ -61,7 +61,9 @@ def camera_header_code(name: str, compiled: Compiled) -> str:
         frame.offset < FRAME_POINTER_BYTES
         or frame.offset + frame.spec.nbytes != compiled.arena.size
     ):
-        raise CompilerCrashed("the camera's frame is not the last part of the arena")
+        raise CompilerCrashed(
+            "the camera's frame is not the last part of the arena, where the compiler must place it"
+        )
     # Each macro takes off the border, scales from the filled pixels to those that were read, and
     # adds the position of the first of these.
     y, x = (

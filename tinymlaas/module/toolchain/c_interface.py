@@ -377,7 +377,10 @@ def _check_symbols_and_tensors(name: str, compiled: Compiled) -> None:
         raise CompilerCrashed("the module keeps state, but compiled.json names no init to reset it")
     for symbol in (compiled.entry, compiled.init):
         if symbol in reserved_symbols:
-            raise CompilerCrashed(f"compiled.json names the symbol {symbol}, which the ABI needs")
+            raise CompilerCrashed(
+                f"compiled.json names the symbol {symbol}, which the ABI needs for a function "
+                "that tinymlaas writes. The compiler must choose another name"
+            )
     for tensor in (*compiled.inputs, *compiled.outputs):
         if tensor.offset + tensor.spec.nbytes > compiled.arena.size:
             raise CompilerCrashed(f"tensor {tensor.spec.name} lies outside the arena")

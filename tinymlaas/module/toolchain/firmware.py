@@ -264,7 +264,8 @@ def link_image(
     missing = sorted(set(UNDEFINED.findall(done.stderr)))
     if missing and isinstance(toolchain, ZigToolchain):
         raise ToolNotInstalled(
-            f"the module needs {', '.join(missing[:5])}, and zig has no whole C library",
+            f"the module needs {', '.join(missing[:5])}, and zig has no whole C library to link "
+            "it with",
             remedy=f"apt-get install {toolchain.packages}",
         )
     if missing:

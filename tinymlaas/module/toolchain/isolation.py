@@ -29,7 +29,10 @@ def prefixed_symbol_names(objects: Iterable[ElfObject], name: str) -> dict[str, 
     names = {old: f"{name}_own_{old}" for old in sorted(defined) if not old.startswith(f"{name}_")}
     for old, new in names.items():
         if new in defined:
-            raise CompilerCrashed(f"the module defines {old} and {new}: begin both with {name}_")
+            raise CompilerCrashed(
+                f"the module defines {old} and {new}, which clash once its symbols get a prefix. "
+                f"Its compiler must begin both with {name}_"
+            )
     return names
 
 

@@ -236,13 +236,19 @@ def _select_module_files(files: Files, compiled: Compiled, glue: str) -> Files:
     module_files = {path: files[path] for path in _list_headers(files, compiled)}
     for source in compiled.sources:
         if source == glue:
-            raise CompilerCrashed(f"compiled.json lists {source}, a name the ABI needs")
+            raise CompilerCrashed(
+                f"compiled.json lists {source}, a name the ABI needs for a file that tinymlaas "
+                "writes. The compiler must choose another name"
+            )
         if PurePosixPath(source).suffix not in cflags.LANGUAGE:
             raise CompilerCrashed(f"compiled.json lists {source}, which is not C, C++ or assembly")
         module_files[source] = _require_listed_file(files, source)
     for extra in compiled.extras:
         if extra == glue:
-            raise CompilerCrashed(f"compiled.json lists {extra}, a name the ABI needs")
+            raise CompilerCrashed(
+                f"compiled.json lists {extra}, a name the ABI needs for a file that tinymlaas "
+                "writes. The compiler must choose another name"
+            )
         if extra in module_files:
             raise CompilerCrashed(f"compiled.json lists {extra} twice")
         module_files[extra] = _require_listed_file(files, extra)

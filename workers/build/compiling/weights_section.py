@@ -55,7 +55,10 @@ def place_weights(output: CompilerOutput, task: CompileTask) -> CompilerOutput:
     }
     moved = any(_PLACED_DEFINITION in text for text in placed.values())
     if not placed or (compiled.weight_bytes and not moved):
-        raise UnsupportedModel("cannot place its weights: --weights-section needs another compiler")
+        raise UnsupportedModel(
+            "this compiler cannot place its weights in a linker section: --weights-section needs "
+            "another compiler"
+        )
     notes = (*compiled.notes, f"have your linker put the section {section} into flash")
     return CompilerOutput(compiled.model_copy(update={"notes": notes}), {**output.files, **placed})
 

@@ -219,8 +219,8 @@ def _without_seen_samples(
     )
     if not (unseen_positions := np.flatnonzero(np.isin(held_out.indices, unseen))).size:
         raise UsageError(
-            f"{archive.manifest.compiler.name} has calibrated with all samples, so none is left to "
-            "measure its loss: give others as --data"
+            f"{archive.manifest.compiler.name} has calibrated with all samples, so none is left "
+            "to measure its loss from quantisation: give others as --data"
         )
     return held_out.select_subset(unseen_positions)
 

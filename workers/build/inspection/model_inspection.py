@@ -206,4 +206,7 @@ def _validate_inspection(inspection: InspectedModel) -> None:
     if len(notes) > _MAX_NOTES or any(
         len(note) > _MAX_NOTE_CHARS or not note.isprintable() for note in notes
     ):
-        raise CompilerCrashed("inspecting the model returned unreadable notes")
+        raise CompilerCrashed(
+            "inspecting the model returned unreadable notes: they are too many, too long or not "
+            "printable"
+        )

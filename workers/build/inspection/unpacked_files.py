@@ -72,7 +72,10 @@ def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     is_packed_here = is_indexed_log or needs_unpacking(data, task.role, task.file.filename)
     if not (is_packed_here or task.known_recordings or task.training_data):
         if index_file is not None:
-            raise UsageError("the index describes original files: send the recordings again")
+            raise UsageError(
+                "the index describes original files, but the data sent with it is already "
+                "packed: send the recordings again, as their original files"
+            )
         return UnpackedFile()
     index = tools.store.get(keys.blob(index_file.digest)) if index_file else b""
     step = "model" if task.role in _MODEL_ROLES else "samples"

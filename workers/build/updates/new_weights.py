@@ -227,7 +227,8 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
     max_hops = max(MAX_SMOOTHED, old.detector.smooth if old.detector else 1)
     if new.detector is not None and new.detector.smooth > max_hops:
         raise UnsupportedModel(
-            f"--detector: the firmware can smooth over {max_hops} hops: take fewer, or {_ADVICE}"
+            f"--detector: the firmware can smooth over {max_hops} hops at most, and the new "
+            f"detector asks for more. Smooth over fewer, or {_ADVICE}"
         )
 
 

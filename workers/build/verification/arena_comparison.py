@@ -91,7 +91,7 @@ def _to_visible_rows(tensor: VisibleTensor, arrays: Array, like: Array) -> Array
         rows = np.zeros(0)
     if (rows.shape, rows.dtype) != (like.shape, like.dtype):
         raise CompilerCrashed(
-            f"the compiler's visible tensor {tensor.tensor.spec.name!r} is not the model's tensor "
-            f"after layer {tensor.layer}"
+            f"the compiler says that its tensor {tensor.tensor.spec.name!r} is the model's tensor "
+            f"after layer {tensor.layer}, but their shapes or types differ"
         )
     return rows

@@ -234,7 +234,10 @@ class LayerProbe:
         task = self.job.task.model_copy(update={"tapped": True, "target": target})
         output = self.compiler.compile(task, self.data)
         if not output.compiled.taps:
-            raise CannotProbe(f"{self.job.compiler} keeps no tensor of the model unchanged")
+            raise CannotProbe(
+                f"{self.job.compiler} keeps no tensor of the model unchanged, so there is no "
+                "layer's output to compare with the model's"
+            )
         compiled = output.compiled
         # Stand-ins replace a library that only the user has.
         if has_stand_ins(compiled):  # like the module itself, it runs only on the host
@@ -268,7 +271,10 @@ class LayerProbe:
             if (on_host and is_mixed(task.summary)) or (
                 updatable and is_mixed_tflite(task.summary)
             ):
-                raise CannotProbe("a second build does not give the module's outputs") from None
+                raise CannotProbe(
+                    "a second build does not give the module's outputs. That build records each "
+                    "layer's output, and may round floats differently"
+                ) from None
             raise
 
     def _compare_batch(
@@ -323,7 +329,10 @@ class LayerProbe:
             or [output.shape for output in comparison.outputs]
             != [output.shape for output in vectors.outputs]
         ):
-            raise CompilerCrashed("the reference returned the wrong tensors")
+            raise CompilerCrashed(
+                "the reference interpreter, which computes the expected outputs, returned the "
+                "wrong tensors"
+            )
         inner_errors = zip(
             comparison.compared[output_count:], comparison.numerics[output_count:], strict=True
         )
@@ -342,8 +351,8 @@ class LayerProbe:
         numerics = compare(module, probe, bounds)
         if numerics.max_rel_error > numerics.tolerance:
             raise DebugBuildMismatch(
-                "the module gives different results when it keeps its tensors. "
-                "Please report this bug"
+                "the module gives different results when it keeps its tensors for a comparison "
+                "layer by layer. Please report this bug"
             )
 
     def _run_reference_layers(self, compiled: Compiled, samples: Outputs) -> tuple[Outputs, int]:
@@ -362,7 +371,10 @@ class LayerProbe:
         if count < len(tensor_ids) or [len(sample_tensors) for sample_tensors in tensors] != [
             len(tensor_ids)
         ] * len(samples):
-            raise CompilerCrashed("the reference returned the wrong tensors")
+            raise CompilerCrashed(
+                "the reference interpreter, which computes the expected outputs, returned the "
+                "wrong tensors"
+            )
         return tensors, count
 
 
@@ -379,7 +391,8 @@ def _to_recorded_layouts(inner_tensors: Sequence[Tap], tensors: Sequence[Array])
         ]
     except (IndexError, ValueError) as error:
         raise CompilerCrashed(
-            f"the compiler's layer taps name axes or channels that do not exist: {error}"
+            "the compiler's description of its layers' outputs names axes or channels that do "
+            f"not exist: {error}"
         ) from None
 
 

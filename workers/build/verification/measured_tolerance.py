@@ -85,7 +85,10 @@ def measure_rerun_tolerance(
             what="the reference",
         )
         if len(by_noise) != len(specs):
-            raise CompilerCrashed("the reference returned the wrong tolerances")
+            raise CompilerCrashed(
+                "the reference interpreter, which computes the expected outputs, returned "
+                "invalid estimates of its rounding error"
+            )
         errors_by_output = np.fmax(errors_by_output, by_noise)
     shares = [
         NOISE_MARGIN * error / value_range([values])

@@ -190,7 +190,10 @@ def compute_model_outputs(
         (np.dtype(s.dtype.value), (len(samples), *s.shape)) for s in files.summary.outputs
     ]
     if [(output.dtype, output.shape) for output in outputs] != types_and_shapes:
-        raise CompilerCrashed("the reference returned tensors that are not the model's")
+        raise CompilerCrashed(
+            "the reference interpreter, which computes the expected outputs, returned tensors "
+            "that are not the model's"
+        )
     return outputs
 
 
@@ -248,7 +251,10 @@ def _validate_tolerances(rounding_errors: Array, vectors: Vectors) -> Array:
         rounding_errors.shape != (vectors.samples, len(vectors.outputs))
         or not (rounding_errors >= 0).all()
     ):
-        raise CompilerCrashed("the reference returned the wrong tolerances")
+        raise CompilerCrashed(
+            "the reference interpreter, which computes the expected outputs, returned invalid "
+            "estimates of its rounding error"
+        )
     return rounding_errors
 
 
@@ -271,7 +277,10 @@ def run_in_float64(files: ModelFiles, vectors: Vectors, *, sequence: bool) -> tu
     if forms[0] != forms[1] or any(
         not output.ndim or len(output) > len(samples) for output in exact_outputs
     ):
-        raise CompilerCrashed("the reference returned tensors that are not the model's")
+        raise CompilerCrashed(
+            "the reference interpreter, which computes the expected outputs, returned tensors "
+            "that are not the model's"
+        )
     pairs = zip(exact_outputs, vectors.outputs, strict=True)
     return tuple(
         np.concatenate([exact, reference_output[len(exact) :]]) for exact, reference_output in pairs
@@ -287,7 +296,10 @@ def run_in_litert(files: ModelFiles, vectors: Vectors, *, fast: bool) -> tuple[s
     samples = split_samples(vectors.inputs, vectors.samples)
     answers = sandbox.call(jobs.run_in_litert, files, samples, fast, **_sandbox_job(files))
     if [x.shape for x in answers.outputs] != [x.shape for x in vectors.outputs]:
-        raise CompilerCrashed("the reference returned tensors that are not the model's")
+        raise CompilerCrashed(
+            "the reference interpreter, which computes the expected outputs, returned tensors "
+            "that are not the model's"
+        )
     return answers.name, answers.outputs
 
 
@@ -300,7 +312,10 @@ def read_selection(files: ModelFiles, vectors: Vectors) -> Selection | None:
         and selection.scores.shape == selection.is_contested.shape
         and set(selection.outputs) <= set(range(len(vectors.outputs)))
     ):
-        raise CompilerCrashed("the reference returned tensors that are not the model's")
+        raise CompilerCrashed(
+            "the reference interpreter, which computes the expected outputs, returned tensors "
+            "that are not the model's"
+        )
     return selection
 
 
@@ -344,13 +359,18 @@ def _validate_reference(
             inner_samples=golden_vectors.inner.samples,
         )
     except ValidationError:
-        raise CompilerCrashed("the reference returned an invalid name or remark") from None
+        raise CompilerCrashed(
+            "the reference interpreter, which computes the expected outputs, returned an invalid "
+            "name or remark"
+        ) from None
     vectors = Vectors(tuple(golden_vectors.inputs), tuple(golden_vectors.answers.outputs))
     reference = Reference(
         facts, vectors, tuple(second.outputs) if second else (), golden_vectors.inner.arrays
     )
     if (fault := _find_fault(reference, summary, counts)) is not None:
-        raise CompilerCrashed(f"the reference returned {fault}")
+        raise CompilerCrashed(
+            f"the reference interpreter, which computes the expected outputs, returned {fault}"
+        )
     return reference
 
 

@@ -244,7 +244,10 @@ class VerificationStages:
         runner = self._compiler
         reference = self._get_reference_outputs(files)
         if not isinstance(runner, VendorRunner):
-            raise CompilerCrashed(f"{compiled.compiler} says that it runs modules, but cannot")
+            raise CompilerCrashed(
+                f"the compiler {compiled.compiler} says that it runs modules in its own "
+                "simulator, but cannot"
+            )
         self._announce("running in the compiler's simulator")
         samples = self._test_inputs(reference)
         with relay_progress_to(self._announce):
@@ -322,8 +325,8 @@ class VerificationStages:
         try:
             if compiled.driver_symbols:
                 raise CannotSimulate(
-                    "it calls a driver, and its compiler does not answer 'run'. Test the module "
-                    "on your board"
+                    "it calls a driver, and its compiler has no simulator for that. Test the "
+                    "module on your board"
                 )
             view = self._make_arena_view(compiled)
             dumped_samples = view.samples_to_show(reference.inner, target)

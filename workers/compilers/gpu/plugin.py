@@ -115,7 +115,10 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     input_count = len(program.inputs)
     values = [program.values[n] for n in (*program.inputs, *program.outputs)]
     if [(v.dtype, v.nbytes) for v in values] != [(s.dtype, s.nbytes) for s in specs]:
-        raise UnsupportedModel("its inputs and outputs are not computed as the model declares them")
+        raise UnsupportedModel(
+            "the GPU code's inputs and outputs would have other types or sizes than the model "
+            "declares. Compile the model for a CPU instead"
+        )
     launches = LaunchPlan(program, with_debug_copies=task.tapped)
     # Features, window and state are computed on the CPU, around the network's own functions.
     wrapper_file = wrapper_file_name(task.name) if needs_wrapper(task) else None

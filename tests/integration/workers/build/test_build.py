@@ -141,7 +141,10 @@ def test_module_tensors_that_differ_from_the_model_are_refused(
     bench.compiler = Handmade(**wrong)
     outcome, _ = bench.build()
     assert outcome.report.status is CandidateStatus.FAILED
-    assert outcome.report.reasons == ("handmade: its outputs are not those of the model",)
+    assert outcome.report.reasons == (
+        "handmade: its outputs are not those of the model: the compiled module declares other "
+        "names, shapes, types or scales",
+    )
 
 
 @pytest.mark.parametrize(

@@ -65,6 +65,7 @@ def test_a_full_disk_is_a_fault(tmp_path: Path) -> None:
     printed = subprocess.check_output([*small_disk, sys.executable, "-c", code], text=True)
     assert printed.splitlines() == [
         "well",
-        "less than 4 MiB are free. Free some disk space",
+        "less than 4 MiB are free in the folder for temporary files. Free some disk space there, "
+        "or set TMPDIR to another folder",
         "No space left on device",
     ]

@@ -109,8 +109,9 @@ def project_files(
     layout = _LAYOUTS[system.name]
     if manifest.target.core.hosted:
         raise UsageError(
-            f"a module for {manifest.target.core} needs no firmware: 'tinymlaas verify --ssh' "
-            "runs one for Linux on a board"
+            f"a module for {manifest.target.core} needs no firmware, since it runs under an "
+            "operating system. To test a module for Linux on a board, use 'tinymlaas verify "
+            "--ssh'"
         )
     if manifest.target.accelerator:
         raise UsageError(

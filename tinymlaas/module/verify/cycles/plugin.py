@@ -109,4 +109,7 @@ def _run_compiler(command: list[str]) -> None:
     if done.returncode != 0:
         name = Path(command[0]).stem
         advice = "" if name == "zig" else " (apt-get install libc6-dev)"
-        raise ToolchainError(f"{name} cannot compile the cycle model{advice}: {done.stderr[:200]}")
+        raise ToolchainError(
+            f"{name} cannot compile the cycle model{advice}: {done.stderr[:200]}. Run 'tinymlaas "
+            "doctor' to check the tools"
+        )

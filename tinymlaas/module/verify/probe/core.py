@@ -213,8 +213,8 @@ class HaltedCore(ABC):
             self._set_up()
         except CpuFault as fault:
             raise BoardUnavailable(
-                f"the core cannot be prepared: it took {fault}; check that the module is for "
-                "this board, or use --serial"
+                f"the core cannot be prepared to run the module: it stopped with {fault}; check "
+                "that the module is for this board, or use --serial"
             ) from None
 
     def _restore_firmware(self) -> None:

@@ -148,7 +148,10 @@ class MixedReference(IntegerInterpreter):
             for inner_operator in self._declared[n].operators
         )
         if any(name in _VARIABLE_OPERATORS for name in called):
-            raise UnsupportedModel(f"{self.name} lacks {operator.name} with variables")
+            raise UnsupportedModel(
+                f"{self.name} lacks {operator.name} with variables: it cannot run a subgraph that "
+                "reads or writes one"
+            )
         # For each input that is neither constant nor a variable, its position among the operands.
         positions = {
             index: position

@@ -121,7 +121,10 @@ class RuntimeFactory:
             UnsupportedModel: it is not installed, or lacks an operator.
         """
         if self._onnx and keep:
-            raise UnsupportedModel("ONNX's evaluator keeps no tensors between operators")
+            raise UnsupportedModel(
+                "ONNX's evaluator keeps no tensors between operators, so it cannot be used to "
+                "compare layers"
+            )
         if self._onnx:
             return self._wrap_model(_open_onnx_evaluator(self._model, self._summary))
         if choose_reference_type(self._summary) in _INTEGER:

@@ -38,7 +38,10 @@ def write_move(
         for region in layer.regions:
             index_map = IndexMap.from_target(region, layer.size)
             if index_map is None:
-                raise UnsupportedModel("a GPU module cannot copy to interleaved axes")
+                raise UnsupportedModel(
+                    "a GPU module cannot copy to interleaved axes, which a layer of this model "
+                    "needs to rearrange its tensor. Compile the model for a CPU instead"
+                )
             source_index, guard = index_map.locate(k, index)
             element = k.let(select(guard, inputs[region.source].read(source_index, guard), element))
         return element

@@ -123,7 +123,7 @@ CASES = {
     ),
     "deep stack": ({"run": SIMULATOR.replace(": 64", ": 10**6")}, "rejected", "RAM"),
     "too large": ({"resources": TOO_MANY}, "rejected", "needs 30,000 LUTs of 24,288"),
-    "no run": ({"describe": {"runs": False}}, "built", "does not answer 'run'"),
+    "no run": ({"describe": {"runs": False}}, "built", "has no simulator for that"),
     "unnamed driver": ({"driver_symbols": []}, "failed", "needs acme_go"),
 }
 
