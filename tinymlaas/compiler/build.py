@@ -481,7 +481,8 @@ def _check_16_bit_limits(built: BuiltModule, target: CapabilityClass) -> None:
         )
     if family_of(target.core) is CoreFamily.MSP430:
         raise TooBigToAddress(
-            f"needs {needed:,} B of flash and RAM; 16-bit pointers reach {max_bytes}"
+            f"needs {needed:,} B of flash and RAM, but the MSP430's 16-bit pointers reach "
+            f"{max_bytes:,} B"
         )
     if needed > max_bytes:
         raise TooBigToAddress(f"needs {needed:,} B of RAM: no AVR has more than {max_bytes:,} B")

@@ -247,8 +247,8 @@ class BuiltModule:
         )
         if any(len(specs) != len(numbers) for specs, numbers in sides):
             raise UnsupportedModel(
-                "the compiler cannot build this model: reading it leaves out some of its inputs or "
-                "outputs"
+                "the compiler cannot build this model: it loses some of the model's inputs or "
+                "outputs while reading it. Try another --compiler"
             )
         is_whole_tflite = task.format is ModelFormat.TFLITE and task.summary.stream is None
         updatable = self.module.updatable
@@ -341,8 +341,9 @@ class BuiltModule:
         value = self.program.values[number]
         if (value.dtype, value.nbytes) != (spec.dtype, spec.nbytes):
             raise UnsupportedModel(
-                f"tensor {spec.name}: it is computed as {value.nbytes} bytes of {value.dtype},"
-                f" the model declares {spec.nbytes} bytes of {spec.dtype}"
+                f"tensor {spec.name}: it is computed as {value.nbytes} bytes of {value.dtype}, "
+                f"but the model declares {spec.nbytes} bytes of {spec.dtype}. Export the model "
+                "again, or try another --compiler"
             )
         return ArenaTensor(spec=spec, offset=self.layout.values[number])
 

@@ -33,8 +33,9 @@ def with_integer_io(
     inspected = inspect(data, name, shapes)
     if inspected.format is not ModelFormat.ONNX:
         raise UsageError(
-            f"{name}: is not an ONNX model; for TFLite, set the converter's inference_input_type "
-            "and inference_output_type"
+            f"{name}: is not an ONNX model, and only those can be given integer inputs and "
+            "outputs here. For TFLite, set the converter's inference_input_type and "
+            "inference_output_type to tf.int8"
         )
     model = onnx.load_from_string(inspected.model)
     reader = OnnxModel(inspected.model)

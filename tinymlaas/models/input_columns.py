@@ -35,4 +35,7 @@ def read_embedded(data: bytes) -> tuple[InputColumn, ...]:
         records = json.loads(json.loads(mark[1])) if mark else ()
         return tuple(InputColumn.model_validate(record, extra="ignore") for record in records)
     except (ValueError, TypeError, RecursionError):
-        raise InvalidModel("the model's list of columns is damaged: convert it again") from None
+        raise InvalidModel(
+            "the model's list of columns is damaged in the file's metadata: convert the original "
+            "model again"
+        ) from None

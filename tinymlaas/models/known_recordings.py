@@ -43,7 +43,10 @@ def read_known_recordings(model: bytes) -> KnownRecordings | None:
     try:
         return parse_stored(mark[1], KnownRecordings)
     except ValidationError:
-        raise InvalidModel("the model's list of recordings is damaged: train it again") from None
+        raise InvalidModel(
+            "the model's list of recordings is damaged in the file's metadata: use an intact "
+            "copy, or train the model again"
+        ) from None
 
 
 def without_known_recordings(tflite_model: bytes) -> bytes:

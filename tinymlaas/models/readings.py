@@ -47,7 +47,10 @@ def read_trained_readings(model: bytes) -> Readings | None:
     try:
         return Readings.model_validate_json(json.loads(mark[1]), extra="ignore")
     except ValueError:
-        raise InvalidModel("the model's list of axes is damaged: train it again") from None
+        raise InvalidModel(
+            "the model's list of axes is damaged in the file's metadata: use an intact copy, or "
+            "train the model again"
+        ) from None
 
 
 def find_readings(summary: ModelSummary, model: bytes, sensor: Sensor | None) -> Readings | None:

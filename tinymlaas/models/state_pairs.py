@@ -161,6 +161,12 @@ def detect_pairs(summary: ModelSummary) -> Pairs:
     Raises:
         UsageError: there are none, they can be paired in several ways, or one could be the signal.
     """
+    if not _may_have_state(summary):
+        raise UsageError(
+            "--state auto: no output looks like an input's next value. State needs an input and an "
+            "output of one size and type, beside the data and the result, and this model has no "
+            "such pair. Leave out --state"
+        )
     pairs = dict(_pair_similar_names(summary))
     is_onnx = summary.format is ModelFormat.ONNX
     # Exporters put the data first. Only ONNX keeps that order, and so that of the states.
@@ -288,6 +294,15 @@ def _has_compatible_type(spec: TensorSpec, other: TensorSpec) -> bool:
     """Return whether a state output's type suits its input; only int8 may differ in scale."""
     scaled = spec.dtype is DType.INT8 and None not in (spec.quantization, other.quantization)
     return spec.dtype is other.dtype and (scaled or spec.quantization == other.quantization)
+
+
+def _may_have_state(summary: ModelSummary) -> bool:
+    """Return whether any pair would be accepted if the user named it."""
+    return min(len(summary.inputs), len(summary.outputs)) > 1 and any(
+        state_input.size == state_output.size and _has_compatible_type(state_input, state_output)
+        for state_input in summary.inputs
+        for state_output in summary.outputs
+    )
 
 
 def _can_pair(spec: TensorSpec, other: TensorSpec) -> bool:

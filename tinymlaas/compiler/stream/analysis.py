@@ -112,7 +112,7 @@ def analyse_streaming(
         raise UsageError(
             f"--stream {hop}: the window has only {steps:,} steps of time (axis {axis} of "
             f"{subject}). The hop is counted in these steps, which are frames if the model takes "
-            f"features{axis_hint}"
+            f"features. Give a hop of at most {steps}{axis_hint}"
         )
     # Plan the stream, and compare the multiply-accumulates of a hop with those of a window.
     chosen_window = window(axis, hop)
@@ -162,8 +162,9 @@ def _features_per_flat_frame(spec: TensorSpec, request: StreamRequest, about: st
         return 1
     if request.layout == "bands-first":
         raise UsageError(
-            f"features: {about} is flat and bands-first, so it cannot stream. Export the model "
-            "with an input of bands × frames, and flatten that inside it"
+            f"features: {about} is flat and bands-first, so the values of one frame lie apart, "
+            "and --stream cannot shift them. Export the model with an input of bands × frames, "
+            "and flatten that inside it"
         )
     return frame
 

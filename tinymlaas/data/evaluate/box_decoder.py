@@ -49,9 +49,9 @@ class BoxLimits:
         """Return a user's limits, where None means the default. Raises UsageError if invalid."""
         for name, share in (("min_score", min_score), ("max_iou", max_iou)):
             if share is not None and (isnan(share) or not 0 <= share <= 1):
-                raise UsageError(f"`{name}` is a number from 0 to 1, not {share}")
+                raise UsageError(f"`{name}` must be a number from 0 to 1, not {share}")
         if max_boxes is not None and max_boxes < 1:
-            raise UsageError(f"`max_boxes` is at least 1, not {max_boxes}")
+            raise UsageError(f"`max_boxes` must be at least 1, not {max_boxes}")
         return BoxLimits(
             DEFAULT_MIN_SCORE if min_score is None else min_score,
             DEFAULT_MAX_IOU if max_iou is None else max_iou,

@@ -169,7 +169,10 @@ def open_batches(
     """
     if isinstance(data, UserFile):
         if index is not None:
-            raise UsageError("an index is for files: give the path of the recordings")
+            raise UsageError(
+                "an index is for files, but the data was passed from memory: give the path of "
+                "the recordings, or leave the index out"
+            )
         yield Batch(manifest, data, limit)
         return
     with unpack_if_zipped(data) as path:

@@ -617,7 +617,7 @@ def _is_declared_quantised(arrays: Arrays, tensors: ModelTensors, name: str) -> 
     ):
         raise UsageError(
             f"{name}: is marked as quantised, but the model's input is {tensors.inputs[0].dtype}: "
-            "give real numbers"
+            "give real numbers, and do not mark them as quantised"
         )
     return declared
 

@@ -113,8 +113,9 @@ def read_log_files(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name
 def _cut_logs(packed: Arrays, tensors: ModelTensors, cut: CutSettings, name: str) -> LogFiles:
     if len(tensors.inputs) != 1:
         raise UsageError(
-            f"{name}: has logs for one input, but the model has {len(tensors.inputs)}: "
-            f"{naming.savez_hint(tensors.inputs)} makes samples for all"
+            f"{name}: has logs for one input, but the model has {len(tensors.inputs)} inputs. "
+            "Give a file with an array for each input, as written by "
+            f"{naming.savez_hint(tensors.inputs)}"
         )
     spec = tensors.inputs[0]
     files = unpack_logs(packed, name)

@@ -288,16 +288,17 @@ def split_into_hops(
     are_clips = length not in (1, hop) and (count > 1 or pieces.labels is not None)
     if are_clips and 2 * length < window.length:
         raise UsageError(
-            f"{name}: its rows would be clips of {length:,} steps of time, for a window of "
-            f"{window.length:,}. Give longer clips, or a row for each step of a recording"
+            f"{name}: its rows would be clips of {length:,} steps of time, less than half of the "
+            f"model's window of {window.length:,}. Give longer clips, or a row for each step of a "
+            "recording"
         )
     # A clip is padded to whole hops, and to at least the `window.hops` that fill a window.
     padded_length = max(-(-length // hop), window.hops) * hop if are_clips else length
     hops, leftover_steps = divmod(count * padded_length, hop)
     if not hops:
         raise UsageError(
-            f"{name}: has {leftover_steps:,} steps of time, and a hop takes {hop:,}. Give a longer "
-            "recording"
+            f"{name}: has {leftover_steps:,} steps of time, and a hop takes {hop:,}: it is too "
+            "short for one call of the module. Give a longer recording"
         )
     if limit is not None and not are_clips and hops > limit:
         hops = limit

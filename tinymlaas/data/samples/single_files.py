@@ -99,7 +99,10 @@ def read_feature_array(path: Path) -> Array:
     """Return the one array of real numbers in a file."""
     data = read_input(path, "features", _MAX_FEATURE_BYTES)
     if is_sound(data[:12]):
-        raise UsageError(f"{path.name} is a recording: give the clip first, and then its features")
+        raise UsageError(
+            f"{path.name} is a recording, but an array of features is expected here: give the "
+            "clip first, and then the file with its features"
+        )
     if path.suffix.lower() in (".csv", ".txt"):
         try:
             text = decode_text(data)

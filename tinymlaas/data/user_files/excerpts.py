@@ -243,7 +243,10 @@ class UserFile:
             for start in (lack.start, *lack.others[:_MAX_RANGES]):
                 excerpt = self._grow(excerpt, MissingRange(start, lack.size))
             if excerpt.held <= held_bytes:
-                raise CompilerCrashed(f"reading {self.name} repeatedly asks for the same part")
+                raise CompilerCrashed(
+                    f"tinymlaas cannot finish reading {self.name}: its reader repeatedly asks for "
+                    "the same part of the file"
+                )
         return answer, excerpt
 
     def head(self, size: int) -> bytes:

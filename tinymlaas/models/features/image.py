@@ -239,7 +239,10 @@ def preprocess(features: ImageFeatures, frames: Array, feeds: TensorSpec | None 
         UsageError: the size of the model's input is unknown, or these are not such frames.
     """
     if features.input_width is None:
-        raise UsageError("features: without a model, set input_width and input_height")
+        raise UsageError(
+            "features: there is no model to take the picture's size from: set input_width and "
+            "input_height in the features"
+        )
     frames = _to_frame_bytes(features, frames)
     plan = ImagePlan(features, feeds)
     flat_frames = frames.reshape(-1, *features.frame_shape)

@@ -168,7 +168,9 @@ def _prepare_rsqrt(node: DeclaredOperator) -> Kernel:
 
     def run(x: Array) -> Any:
         if (x < zero_point).any():
-            raise UnsupportedModel("RSQRT is given a negative number")
+            raise UnsupportedModel(
+                "RSQRT is given a negative number when the model runs, and that has no square root"
+            )
         return look_up(x)
 
     return run

@@ -129,7 +129,10 @@ class IntegerInterpreter:
         graph = self._graphs[0]
         declared = [(np.dtype(graph.tensors[n].type), graph.tensors[n].shape) for n in graph.inputs]
         if [(array.dtype, array.shape) for array in inputs] != declared:
-            raise UnsupportedModel(f"{NAME} is given inputs of the wrong types or shapes")
+            raise UnsupportedModel(
+                f"{NAME} is given inputs of the wrong types or shapes: they are not those that "
+                "the model declares"
+            )
         try:
             with np.errstate(all="ignore"):
                 self._main.run(inputs)

@@ -96,7 +96,9 @@ def _prepare_gather(node: DeclaredOperator) -> Kernel:
 
     def run(values: Array, indices: Array) -> Any:
         if ((indices < 0) | (indices >= values.shape[node.option("axis")])).any():
-            raise UnsupportedModel("GATHER is given an index that is out of range")
+            raise UnsupportedModel(
+                "GATHER is given an index that is out of range for its table when the model runs"
+            )
         return values.take(indices, node.option("axis"))
 
     return run

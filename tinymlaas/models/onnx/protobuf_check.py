@@ -138,8 +138,9 @@ class _WireChecker:
                 content_end, offset = self.read_content_bounds(offset, end)
                 if len(outer) >= self.limits.depth:
                     raise InvalidModel(
-                        f"protobuf messages are nested more than {self.limits.depth} deep. "
-                        "Use a smaller model"
+                        f"the file's protobuf messages are nested more than {self.limits.depth} "
+                        "deep, which is the limit. Export the model with fewer loops or branches "
+                        "inside each other"
                     )
                 outer.append((name, fields, end, seen_once))
                 if wire_field.watched:
@@ -211,8 +212,9 @@ class _WireChecker:
         self.packed -= len(content.translate(None, _CONTINUATION_BYTES))
         if self.packed < 0:
             raise InvalidModel(
-                f"the file has more than {self.limits.packed} integers that are not raw: "
-                "save its tensors as raw data"
+                f"the file has more than {self.limits.packed} integers in lists such as "
+                "int64_data, which is the limit: save its tensors as raw data, as "
+                "onnx.numpy_helper.from_array does"
             )
 
     def read_content_bounds(self, offset: int, end: int) -> tuple[int, int]:

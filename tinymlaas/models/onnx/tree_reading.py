@@ -331,8 +331,8 @@ def _build(stored: _StoredTrees, ensemble: Ensemble) -> Ensemble:
         )
     if (members := sum(map(builder.set_sizes, ensemble.trees))) > MAX_MEMBERS:
         raise UnsupportedModel(
-            f"the trees' sets have {members:,} members, and the limit is {MAX_MEMBERS:,}: train "
-            "fewer trees, or with fewer categories"
+            f"the sets of categories that the trees' splits test have {members:,} members, and "
+            f"the limit is {MAX_MEMBERS:,}: train fewer trees, or with fewer categories"
         )
     return ensemble
 

@@ -144,7 +144,10 @@ def _require_torch(data: bytes) -> None:
 
 def _convert_classical_model(model: object, example: object, samples: UserSamples) -> Conversion:
     if example is not None:
-        raise UsageError("example is only for a neural network: give samples as data")
+        raise UsageError(
+            "example is only for a neural network, and this model is none: leave example out, "
+            "and give samples as data"
+        )
     from tinymlaas.prepare.frameworks.classical.convert import convert_model
 
     return convert_model(model, samples)

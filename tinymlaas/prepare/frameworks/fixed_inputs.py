@@ -50,5 +50,8 @@ def input_spec(
         dims = list(shape)
     if None in dims:
         option = format_shape_option(name, ["D", "D", "…"])
-        raise UsageError(f"{model}: input '{name}' is {tuple(declared)}; fix it with {option}")
+        raise UsageError(
+            f"{model}: input '{name}' is {tuple(declared)}, and a module needs a size for each "
+            f"None; fix it with {option}"
+        )
     return TensorSpec(name=name, shape=tuple(d for d in dims if d is not None), dtype=DType(dtype))

@@ -211,7 +211,10 @@ def reject_different_outputs(
     """
     if len(actual) != len(want):
         count = f"{len(actual)} outputs, not {len(want)}"
-        raise UnsupportedModel(f"converted to TFLite the model has {count}. Use a smaller model")
+        raise UnsupportedModel(
+            f"converted to TFLite the model has {count}, which is a fault of the conversion. "
+            "Please report it, with the model if you can"
+        )
     worst = max(
         map(max_relative_difference, actual, want, spreads or [_MIN_OUTPUT_RANGE] * len(want))
     )

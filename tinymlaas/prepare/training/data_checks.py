@@ -491,12 +491,13 @@ def _check_shapes(request: TrainingRequest, axes: int, outputs: int) -> None:
         )
     if request.window is not None and request.window < MIN_READINGS and not request.data.is_table:
         raise UsageError(
-            f"a window has at least {MIN_READINGS} readings; for single rows, give --table"
+            f"--window must be at least {MIN_READINGS} readings. Give a longer one; for single "
+            "rows, give --table"
         )
     if (design := request.design) and (design.axes, design.outputs) != (axes, outputs):
         raise UsageError(
-            f"the architecture to keep has {design.axes} axes and {design.outputs} outputs, but "
-            f"these recordings need {axes} and {outputs}: train a new module"
+            f"the module of --for has {design.axes} axes and {design.outputs} outputs, but these "
+            f"recordings need {axes} and {outputs}: train a new module without --for"
         )
 
 

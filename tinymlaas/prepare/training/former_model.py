@@ -88,7 +88,10 @@ def split_off_former_model(file: bytes) -> tuple[bytes, FormerModel | None]:
     try:
         return packed, parse_stored(line, FormerModel)
     except ValidationError:
-        raise UsageError("the job's former model is damaged: use 'tinymlaas train --for'") from None
+        raise UsageError(
+            "the job's former model is damaged: its file is not as tinymlaas writes it. Send the "
+            "job again with 'tinymlaas train --for MODULE.zip'"
+        ) from None
 
 
 def mark_new_recordings(data: DataSet, former: FormerModel) -> DataSet:

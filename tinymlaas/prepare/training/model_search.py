@@ -204,8 +204,8 @@ class DesignSearch:
                 detectors.FAMILIES if self._parts.is_detector else _FAMILIES
             ):
                 raise UsageError(
-                    "the architecture to keep comes from another version of tinymlaas: train a new "
-                    "module"
+                    "the architecture that --for keeps comes from another version of tinymlaas: "
+                    "train a new module without --for"
                 )
             pool = self.cut_pool(fixed_design.window, _SEARCH_WINDOWS)
             if not self._is_final and not self._parts.is_detector:

@@ -123,8 +123,16 @@ def test_state_pairs_are_recognised_by_shape_unless_ambiguous() -> None:
     assert state_pairs.detect_pairs(denoiser) == ((1, 1),)
     with pytest.raises(UsageError, match="several ways; name each as --state INPUT=OUTPUT"):
         state_pairs.detect_pairs(_summary("a/4 b/8 c/8", "p/8 q/2 r/8"))
-    with pytest.raises(UsageError, match="no output looks like"):
-        state_pairs.detect_pairs(_summary("a/4 b/8", "p/2"))
+    with pytest.raises(UsageError, match=r"no output looks like .* name each as --state"):
+        state_pairs.detect_pairs(_summary("a/4 b/8", "p/8 q/2", ModelFormat.ONNX))
+
+
+@pytest.mark.parametrize(
+    ("inputs", "outputs"), [("a/4 b/8", "p/2"), ("a/4 b/8", "p/2 q/6"), ("a/4", "p/4")]
+)
+def test_naming_pairs_is_not_advised_where_none_can_fit(inputs: str, outputs: str) -> None:
+    with pytest.raises(UsageError, match=r"has no such pair\. Leave out --state$"):
+        state_pairs.detect_pairs(_summary(inputs, outputs))
 
 
 @pytest.mark.parametrize(

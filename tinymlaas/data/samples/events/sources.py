@@ -94,7 +94,8 @@ def find_recordings(
     """
     if index is not None and (events is not None or paths[1:] or isinstance(paths[0], UserFile)):
         raise UsageError(
-            "--index describes one folder or file of recordings: give that alone, without --events"
+            "--index describes one folder or file of recordings, and lists its events. Give "
+            "exactly one such path, and leave out --events"
         )
     choice = FolderChoice(classes=classes, labelled=events is None, index=index)
     # Paths that give no clear classes are no error here, but a pattern that matches nothing is.
@@ -340,7 +341,10 @@ def _with_table_events(
             f"{len(unmatched):,} events are for other recordings, such as {unmatched[0].file!a}"
         )
         if not marks_by_source:
-            raise UsageError(f"{events}: all its {message}")
+            raise UsageError(
+                f"{events}: all its {message}. Give those recordings, or correct the file names "
+                "in this table"
+            )
         remarks.append(f"{events}: {message}")
     return [
         RecordingSource(

@@ -331,8 +331,9 @@ def _parse_event(
     end = times.get("end", start + times.get("duration", 0.0))
     if end < max(start, 0):
         raise UsageError(
-            f"{name}, line {line:,}: the event ends at {end:g}, before it or the recording starts. "
-            "If the second number is a duration, add the headings start, duration, label"
+            f"{name}, line {line:,}: the event ends at {end:g}, before its own start or that of "
+            "the recording. If the second number is a duration, add the headings start, "
+            "duration, label. Otherwise correct its times"
         )
     label = texts.get("label", "")
     file = texts.get("file", "")

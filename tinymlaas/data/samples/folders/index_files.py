@@ -226,7 +226,10 @@ def parse_index(file: IndexFile, *, is_list: bool = False) -> ParsedIndex:
         UsageError: it is too large, or a row is malformed.
     """
     if len(file.data) > MAX_INDEX_BYTES:
-        raise UsageError(f"{file.name}: an index may have {MAX_INDEX_BYTES >> 20} MiB: split it")
+        raise UsageError(
+            f"{file.name}: is larger than {MAX_INDEX_BYTES >> 20} MiB, the limit for an index. "
+            "List fewer recordings in it"
+        )
     headings, records = _read_records(file, is_list=is_list)
     columns, units = _match_headings(headings, is_list=is_list)
     says_yes = "is_used" in columns and any(
@@ -268,8 +271,9 @@ def _find_sensor_columns(headings: Sequence[str], name: str) -> dict[str, int]:
     columns = {match[1]: column for column, match in matches if match}
     if len(columns) == 1 or len(columns) > MAX_SENSORS:
         raise UsageError(
-            f"{name}: needs a column for each of 2 to {MAX_SENSORS} sensors, or for none. Head "
-            "them as in sensor:acc and sensor:gyr"
+            f"{name}: an index that joins sensors needs 2 to {MAX_SENSORS} sensor columns, and "
+            f"this one has {len(columns)}. Head them as in sensor:acc and sensor:gyr, or remove "
+            "them all"
         )
     return columns
 

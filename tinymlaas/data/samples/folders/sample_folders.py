@@ -271,7 +271,10 @@ def open_split(split: Split, purpose: str, choice: FolderChoice, notes: list[str
     label_notes = list[str]()
     recordings = group_by_recording(path, by_pattern.files, choice.pattern)
     if recordings and kind is not LogFolder:
-        raise UsageError(f"{path} has no logs, and only logs can be joined: leave out {{sensor:…}}")
+        raise UsageError(
+            f"{path} has no sensor logs, and only logs can be joined: leave out {{sensor:…}} from "
+            "--file-pattern"
+        )
     first_files = {name: list_paths(own_files)[0] for name, own_files in recordings.items()}
     if recordings:
         # A sensor's name is no class, so the rules see each recording's path without it.

@@ -179,4 +179,7 @@ def split_bundle(data: bytes, name: str) -> list[BundledFile]:
                     entries, pairwise(ends), strict=True
                 )
             ]
-    raise UsageError(f"{name}: its sensors' files are damaged: pack the folder again")
+    raise UsageError(
+        f"{name}: its sensors' files are damaged in the copy that tinymlaas packed. Give the "
+        "original folder instead"
+    )

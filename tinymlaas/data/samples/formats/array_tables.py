@@ -57,8 +57,8 @@ def read_array_table(data: bytes, name: str, width: int | None, signal: ColumnSe
     largest = max(numeric.values(), key=np.size)
     if file_types.NPZ.matches(data) and largest.squeeze().ndim > 2 and largest.shape[-1] != width:
         raise UsageError(
-            f"{name}: has an array of shape {largest.shape}, but a file in a folder holds one take "
-            "as (steps, axes): give such a file alone"
+            f"{name}: has an array of shape {largest.shape}, but a file in a folder holds one "
+            "recording as (steps, axes). Give this file's own path instead of the folder"
         )
     # Chosen columns show that a row is a reading. Otherwise it may be a window of several.
     may_be_windows = width is not None and not signal.columns and not largest.shape[-1] % width

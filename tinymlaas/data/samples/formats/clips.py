@@ -178,8 +178,8 @@ class CutRecording(Clips):
                 yield f"{length - leftover:,} samples of silence were added at its end"
         elif not count:
             raise UsageError(
-                f"{wav.name}: has {leftover:,} steps of time, and a hop takes {length:,}. Give a "
-                "longer recording"
+                f"{wav.name}: has {leftover:,} steps of time, and a hop takes {length:,}: it is "
+                "too short for one call of the module. Give a longer recording"
             )
         elif leftover and count <= (cut.limit or count):
             yield f"its last {leftover:,} steps of time do not fill a hop"

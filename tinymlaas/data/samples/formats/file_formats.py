@@ -228,7 +228,10 @@ class _NpzArrays(Npz):
             self.left_out = LeftOut.model_validate_json(self._read_fact(naming.OMISSIONS) or "{}")
             self.channels = int(self._read_fact(naming.CHANNELS) or 1)
         except ValueError:
-            raise UsageError(f"{name}: the packed folder is damaged: pack it again") from None
+            raise UsageError(
+                f"{name}: the packed folder is damaged: it is not as tinymlaas wrote it. Give the "
+                "original folder instead"
+            ) from None
 
     def _read_fact(self, array: str) -> str:
         is_present = array in super().names and self.head(array).bytes <= _MAX_FACT_BYTES

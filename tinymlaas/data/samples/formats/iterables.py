@@ -97,7 +97,10 @@ def collect_samples(
             # `batch` may have been used to join time steps into one sample, and not into a batch.
             batched = _is_batch(item, inputs[0] if inputs else None, usually=batched)
         if parts and parts.keys() != item.arrays.keys():
-            raise UsageError(f"{name}: its items differ in their parts: give items of one kind")
+            raise UsageError(
+                f"{name}: its items differ in their parts, as when only some have a label. Make "
+                "every item a sample, or every item a pair (x, y) of the same form"
+            )
         for key, array in item.arrays.items():  # a copy, since a generator may refill one buffer
             parts.setdefault(key, []).append(np.array(array if batched else array[None], ndmin=1))
             byte_count += array.nbytes

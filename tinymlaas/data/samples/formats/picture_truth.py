@@ -52,7 +52,10 @@ def fit_mask(mask: bytes, name: str, keys: ImageFeatures) -> Array:
         scale = _scale_in_input(opened.size, keys)
         pixels = np.asarray(opened)
     if pixels.ndim == 3 and (pixels[..., :3] != pixels[..., :1]).any() and pixels.shape[2] > 2:
-        raise UsageError(f"{name}: has colours: save the classes' numbers as grey, or as a palette")
+        raise UsageError(
+            f"{name}: has colours, but each pixel of a mask must be a class's number. Save the "
+            "mask as a grey or palette PNG of those numbers"
+        )
     plane = pixels.reshape(*pixels.shape[:2], -1)[..., 0].astype(np.int16)
     # For each pixel of the network's input, find the mask's pixel under its centre.
     columns, rows = (

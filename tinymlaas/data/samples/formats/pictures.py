@@ -111,8 +111,9 @@ class PictureFiles(Pictures):
         """Open packed picture files; raise `UsageError` if damaged or unfit for the `inputs`."""
         if len(inputs) != 1:
             raise UsageError(
-                f"{name}: has pictures for one input, but the model has {len(inputs)}: "
-                f"{naming.savez_hint(inputs)} makes samples for all"
+                f"{name}: has pictures for one input, but the model has {len(inputs)} inputs. "
+                "Give a file with an array for each input, as written by "
+                f"{naming.savez_hint(inputs)}"
             )
         front_end, remarks = (camera, []) if camera else _infer_image_front_end(inputs[0], name)
         # File n has the bytes from `_ends[n]` to `_ends[n + 1]`.

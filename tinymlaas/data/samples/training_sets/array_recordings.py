@@ -168,7 +168,8 @@ def _read_rows(
     axes = axes or (1 if is_window else x.shape[1])
     if x.shape[1] % axes:
         raise UsageError(
-            f"{name}: a row has {x.shape[1]:,} values, which are not {axes} axes. Correct --axes"
+            f"{name}: a row has {x.shape[1]:,} values, which cannot be divided into readings of "
+            f"{axes} axes. Correct --axes"
         )
     return x, axes
 

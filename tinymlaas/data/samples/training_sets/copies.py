@@ -95,8 +95,8 @@ def remove_copies(data: DataSet) -> DataSet:
     if len(cleaned.classes) < 2 <= len(data.classes):
         raise UsageError(
             f"the classes {join_names(data.classes)} have the same readings, as in "
-            f"{min(unique.copies)}. Give only one folder of copies, or name the real classes with "
-            "--file-pattern"
+            f"{min(unique.copies)}, so they seem to be copies of one data set. Give only one of "
+            "these folders, or name the real classes with --file-pattern"
         )
     return cleaned
 

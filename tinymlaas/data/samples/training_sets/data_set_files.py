@@ -194,8 +194,9 @@ def read_index(index: IndexFile, finder: FileFinder, notes: list[str]) -> IndexE
             is_first = name == next(iter(own_sensors.values()))
             if not is_first or sensors.setdefault(name, own_sensors) != own_sensors:
                 raise UsageError(
-                    f"{row.location}: its sensors' files do not belong to {name}. Give the first "
-                    "sensor that file, and write the same sensors in all its rows"
+                    f"{row.location}: its sensor columns do not agree with its file, {name}. "
+                    "Write that file in the first sensor's column, and the same sensors' files "
+                    "in every row for it"
                 )
     if not any(row.is_used for row in parsed.rows):
         raise UsageError(f"{index.name}: has no row that is used: add one for each take")
@@ -256,12 +257,15 @@ def apply_index(
             unused += rows[name]
     if not files:
         raise UsageError(
-            f"{unused[0].location}: neither this row nor any other is used. Check the index's file "
-            "names and splits"
+            f"{unused[0].location}: neither this row nor any other is used, so there is no "
+            "recording to read. Check the index's file names, splits and column 'used'"
         )
     is_audio = file_types.SOUND.has_suffix(files[0].name)
     if odd := next((x for x in files if file_types.SOUND.has_suffix(x.name) != is_audio), None):
-        raise UsageError(f"{odd.rows[0].location}: use only sound files, or only logs")
+        raise UsageError(
+            f"{odd.rows[0].location}: the list mixes sound files and sensor logs; use only sound "
+            "files, or only logs"
+        )
     return FileList(by_paths.root, files, is_audio, unused=unused)
 
 

@@ -152,8 +152,8 @@ def choose_takes(files: FileList, split: Split, *, training: bool) -> FileList:
             selection.append(replace(file, rows=rows))
     if not selection:
         raise UsageError(
-            f"{files.root}: all its takes of that split are marked as copies. Give a data set with "
-            "original takes in that split"
+            f"{files.root}: all recordings of the chosen split are marked as copies of others, "
+            "and copies are not read. Add original recordings to that split"
         )
     read_text, unread_text = (
         " or ".join(sorted(x or "none" for x in part))
@@ -215,8 +215,8 @@ def to_sound_folder(files: FileList) -> Folder:
     ]
     if not clips:
         raise UsageError(
-            f"{files.root}: no row has any of its sound. Check the start and end times in the "
-            "index",
+            f"{files.root}: no row of the index covers any sound in its file. Check the start and "
+            "end times in the index",
             *notes.summarise()[:1],
         )
     labelled = [(entry, row) for entry, row in clips if row.label] or clips
@@ -320,7 +320,10 @@ def _list_files(
     if any(isinstance(folder, PictureFolder) for _, folder in splits):
         raise HasPictures(f"{path} has pictures: give sound files, or logs of a sensor")
     if len(usable) < len(splits) or len({type(folder) for _, folder in usable}) > 1:
-        raise UsageError(f"{path} has other files too: give only sound files, or only logs")
+        raise UsageError(
+            f"{path} has other files too: its splits do not all hold the same kind of recording. "
+            "Give only sound files, or only logs"
+        )
     has_pattern = choice.pattern is not None
     listed_files = data_set_files.apply_label_lists(files, paths, labels, has_pattern=has_pattern)
     if listed_files is None:

@@ -62,7 +62,10 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
     """
     if not isinstance(source, str | PathLike):
         if options.index is not None:
-            raise UsageError("an index is for files: give the path of the recordings")
+            raise UsageError(
+                "an index is for files, but the data was passed from memory: give the path of "
+                "the recordings, or leave the index out"
+            )
         data_set = _read_objects(source, groups, options)
         if objects.split_pair(source)[1] is not None and not (
             data_set.classes or data_set.has_values
@@ -328,7 +331,8 @@ def name_classes(data: DataSet, names: Sequence[str]) -> DataSet:
         return replace(data, classes=spellings)
     if not data.classes or not all(x.isdecimal() and int(x) < len(names) for x in data.classes):
         raise UsageError(
-            f"--labels names {len(names):,} classes by their numbers from 0, and the recordings "
-            f"have {', '.join(data.classes[:6]) or 'none'}: leave it out"
+            f"--labels names {len(names):,} classes by their numbers from 0, but the recordings' "
+            f"classes are not such numbers: they have {', '.join(data.classes[:6]) or 'none'}. "
+            "Give a name for each number, or leave --labels out"
         )
     return replace(data, classes=tuple(names[int(number)] for number in data.classes))

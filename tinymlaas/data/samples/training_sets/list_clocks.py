@@ -83,13 +83,17 @@ def choose_clocks(rows: Iterable[tuple[IndexRow, LogSpan]], notes: list[str]) ->
 def _choose_clock(name: str, rows: Sequence[tuple[IndexRow, LogSpan]]) -> str:
     named_clocks = {row.clock for row, _ in rows} - {""}
     if len(named_clocks) > 1:
-        raise UsageError(f"{name}: their headings name different clocks: use one in all")
+        raise UsageError(
+            f"{name}: the headings of the times name different clocks, such as start_elapsed and "
+            "start_stamp. Use the same heading in all these lists"
+        )
     if named_clocks == {"elapsed"}:
         return "elapsed"
     if named_clocks and (row := next((x for x, span in rows if span.first_stamp is None), None)):
         raise UsageError(
-            f"{row.location}: has time stamps, but {row.file} has none that only rise: head their "
-            "column as in time_ms, or write first_row and last_row"
+            f"{row.location}: has time stamps, but {row.file} has no column of rising time stamps "
+            "to match them with. Head that log's time column as in time_ms, or write first_row "
+            "and last_row instead of times"
         )
     candidates = ["stamp", "day"] if named_clocks else [*_CLOCKS]
     clocks = candidates

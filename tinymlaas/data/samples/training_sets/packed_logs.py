@@ -69,8 +69,8 @@ def pack_logs(folder: LogFolder) -> dict[str, Any]:
 def unpack_logs(packed: Arrays, name: str) -> FileList:
     """Return the logs in the `packed` folder `name`; raise UsageError for malformed arrays."""
     format_error = UsageError(
-        f"{name}: '{LOGS}' must be the bytes of files, with '{SIZES}' and '{NAMES}' for each. Pack "
-        "the folder again"
+        f"{name}: the packed folder is damaged: '{LOGS}' must be the bytes of files, with "
+        f"'{SIZES}' and '{NAMES}' for each. Give the original folder instead"
     )
     arrays = (LOGS, SIZES, NAMES if NAMES in packed.names else _NAMES_OF_CUT_LOGS, LABELS, GROUPS)
     if not {*arrays[:3]} <= set(packed.names):
@@ -114,7 +114,10 @@ def _read_rows(packed: Arrays, count: int, name: str) -> tuple[bool, list[list[I
             is_exact, rows = form.validate_json(np.asarray(packed.get(_ROWS)).tobytes())
             if len(rows) == count:
                 return is_exact, rows
-    raise UsageError(f"{name}: '{_ROWS}' must have the rows of each log: pack the folder again")
+    raise UsageError(
+        f"{name}: the packed folder is damaged: '{_ROWS}' must have the rows of each log. Give "
+        "the original folder instead"
+    )
 
 
 def pack_periods(periods: Sequence[Sequence[Period]]) -> dict[str, Array]:
@@ -141,8 +144,8 @@ def _read_periods(packed: Arrays, count: int, name: str) -> list[list[Period]]:
     alike = heads[0].dtype.kind == "f" and heads[0].shape == heads[1].shape
     if not alike or len(heads[0].shape) != 1 or max(x.bytes for x in heads) > _MAX_NAME_BYTES:
         raise UsageError(
-            f"{name}: '{_PERIODS}' must have an end for each of '{_PERIOD_LABELS}'. Pack the "
-            "folder again"
+            f"{name}: the packed folder is damaged: '{_PERIODS}' must have an end for each of "
+            f"'{_PERIOD_LABELS}'. Give the original folder instead"
         )
     ends = np.asarray(packed.get(_PERIODS))
     labels = np.asarray(packed.get(_PERIOD_LABELS))

@@ -579,7 +579,10 @@ def _has_windows(log: Log, axes: int, options: ReadOptions) -> bool:
     """Return whether each row is a take; raise UsageError if a table has too many."""
     count = len(log.rows)
     if options.table and count > MAX_TABLE_ROWS:
-        raise UsageError(f"{log.name}: has {count:,} rows: give --table up to {MAX_TABLE_ROWS:,}")
+        raise UsageError(
+            f"{log.name}: has {count:,} rows, and --table takes up to {MAX_TABLE_ROWS:,}. Give a "
+            "table with fewer rows"
+        )
     return options.table or log.rows.shape[1] != axes
 
 

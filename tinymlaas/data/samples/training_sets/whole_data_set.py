@@ -190,7 +190,7 @@ class DataSet:
         if (total := int(counts.sum())) * length * width > MAX_VALUES:
             raise UsageError(
                 f"{total:,} windows of {length:,} readings with {width:,} channels are more than "
-                f"{MAX_VALUES:,} values: take a longer step"
+                f"{MAX_VALUES:,} values, the limit: take a longer step between windows"
             )
         # `owners` has each window's recording, and `edges` the first window of each recording.
         starts = [

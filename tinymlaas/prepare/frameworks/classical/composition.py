@@ -385,7 +385,10 @@ def _open(model: Any, source: EstimatorInput) -> tuple[Unwrapped, EstimatorInput
     """
     unwrapped = unwrap(model)
     if type(unwrapped.last).__name__ == "_ConstantPredictor":
-        raise UnsupportedModel("a class is missing from its training rows: fit it with all classes")
+        raise UnsupportedModel(
+            "one of the model's classifiers predicts a constant, since a class is missing from "
+            "its training rows: fit it with all classes"
+        )
     return unwrapped, replace(source, steps=source.steps + unwrapped.steps[:-1])
 
 

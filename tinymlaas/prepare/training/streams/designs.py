@@ -85,7 +85,10 @@ def list_designs(
     """
     if (fixed_design := request.design) is not None:
         if fixed_design.family != FAMILY or fixed_design.hop is None:
-            raise UsageError("the architecture to keep is of another version: train a new one")
+            raise UsageError(
+                "the architecture that --for keeps is no streaming detector of this version of "
+                "tinymlaas: train a new module without --for"
+            )
         return [fixed_design]
     features = _propose_features(data)
     step = features["hop"] if features else 1

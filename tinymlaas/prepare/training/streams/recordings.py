@@ -115,8 +115,9 @@ def split_for_stream(request: TrainingRequest) -> StreamSplit:
     shape = (data.recordings[0].readings.shape[1], len(data.classes))
     if (design := request.design) and (design.axes, design.outputs) != shape:
         raise UsageError(
-            f"the module has {design.axes} axes and {design.outputs - 1} classes of events, but "
-            f"these recordings have {shape[0]} and {shape[1] - 1}: train a new module"
+            f"the module of --for has {design.axes} axes and {design.outputs - 1} classes of "
+            f"events, but these recordings have {shape[0]} and {shape[1] - 1}: train a new module "
+            "without --for"
         )
     has_background = BACKGROUND in list_classes(data.recordings)
     split = hold_out(request, _label_repetitions(data, notes), may_fold=True)
