@@ -14,7 +14,7 @@ import tinymlaas
 from tests.support.compiler import rounded_networks
 from tests.support.compiler.banded_models import draw_banded
 from tests.support.compiler.chain_graphs import Chain
-from tests.support.compiler.int8_graphs import Network
+from tests.support.compiler.int8_graphs import Network, PowerNetwork
 from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.litert_cases import detector
 from tests.support.compiler.operators.networks import KIND
@@ -205,6 +205,17 @@ def _depth_multiplier(sides: Sides) -> ModelFile:
     return ModelFile(net.conv(None, window, padding=1, multiplier=multiplier).finish().to_bytes())
 
 
+def _shifted_convolution(window, sides: Sides, *, is_depthwise: bool = False) -> ModelFile:
+    """Write a layer whose sums are mostly rescaled by powers of two."""
+    net = PowerNetwork(sum(sides), (1, sides.height, sides.width, sides.depth))
+    return ModelFile(net.conv(None if is_depthwise else sides.count, window).finish().to_bytes())
+
+
+def _shifted_dense(sides: Sides) -> ModelFile:
+    net = PowerNetwork(sum(sides), (sides.height, sides.depth))
+    return ModelFile(net.dense(sides.count, sides.depth).finish().to_bytes())
+
+
 def _grouped(graph: Layers, sides: Sides):
     x = graph.input(1, sides.height, sides.width, 2 * sides.depth)
     return graph.grouped(x, 2 * sides.count, 2, (1 + sides.height % 2 * 2,) * 2)
@@ -327,6 +338,12 @@ def _weighted_layers() -> Iterator[Series]:
     for window in ((3, 3), (5, 5), (1, 3)):
         name = f"DEPTHWISE_CONV_2D {window[0]}x{window[1]} trained"
         yield from _tflite(name, partial(_idle_depthwise, window), _INTEGERS, trained=True)
+    for window in ((1, 1), (3, 3)):
+        name = f"CONV_2D {window[0]}x{window[1]} shifted"
+        yield Series(name, partial(_shifted_convolution, window), ("depth", "count"))
+    shifted_depthwise = partial(_shifted_convolution, (3, 3), is_depthwise=True)
+    yield Series("DEPTHWISE_CONV_2D 3x3 shifted", shifted_depthwise, ("depth", "width"))
+    yield Series("FULLY_CONNECTED shifted", _shifted_dense, ("depth", "count"))
     yield from _tflite("TRANSPOSE_CONV", _transposed, _INTEGERS, "depth count")
     yield from _tflite("FULLY_CONNECTED", _dense, _USUAL_TYPES, "depth count")
     yield from _tflite("FULLY_CONNECTED deep", _deep_dense, ["int8"], "depth count")
@@ -384,7 +401,7 @@ _IMAGE_LAYERS = {
     "TRANSPOSE": _USUAL_TYPES,
     "GATHER": ["int8"],
     "ARG_MAX": ["int8", "float32"],
-    "REDUCE_MAX": ["int8"],
+    "REDUCE_MAX": ["int8", "float32"],
     "SELECT_V2 by GREATER": ["int8"],
     "L2_NORMALIZATION": ["int8"],
     "LOG_SOFTMAX": ["int8"],
