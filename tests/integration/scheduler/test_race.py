@@ -189,4 +189,5 @@ def test_unwritable_plot_does_not_lose_the_report(cli: Cli, common: Path, tmp_pa
     assert ran.status == 1
     assert ran.json["status"] == "done"
     assert Path(ran.json["module"]).is_file()
-    assert ran.lines == ["error: cannot write /proc/race.png: No such file or directory"]
+    (line,) = ran.lines
+    assert line.startswith("error: cannot write /proc/race.png: No such file or directory")

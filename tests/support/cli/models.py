@@ -73,7 +73,7 @@ BAD: dict[str, tuple[Callable[[], bytes], str]] = {
     "dynamic.onnx": (lambda: _bytes(small_onnx(shape=("N", "L"))), "--shape x=1,L"),
     "unknown.onnx": (lambda: _bytes(small_onnx(operator="Frobnicate")), "Frobnicate"),
     "double.onnx": (lambda: _bytes(small_onnx(dtype=TensorProto.DOUBLE)), "float"),
-    "old.onnx": (lambda: _bytes(small_onnx(opset=6)), "opset 6"),
+    "old.onnx": (lambda: _bytes(small_onnx(opset=5)), "opset 5"),
     "large.onnx": (lambda: _bytes(large_onnx()), "flash"),
 }
 

@@ -113,7 +113,7 @@ def test_tvm_output_compiles_to_an_msp430_object():
 
 def test_arena_beyond_16_bit_addresses_is_refused():
     model = build([helper.make_node("Softmax", ["x"], ["y"])], {"x": (1, 40000)}, ["y"])
-    with pytest.raises(UnsupportedModel, match="65536"):
+    with pytest.raises(UnsupportedModel, match="reach 65,536 B"):
         generate_with_tvm_alone(model, ModelFormat.ONNX, MSP430)
 
 
