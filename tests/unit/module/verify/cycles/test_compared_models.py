@@ -30,8 +30,8 @@ CORE_CYCLES = {
     "rv32imac": 10791,
     "rv32imafc": 11847,
     "rv32imc": 10791,
-    "xtensa-lx6": 181021,
-    "xtensa-lx7": 176126,
+    "xtensa-lx6": 181036,
+    "xtensa-lx7": 176142,
 }
 WAIT_CYCLES = {
     "rpi-pico": 2000800,
