@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from functools import partial
 
-from tinymlaas.contract.accelerators import GPU, GPU_LIMIT_ADVICE
+from tinymlaas.contract.accelerators import LIMIT_ADVICE
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import ReasonCode
@@ -166,4 +166,5 @@ def unsupported_operators(compiler: CompilerDescription, summary: ModelSummary) 
     """
     unsupported_uses = compiler.lacking(summary)
     reasons = [use.unsupported for use in sorted(unsupported_uses, key=lambda use: use.indices[0])]
-    return [*reasons, GPU_LIMIT_ADVICE] if reasons and GPU in compiler.accelerators else reasons
+    advice = [LIMIT_ADVICE[name] for name in compiler.accelerators if name in LIMIT_ADVICE]
+    return reasons and reasons + advice

@@ -19,5 +19,5 @@ COMPILER_OF = {
 """The built-in compiler for each accelerator; its pool and its pip extra have the same name."""
 GPU_STAND_IN = "the CPU"
 """The `machine` of a GPU module whose kernels ran as C."""
-GPU_LIMIT_ADVICE = "a GPU has fewer operators and types than a CPU: try --board host"
-"""The last reason for which a model is refused that the GPU's kernels cannot compute."""
+LIMIT_ADVICE = {GPU: "a GPU has fewer operators and types than a CPU: try --board host"}
+"""By accelerator, the last reason for which a model is refused that its kernels cannot compute."""

@@ -103,6 +103,11 @@ def predict_compiler(choice: str) -> str:
     return NATIVE if choice in RACES else choice
 
 
+def admits_own_compiler(choice: str) -> bool:
+    """Return whether our compiler may build a job with this value of ``--compiler``."""
+    return compiler_of(predict_compiler(choice)) == NATIVE
+
+
 def compiler_of(choice: str) -> str:
     """Return the name of the compiler, and so of the pool, that a value of ``--compiler`` names."""
     return split_choice(choice)[0]

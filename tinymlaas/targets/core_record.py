@@ -84,6 +84,7 @@ class CoreRecord:
     slow_fma: bool = False  # a fused multiply-add takes longer than its two parts
     spills: bool = False  # gcc computes values early, and then keeps them on the stack
     vectors: str = ""  # the name of its vector kernels
+    vector_float_sums: bool = True  # gcc adds vectors of floats on the vector unit
     dots: str = ""  # the name of the int8 dot products that some of its processors have
     tiles: tuple[tuple[int, int], ...] = ()  # pixels and channels whose sums stay in registers
 

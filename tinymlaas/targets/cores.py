@@ -267,6 +267,7 @@ _ARMV7 = CoreRecord(
     _linux_gcc("arm-linux-gnueabihf", "armhf", "EM_ARM"),
     flags=("-march=armv7-a", "-mfpu=neon", "-mfloat-abi=hard", *_LINUX_FLAGS),
     vectors="neon",
+    vector_float_sums=False,
     tiles=_SIXTEEN_REGISTERS,
     simulators=("qemu-arm",),
     runner="qemu-arm",

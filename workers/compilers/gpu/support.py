@@ -12,7 +12,7 @@ from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
 from tinymlaas.compiler.layers.indexing import GatherLayer, UnquantisedLayer
 from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.layers.steps import Program, Step
-from tinymlaas.contract.accelerators import GPU_LIMIT_ADVICE
+from tinymlaas.contract.accelerators import GPU, LIMIT_ADVICE
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu.kernels.elements import FORMULAS
@@ -37,7 +37,7 @@ def check_supported(program: Program, holders: dict[int, int]) -> None:
     ]
     reasons += _list_tensor_reasons(program, holders)
     if reasons:
-        raise UnsupportedModel(*dict.fromkeys(reasons), GPU_LIMIT_ADVICE)
+        raise UnsupportedModel(*dict.fromkeys(reasons), LIMIT_ADVICE[GPU])
 
 
 def _find_lack(layer: layers.Layer) -> str | None:

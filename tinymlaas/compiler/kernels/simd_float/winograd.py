@@ -42,7 +42,7 @@ from tinymlaas.compiler.kernels.simd_float.product import (
     list_tiles,
 )
 from tinymlaas.compiler.layers.float32 import ConvF32Layer
-from tinymlaas.contract.device import Core
+from tinymlaas.targets.cores import record_of
 
 _PATCH_OUTPUTS = 4  # along each axis
 _LINE = 6
@@ -217,7 +217,7 @@ def _render_form(
 
 def _is_allowed(context: KernelContext) -> bool:
     """Return whether the options allow other roundings, and megabytes of scratch."""
-    has_vector_sums = context.target.core is not Core.ARMV7  # gcc leaves a + b to the scalar unit
+    has_vector_sums = record_of(context.target.core).vector_float_sums
     has_room = context.switches.ram is None
     return context.fused_simd and has_vector_sums and has_room and not context.updatable
 
