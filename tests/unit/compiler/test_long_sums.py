@@ -80,7 +80,7 @@ def test_the_vector_kernels_of_a_large_network_sum_pairwise_too(tmp_path):
     n = Net(*x.shape)
     copy = n("Conv", "x", np.eye(16).reshape(16, 16, 1, 1))
     built = built_for(n.model(n("AveragePool", copy, kernel_shape=[45, 45])))
-    assert "nn_pairwise_add(partial[c]" in built.source
+    assert "vec_pairwise_add(partial[0]" in built.source
     (got,) = Module(built, tmp_path).run([x])
     np.testing.assert_allclose(got.ravel(), x.astype("f8").mean((2, 3))[0], rtol=2 * ULP)
 
@@ -108,7 +108,7 @@ def test_short_sums_and_ordinary_dense_layers_keep_their_plain_loops():
         n("AveragePool", "x", kernel_shape=[8, 16]),
         n("Softmax", n.dense(n("Flatten", "x"), 128, 2048)),
     )
-    assert "pairwise" not in built_for(n.model(*outputs)).source
+    assert "pairwise" not in built_for(n.model(*outputs), "small").source
 
 
 def test_sums_before_a_dynamic_range_layer_keep_the_order_of_litert():

@@ -65,7 +65,7 @@ def test_a_column_whose_level_tells_the_class_is_named_and_kept(tmp_path):
     parts = split_takes(tmp_path, lambda at: 0, drift=9)
     (note,) = parts.notes
     assert note.fields["columns"] == "'heading'"
-    assert shlex.split(note)[-2:] == ["--columns", "acc x,$y"]
+    assert shlex.split(note.partition("--columns")[2]) == ["acc x,$y"]
     assert parts.training.recordings[0].readings.shape[1] == 3
 
 
@@ -79,7 +79,7 @@ def test_the_advised_columns_are_read_whatever_their_names(tmp_path, heading):
             csv.writer(file).writerows([["level", heading, "temp"], *rows])
     data = read_recordings(tmp_path, None, ReadOptions())
     (note,) = split_recordings(replace(make_request(data.recordings), data=data)).notes
-    columns = parse_columns(shlex.split(note)[-1])
+    columns = parse_columns(*shlex.split(note.partition("--columns")[2]))
     assert read_recordings(tmp_path, None, ReadOptions(columns=columns)).axes == data.axes[1:]
     assert parse_columns(*OPTIONS["columns"].write(columns)) == columns
 
