@@ -35,7 +35,8 @@ def test_weights_are_compared_with_the_linked_ones_and_then_with_the_last(
     np.savez(cli.home / "x.npz", x=x, labels=predict(models.classifier(2), x).argmax(axis=1))
     for name, model in {"1": (1,), "2": (2,), "3": (3,), "wide": (2, 20)}.items():
         (cli.home / f"{name}.onnx").write_bytes(models.classifier(*model))
-    int8 = ("--calibration", "x.npz")
+    np.savez(cli.home / "unlabelled.npz", x=x)  # the other models are at chance on those labels
+    int8 = ("--calibration", "unlabelled.npz")
     module = compile_module(cli, "1.onnx", *int8, "--int8", "--labels", "a,b,c", board="host")
     other = compile_module(cli, "wide.onnx", "-o", "other", board="host")
     program = compile_simulator(tmp_path, code=updatable_sources(read_archive(module.read_bytes())))
@@ -76,7 +77,8 @@ def test_a_farm_gives_each_device_the_weights_for_its_code(
     np.savez(cli.home / "x.npz", x=x, labels=predict(models.classifier(2), x).argmax(axis=1))
     for seed in (1, 2):
         (cli.home / f"{seed}.onnx").write_bytes(models.classifier(seed))
-    int8 = ("--calibration", "x.npz")
+    np.savez(cli.home / "unlabelled.npz", x=x)  # the other models are at chance on those labels
+    int8 = ("--calibration", "unlabelled.npz")
     small = compile_module(cli, "1.onnx", *int8, "--int8", board="host")
     exact = compile_module(cli, "1.onnx", "-o", "float", board="host")
     unshipped = compile_module(cli, "2.onnx", "-o", "unshipped", board="host")
