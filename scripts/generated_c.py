@@ -29,7 +29,10 @@ _IN_PROCESS = Path(__file__).with_name("generate_in_process.py")
 _LOADED_TEMPLATES = "loaded templates.txt"  # which that script writes
 _KERNELS = "tinymlaas/compiler/kernels"
 _JINJA_COMMENT = re.compile(r"\{#.*?#\}", re.DOTALL)
+_JINJA_TABLE = re.compile(r"^% set \w+ = \{$.*?^\}.*?$", re.DOTALL | re.MULTILINE)
 _JINJA_MARKUP = re.compile(r"\{\{.*?\}\}|\{%.*?%\}|^\s*%.*?$", re.DOTALL | re.MULTILINE)
+# A layer's function gets typed tensors, so a template's casts of them are not written.
+_TENSOR_CAST = re.compile(r"\(\((const )?\w+ \*\)(in\d?|out)\)|\((const )?\w+ \*\)(in\d?|out)\b")
 _MIN_TELLING_LENGTH = 24  # characters; shorter pieces of C occur by chance
 
 
@@ -128,7 +131,9 @@ def find_unreached_templates(tree: Path, results: Path) -> list[str]:
 
 def _list_literal_texts(template: str) -> set[str]:
     """Return the longer pieces of lines that a template writes as they are."""
-    literal = _JINJA_MARKUP.sub("\n", _JINJA_COMMENT.sub("\n", template))
+    literal = template
+    for pattern in (_JINJA_COMMENT, _JINJA_TABLE, _JINJA_MARKUP, _TENSOR_CAST):
+        literal = pattern.sub("\n", literal)
     pieces = (line.strip() for line in literal.splitlines())
     return {piece for piece in pieces if len(piece) >= _MIN_TELLING_LENGTH}
 

@@ -13,6 +13,7 @@ from itertools import cycle, product
 import numpy as np
 from onnx import TensorProto, helper, numpy_helper
 
+from tests.integration.compiler.operators.sweep.series import SERIES, Sides
 from tests.support import retrained_models
 from tests.support.compiler import (
     camera_front_ends,
@@ -81,6 +82,7 @@ def list_cases() -> Iterator[Case]:
     yield from _classical_models()
     yield from _rare_layers()
     yield from _unusual_convolutions()
+    yield from _layers_of_the_sweep()
 
 
 def _fixed_and_updatable(boards: Sequence[str], options: str = "") -> list[Build]:
@@ -249,6 +251,19 @@ def _unusual_convolutions() -> Iterator[Case]:
     yield Case("powers of two", powers, [(S3, ""), (P4, "")])
     yield Case("vectors of floats", draw_branches(0).file(), _fixed_and_updatable([X86]))
     yield Case("unusual global pool", _global_pool(), [(AVR, _LEAST_RAM), (MSP430, _LEAST_RAM)])
+
+
+def _layers_of_the_sweep() -> Iterator[Case]:
+    """Only these layers, at such sizes, get some of the kernels."""
+    series_by_name = {series.name: series for series in SERIES}
+    for name, sides, builds in (
+        ("CONV_2D 1x1/1 int8", Sides(16, 16, 1024, 32), [(M4, _UPDATABLE)]),
+        ("dense with int8 weights", Sides(1, 1, 48, 48), [(M4, "")]),
+        ("Keras's layer normalisation int8", Sides(32, 1, 64, 1), [(M4, ""), (M55, "")]),
+        ("BATCH_MATMUL float32", Sides(1, 32, 32, 32), [(X86, "")]),
+    ):
+        file = series_by_name[name].write(sides).data
+        yield Case(f"swept {name.partition('/')[0]}", file, builds)
 
 
 def _odd_windows_and_scales() -> bytes:

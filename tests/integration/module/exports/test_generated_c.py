@@ -29,7 +29,7 @@ def test_the_cases_reach_every_template(tmp_path: Path) -> None:
     assert find_unreached_templates(ROOT, results) == []
     for file in results.glob("*/esp32-s3*.c"):  # their templates were loaded, but are now unused
         file.unlink()
-    assert "depthwise/fast_pie.c.j2" in find_unreached_templates(ROOT, results)
+    assert "common/pie/fast_switch.c.j2" in find_unreached_templates(ROOT, results)
 
 
 def test_changes_show_only_in_the_files_that_they_concern(tmp_path: Path) -> None:

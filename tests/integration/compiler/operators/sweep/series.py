@@ -90,6 +90,7 @@ class ModelFile:
     """A TFLite or ONNX file, whose reference is TFLM, LiteRT or onnxruntime."""
 
     def __init__(self, data: bytes, *, positive_inputs: bool = False) -> None:
+        self.data = data
         self._inspection = inspect(data, "model")
         self._positive_inputs = positive_inputs
 
