@@ -25,6 +25,7 @@ _READ_OF_OUTCOME = re.compile(rb"(GET|HEAD) /[^/ ]+/actions/")
 _DENIAL = b"<Error><Code>AccessDenied</Code><Message>not authorized to perform: s3:GetObject"
 _DENIAL += b"</Message></Error>"
 _HANDOVER_SECONDS = 20  # a handover takes about half of that
+_RECONNECT_SECONDS = 5
 
 
 class FolderFault(Relay):
@@ -75,6 +76,13 @@ class Pair:
         name = "tinymlaas_broker_connections_total"
         return [metric_total(scheduler.process, name) for scheduler in self.schedulers]
 
+    def await_steady_connections(self) -> list[float]:
+        """Return their counts, once a scheduler that has stepped back has connected again."""
+        connections = self.count_connections()
+        if eventually(lambda: self.count_connections() != connections, _RECONNECT_SECONDS):
+            return self.await_steady_connections()
+        return connections
+
 
 @pytest.fixture(scope="module")
 def pair(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pair]:
@@ -114,7 +122,7 @@ def test_a_job_ends_beside_a_standby_that_can_read(pair: Pair, fault: str) -> No
 def test_a_fault_that_all_share_moves_no_work(pair: Pair, fault: str) -> None:
     pair.mend()
     job_id = f"shared_{fault}"
-    connections = pair.count_connections()
+    connections = pair.await_steady_connections()
     for scheduler in pair.schedulers:
         scheduler.set_fault(fault)
     pair.client.submit(job_id, pair.stub.order("a", job_id))
