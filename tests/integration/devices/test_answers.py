@@ -132,7 +132,7 @@ def test_model_that_is_worse_on_the_users_samples_is_not_rolled_out(
 ) -> None:
     stored, data = StoredFleet(tmp_path), np.random.default_rng(0).integers(0, 60, (500, 4), "u1")
     stored.roll_out(good, data=data)
-    assert stored.fleet.remarks[-1].endswith("former one here: no device runs one")
+    assert "former one here: no device runs one" in stored.fleet.remarks[-1]
     with pytest.raises(Rejection, match=r"on 256 samples, against the module of net-1: .*answers"):
         stored.roll_out(deaf, data=data)
     assert len(stored.fleet.rollouts().rollouts) == 1

@@ -54,7 +54,9 @@ def count_job(running: RunningFarm, client: Client, paths: list[str]) -> Counts:
             reports[message["type"]] += 1
         elif message["data"].get("task_id"):
             announced.add(message["data"]["task_id"])
-    kinds = (re.sub(r"\b[0-9a-f]+\b", "N", unquote(path)) for path in paths if ".probe" not in path)
+    # Probes, and looks at the note of a garbage collection, follow the clock and not the job.
+    own_paths = (path for path in paths if ".probe" not in path and "/gc/" not in path)
+    kinds = (re.sub(r"\b[0-9a-f]+\b", "N", unquote(path)) for path in own_paths)
     return Counts(Counter(kinds), reports, len(announced), len(events))
 
 
