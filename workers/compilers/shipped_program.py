@@ -10,6 +10,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.sandbox import python_paths
 from tinymlaas.system import tool_paths
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler, CommandConfig
 from tinymlaas.workers.compilers.external_job import ProgramEnd
@@ -29,7 +30,9 @@ class ShippedProgram(CommandCompiler):
         spec = importlib.util.find_spec(module)
         assert spec is not None and spec.origin is not None  # noqa: S101, PT018 - it is our own
         # A plugin's environment is bare, so it would not see the user's site or PYTHONPATH.
-        path = os.pathsep.join(filter(os.path.isabs, sys.path))
+        # An editable install has only a stand-in on `sys.path`, which the sandbox does not mount.
+        folders = [*map(str, python_paths.search_path()), *filter(os.path.isabs, sys.path)]
+        path = os.pathsep.join(dict.fromkeys(folders))
         command = ("env", f"PYTHONPATH={path}", tool_paths.python_executable(), "-P", "-m", module)
         config = CommandConfig(name=name, version=version(package), command=command)
         super().__init__(Path(spec.origin).parent, config)

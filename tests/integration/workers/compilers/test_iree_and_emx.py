@@ -11,6 +11,7 @@ import pytest
 from onnx.helper import make_node
 
 from tests.integration.workers.compilers.plugins.vendor import M4, vendor
+from tests.support.cli.runner import Cli
 from tests.support.farm import farm
 from tests.support.models.builders import float_onnx
 from tests.support.workers.build.networks import build_with
@@ -52,6 +53,13 @@ def test_iree_compiles_int8_bit_exactly_into_its_own_object(cache):
     assert report.bit_exact
     assert packages_in(archive) == {"iree-base-compiler"}
     assert archive.manifest.compiler.version == "3.14.0"
+
+
+def test_a_shipped_program_starts_without_the_clones_root_on_the_path(cli: Cli):
+    """The tests' own processes have that root on their path, and a user's command has not."""
+    options = ("--board", "host", "--compiler", "emx")
+    ran = cli.run_unforked("compile", DIGITS / "digits.onnx", *options)
+    assert ran.status == 0, ran.err
 
 
 def test_emx_gets_a_tflite_model_converted_and_says_so(cache):
