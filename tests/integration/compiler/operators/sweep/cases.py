@@ -345,9 +345,10 @@ def _with_special_layers(program: Program, context: KernelContext) -> Program:
 
 @cache
 def _list_series_by_kind() -> dict[type[Layer], list[Series]]:
-    """Return the series whose programs have each kind of layer, for speed or for flash."""
+    """Return the series whose programs have each kind of layer, for speed, flash or Linux."""
     series_by_kind: dict[type[Layer], list[Series]] = {}
     contexts = [KernelContext(CORES["m4"], _parse(text)) for text in ("", "objective=flash")]
+    contexts.append(KernelContext(CapabilityClass(core=Core.X86_64), _parse("")))
     for series in SERIES:
         program = _lower(series, _USUAL_SIDES, "")
         programs = [program, *(_with_special_layers(program, context) for context in contexts)]

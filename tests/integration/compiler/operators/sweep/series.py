@@ -536,6 +536,15 @@ def _layer_norm(sides: Sides) -> bytes:
     return net.model(net("LayerNormalization", "x", *net.weights(2, sides.depth)))
 
 
+def _swish(sides: Sides, *, after_convolution: bool) -> bytes:
+    """Write steps that Linux's kernels fuse. The convolution makes vector kernels worthwhile."""
+    net = Net(1, sides.depth, 4 + sides.height, 4 + sides.width)
+    convolution = net.conv("x", sides.count, sides.depth, 3, 3, pads=[1, 1, 1, 1])
+    x = convolution if after_convolution else "x"
+    swish = net("Mul", x, net("Sigmoid", x))
+    return net.model(swish) if after_convolution else net.model(swish, convolution)
+
+
 def _distances(sides: Sides) -> bytes:
     net = Net(1, sides.depth)
     differences = net("Sub", "x", net.weights(sides.count, 1, sides.depth))
@@ -620,6 +629,8 @@ def _onnx_layers() -> Iterator[Series]:
     yield _onnx("dense with int8 weights", _rounded_dense, "depth count")
     yield _onnx("LSTM with int8 weights", _rounded_lstm, "depth")
     yield _onnx("LayerNormalization", _layer_norm, "depth")
+    yield _onnx("swish float32", partial(_swish, after_convolution=False), "width")
+    yield _onnx("convolution and swish", partial(_swish, after_convolution=True), "count")
     yield _onnx("distances", _distances, "depth count")
     yield _onnx("SVM", _svm, "depth count")
     yield _onnx("trees", _trees)
