@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from tinymlaas.client.fleet.fleet import Fleet
     from tinymlaas.client.inference.features.feature_check import check_features
     from tinymlaas.client.inference.features.training_files import write_features
-    from tinymlaas.client.inference.modules import run_samples
+    from tinymlaas.client.inference.sample_runs import run_samples
     from tinymlaas.client.jobs.client import Client
     from tinymlaas.client.jobs.http.client import HttpClient
     from tinymlaas.client.jobs.job_client import Job, JobClient

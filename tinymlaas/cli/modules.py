@@ -173,7 +173,7 @@ def run(
 
     Show the first outputs and, with labels or --original, how well it does its job.
     """
-    from tinymlaas.client.inference import modules
+    from tinymlaas.client.inference import modules, sample_runs
     from tinymlaas.client.reports.render import reports as render
     from tinymlaas.client.reports.render.evaluation_table import evaluation_table
     from tinymlaas.contract.front_ends.stream import Detector
@@ -204,7 +204,7 @@ def run(
         raise UsageError(f"{'--profile' if profile else '--board'} needs --probe or --gdb")
     if connection is not None and serial is not None:
         raise UsageError("--serial cannot be combined with --probe or --gdb. Leave out one of them")
-    modules.prepare_to_run(on_board=bool(connection or serial), with_original=bool(original))
+    sample_runs.prepare_to_run(on_board=bool(connection or serial), with_original=bool(original))
     probe_runner = None
     if connection is not None:
         probe_runner = _set_up_probe(
@@ -212,7 +212,7 @@ def run(
         )
     with output.progress() as progress:
         on_board = None if serial is None else make_serial_runner(serial, timeout_seconds, progress)
-        report = with_cli_flags(modules.run_samples)(
+        report = with_cli_flags(sample_runs.run_samples)(
             module,
             data,
             limit,
@@ -235,7 +235,7 @@ def run(
     if as_json:
         output.json(report)
     else:
-        output.show(render.run_report_table(report, modules.read_output_specs(module, key)))
+        output.show(render.run_report_table(report, sample_runs.read_output_specs(module, key)))
         if report.evaluation is not None and report.evaluation.all_metrics:
             output.show(evaluation_table(report.evaluation))
         _show_measurement(report.measurement, report.cycles, output)

@@ -11,7 +11,7 @@ from scipy.io import wavfile
 from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net
 from tests.support.detection import FEATURES, sound, tone_model, write_wav
-from tinymlaas.client.inference import batches, modules
+from tinymlaas.client.inference import batches, sample_runs
 from tinymlaas.contract.progress import Progress
 from tinymlaas.data.samples import folder_batches, folder_samples, module_samples
 
@@ -77,7 +77,7 @@ def test_stream_state_carries_across_chunks_but_not_across_files(
     _read_little_at_once(monkeypatch)
     module, stages = cli.home / f"net-{board}.zip", Stages()
     key = next(cli.home.rglob("*.pub"), None)
-    parts = modules.run_samples(module, cli.home / "2.wav", key=key, progress=stages)
+    parts = sample_runs.run_samples(module, cli.home / "2.wav", key=key, progress=stages)
     np.testing.assert_array_equal(parts.outputs, alone[2])
     assert stages.seen == [
         "running samples 1 to 30 of 70",
@@ -86,7 +86,7 @@ def test_stream_state_carries_across_chunks_but_not_across_files(
         "done",
     ]
     stages.seen.clear()
-    together = modules.run_samples(module, cli.home / "clips", key=key, progress=stages)
+    together = sample_runs.run_samples(module, cli.home / "clips", key=key, progress=stages)
     np.testing.assert_array_equal(together.outputs, np.concatenate(alone))
     assert "running files 1 to 2 of 3" in stages.seen
     assert "file 3 of 3: running samples 1 to 30 of 70" in stages.seen
@@ -168,5 +168,7 @@ def test_compile_and_run_take_a_folder_of_logs(cli: Cli, stream: tuple[str, ...]
     assert report["accuracy"] == pytest.approx(2 / 3 if stream else 5 / 6)
     if not stream:
         x, key = np.ones((3, 8, 3)) * [[[1]], [[-1]], [[1]]], next(cli.home.rglob("*.pub"), None)
-        pair = modules.run_samples(cli.home / "net-host.zip", (x, ["up", "down", "down"]), key=key)
+        pair = sample_runs.run_samples(
+            cli.home / "net-host.zip", (x, ["up", "down", "down"]), key=key
+        )
         assert pair.accuracy == pytest.approx(2 / 3)

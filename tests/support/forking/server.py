@@ -39,7 +39,7 @@ _IMPORTS = {
         "tinymlaas.workers.build.evaluation.anomaly_threshold",
         "tinymlaas.workers.build.build_stages",
         "tinymlaas.workers.build.models.quantised_model",
-        "tinymlaas.client.inference.modules",
+        "tinymlaas.client.inference.sample_runs",
         "tinymlaas.client.reports.render.jobs",
         "tinymlaas.client.reports.render.reports",
         "boto3",

@@ -68,7 +68,7 @@ class ProbeRunner:
             )
 
     def make_sample_runner(self, progress: Progress) -> BoardRun:
-        """Return a function that runs samples through the probe, for `modules.run_samples`."""
+        """Return a function that runs samples through the probe, for `run_samples`."""
 
         def run(archive: Archive, samples: Sequence[Sample], resets: Collection[int]) -> RunResult:
             with connect(self._connection, archive.manifest.target, self.device) as board:

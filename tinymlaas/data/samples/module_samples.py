@@ -93,7 +93,7 @@ def _load_sample_file(
     file: UserFile, tensors: ModelTensors, cut: CutSettings, *, sandboxed: bool
 ) -> LoadResult:
     """Parse the part of `file` that `cut` selects, in the sandbox if that is wanted and exists."""
-    if not (sandboxed and is_linux()):  # others have no sandbox; see `tools.modules.prepare_to_run`
+    if not (sandboxed and is_linux()):  # others have no sandbox; see `sample_runs.prepare_to_run`
         return file.read(lambda excerpt: load_recording_part(excerpt, file.name, tensors, cut))[0]
     return file.read(
         lambda excerpt: sandbox.call(
