@@ -22,7 +22,8 @@ from tinymlaas.data.samples import file_types
 from tinymlaas.data.samples.folders.data_sets import FileNotes
 from tinymlaas.data.samples.tables.clocks import CLOCK_WORDS, find_named_clock, is_stamp, read_clock
 from tinymlaas.data.samples.tables.number_notation import Row, is_number
-from tinymlaas.data.samples.tables.parsing import find_notation, is_total, read_cells
+from tinymlaas.data.samples.tables.odd_lines import is_total
+from tinymlaas.data.samples.tables.parsing import find_notation, read_cells
 from tinymlaas.data.samples.tables.table_text import NotATable, UnclearNumber
 
 MAX_FILE_BYTES = 16 << 20

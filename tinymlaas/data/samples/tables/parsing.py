@@ -45,6 +45,7 @@ from tinymlaas.data.samples.tables.number_notation import (
     infer_number_separators,
     is_number,
 )
+from tinymlaas.data.samples.tables.odd_lines import are_all_whole, find_odd_rows, without_odd_end
 from tinymlaas.data.samples.tables.parsed_table import ColumnSelection, Table
 from tinymlaas.data.samples.tables.printed_rows import rewrite_printed_rows
 from tinymlaas.data.samples.tables.table_dialect import (
@@ -56,6 +57,7 @@ from tinymlaas.data.samples.tables.table_dialect import (
     detect_dialect,
     detect_separator,
     find_declared_separator,
+    select_data_lines,
     split_line,
     with_decimal_mark,
 )
@@ -80,11 +82,8 @@ from tinymlaas.data.user_files.excerpts import Excerpt, ExcerptReader
 from tinymlaas.models.arrays import Array
 
 _SPARE_LINES = 100  # extra lines to read, for headers and empty lines
-# A number counts as cut off only if this many other lines agree in their decimals.
-_MIN_ALIKE_LINES = 8
 _TEXT_SAMPLES = 8
 _MAX_LABEL_CHARS = 200  # NumPy gives every cell the room of the longest
-_TOTAL = re.compile(r"(grand )?totals?:?|sum(me)?:?|gesamt:?", re.IGNORECASE)
 _COMMENT = re.compile(r"#(?!N/A|[A-Z/0]+[!?])")  # but not a spreadsheet's error, such as #DIV/0!
 _LONE_DASH = re.compile(r"-(?![0-9])")
 _UNNAMED = ColumnSelection()
@@ -119,7 +118,7 @@ def read_table(
     lines = strip_final_semicolons(lines) if ";" in text else lines
     # Find the table's form, and parse its numbers. A capture gets a second try without its damage.
     dialect = detect_dialect(lines, signal, log=log, headings=value_names)
-    body, dialect = _without_odd_end(lines[dialect.begin :], dialect, log=log)
+    body, dialect = without_odd_end(lines[dialect.begin :], dialect, log=log)
     first_choice = dialect
     # Leaving out a row that is a sample of its own would shift the answers after it.
     is_capture = log and not _has_row_windows(dialect)
@@ -164,7 +163,7 @@ def read_table(
     if is_capture and signal.finds_takes:
         table = _divide_by_named_takes(table, body, dialect)
     if is_capture:
-        odd = _find_odd_rows(table, body, dialect, signal, gaps=gaps)
+        odd = find_odd_rows(table, body, dialect, signal, gaps=gaps)
         table = _without_rows(table, odd, damage)
     table = _drop_index_column(table)
     has_readings = signal.width or signal.takes_row_windows or signal.is_one_sensor
@@ -175,19 +174,6 @@ def read_table(
         count = len(dialect.remarks)
         table = replace(table, remarks=(*table.remarks[:count], remark, *table.remarks[count:]))
     return _sort_numbered_columns(table)
-
-
-def _without_odd_end(body: list[str], form: Dialect, *, log: bool) -> tuple[list[str], Dialect]:
-    """Drop a last line that is a total or, in a `log`, cut off; add a remark to the dialect."""
-    if total := _find_total_line(body, form):
-        remark = f"its last line, {form.begin + total + 1}, is a total and was not read"
-        body = [*body[:total], ""]
-        form = replace(form, remarks=(*form.remarks, remark))
-    if log and (cut := _find_truncated_line(body, form)):
-        remark = f"its last line, {form.begin + cut + 1}, is cut off and was not read"
-        body = body[:cut]
-        form = replace(form, remarks=(*form.remarks, remark))
-    return body, form
 
 
 def _read_text_column(
@@ -269,63 +255,13 @@ def _find_damage(
         with_decimal_mark(form, intact_lines), intact_lines, signal, log=True
     )
     damage.lost |= dict.fromkeys(captures.find_garbled_lines(intact_lines, lenient), 1)
-    count = sum(1 for _ in _lines(body, form))
+    count = sum(1 for _ in select_data_lines(body, form))
     if damage.is_slight(count):
         return damage
     bad = len(damage.lost) + len(damage.messages)
     if bad == count or count < captures.ROWS_PER_DAMAGED_LINE:
         raise error
     raise NotATable(f"{error}; {bad:,} of {count:,} lines are damaged, too many to leave out")
-
-
-def _find_odd_rows(
-    table: Table, body: Sequence[str], form: Dialect, signal: ColumnSelection, *, gaps: bool
-) -> list[int]:
-    """Return the rows that could be parsed, but lack a cell, or have a cut one or NaN."""
-    odd = [0] if _begins_within_number(body, form) else []
-    odd += _find_short_rows(body, form, len(table.values))
-    if table.words is not None and table.words.dtype.kind == "U":
-        odd += captures.find_cut_labels(table.words)
-    if not gaps and (is_missing := ~np.isfinite(table.values)).any():
-        unused = list_unused_columns(form.columns, form.used, signal)
-        unused += [column for column, name in enumerate(form.columns) if is_time(name)]
-        odd += np.flatnonzero(is_missing[:, ~np.isin(form.used, unused)].any(axis=1)).tolist()
-    return sorted(set(odd))
-
-
-def _find_short_rows(body: Sequence[str], form: Dialect, rows: int) -> list[int]:
-    """Return the rows that lack a cell, if they are few; some logs omit empty last cells.
-
-    NumPy accepts them if the last columns hold text, although their numbers may have moved.
-    """
-    if form.used[-1] == form.width - 1 or _are_all_whole(body, form, rows):
-        return []
-    lines = itertools.islice(_lines(body, form), rows)
-    short = [row for row, line in enumerate(lines) if len(form.split(line)) < form.width]
-    return short if len(short) * captures.ROWS_PER_DAMAGED_LINE <= rows else []
-
-
-def _are_all_whole(body: Sequence[str], form: Dialect, rows: int) -> bool:
-    """Return whether the count of its separators shows each of the `rows` to have all its cells."""
-    if form.separator == SPACE or '"' in "".join(body):
-        return False
-    counts = [*map(str.count, body, itertools.repeat(form.separator))]
-    whole_count = counts.count(form.width - 1)
-    return whole_count >= rows and whole_count + counts.count(0) == len(body) and form.width > 1
-
-
-def _begins_within_number(body: Sequence[str], form: Dialect) -> bool:
-    """Return whether a capture begins with the decimals of a number, as 125 for 0.125."""
-    if form.begin or form.used[0]:
-        return False
-    cells = (form.split(x)[0] for x in itertools.islice(_lines(body, form), HEAD_LINES))
-    if not (first := next(cells)).isdecimal() or first == "0":
-        return False
-    later = list(cells)
-    decimals = {_count_decimals(cell)[0] for cell in later}
-    if len(later) < _MIN_ALIKE_LINES or len(decimals) > 1:
-        return False
-    return len(first) <= decimals.pop()
 
 
 def _without_rows(table: Table, odd: Sequence[int], damage: DamagedLines) -> Table:
@@ -461,7 +397,7 @@ def _with_sparse_labels(form: Dialect, body: Sequence[str]) -> Dialect | None:
     if len(label_headings) != 1 or len(names) < 2 or form.roles.label is not None:
         return None
     column = form.columns.index(label_headings[0])
-    if all(form.split(line)[column : column + 1] != [""] for line in _lines(body, form)):
+    if all(form.split(line)[column : column + 1] != [""] for line in select_data_lines(body, form)):
         return None
     used = tuple(position for position in form.used if position != column)
     return replace(form, used=used, roles=replace(form.roles, label=column))
@@ -471,7 +407,7 @@ def _drop_spare_columns_with_units(
     form: Dialect, body: Sequence[str], signal: ColumnSelection
 ) -> Dialect:
     """Return `form` without the columns of cells such as 15% or 0x1F, unless they are needed."""
-    rows = map(form.split, itertools.islice(_lines(body, form), HEAD_LINES))
+    rows = map(form.split, itertools.islice(select_data_lines(body, form), HEAD_LINES))
     full_rows = [row for row in rows if len(row) == form.width]
     doubtful = []
     for column in form.used:
@@ -492,7 +428,7 @@ def _drop_spare_columns_with_units(
 def _without_unused_text(form: Dialect, body: Sequence[str], signal: ColumnSelection) -> Dialect:
     """Return `form` without the columns that --columns leaves out, if they hold text."""
     unused = list_unused_columns(form.columns, form.used, signal)
-    rows = map(form.split, _lines(body, form) if unused else ())
+    rows = map(form.split, select_data_lines(body, form) if unused else ())
     worded = {
         column
         for row in rows
@@ -510,7 +446,7 @@ def _parse(body: Sequence[str], form: Dialect, rows: int | None) -> Array:
     plain = form.decimal == "." and not form.needs_cell_rewrite
     try:
         values = np.loadtxt(
-            _lines(body, form) if plain else _normalised_lines(body, form),
+            select_data_lines(body, form) if plain else _normalised_lines(body, form),
             np.float64,
             comments=None,
             delimiter=None if form.separator == SPACE else form.separator,
@@ -525,11 +461,6 @@ def _parse(body: Sequence[str], form: Dialect, rows: int | None) -> Array:
     if line := _too_many_cells_message(body, form, len(values)):
         raise NotATable(line)
     return values
-
-
-def _lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
-    # Most lines are no comments, and a call for each would take a quarter of the time.
-    return (x for x in body if x.strip(EMPTY) and not ("#" in x and form.is_skipped_line(x)))
 
 
 def _line_numbers(body: Sequence[str], form: Dialect, rows: int) -> Array:
@@ -549,7 +480,7 @@ def _read_cells_at(
     """Return the cells of a `column` of labels or groups; None if a label is too long."""
     if column is None:
         return None
-    lines = itertools.islice(_lines(body, form), rows)
+    lines = itertools.islice(select_data_lines(body, form), rows)
     cells = form.read_column(lines, column)
     if column == form.roles.group:
         cells = [_hash_long_group_name(group) for group in cells]
@@ -559,63 +490,6 @@ def _read_cells_at(
 def _hash_long_group_name(name: str) -> str:
     """Replace a very long name by its digest: groups only have to differ from each other."""
     return name if len(name) <= _MAX_LABEL_CHARS else sha256(name.encode())
-
-
-def is_total(cell: str) -> bool:
-    """Return whether a cell has a word with which spreadsheets mark a row of totals."""
-    return _TOTAL.fullmatch(cell) is not None
-
-
-def _find_total_line(body: Sequence[str], form: Dialect) -> int | None:
-    """Return the index in `body` of the last row, if it is a spreadsheet's row of totals."""
-    last = next(
-        (index for index in reversed(range(len(body))) if not form.is_skipped_line(body[index])), 0
-    )
-    # In a column of labels, 'sum' may be a class.
-    labelled = form.roles.label == 0 or (form.columns and is_label(form.columns[0]))
-    return last if last and not labelled and is_total(form.split(body[last])[0]) else None
-
-
-def _find_truncated_line(body: Sequence[str], form: Dialect) -> int | None:
-    """Return the index in `body` of the last row, if the logger stopped in the middle of it."""
-    last = next(
-        (index for index in reversed(range(len(body))) if not form.is_skipped_line(body[index])), 0
-    )
-    if not last:
-        return None
-    cells = form.split(body[last])
-    # Missing cells show a cut. Otherwise only a line without a line end can be cut, in its last
-    # cell: that is then part of a label, or no number.
-    if len(cells) < form.width:
-        return last
-    if last < len(body) - 1 or len(cells) > form.width:
-        return None
-    if form.width - 1 not in form.used:
-        labelled = form.roles.label == form.width - 1
-        return last if labelled and _is_truncated_label(cells[-1], body[:last], form) else None
-    if not is_number(cells[-1]):
-        return last
-    # Without a line end, fewer decimals than in all lines before it are a sign too.
-    before = [form.split(line)[-1] for line in _lines(body[max(last - HEAD_LINES, 0) : last], form)]
-    alike = len(before) >= _MIN_ALIKE_LINES and len(set(map(_count_decimals, before))) == 1
-    return last if alike and _count_decimals(cells[-1]) < _count_decimals(before[0]) else None
-
-
-def _is_truncated_label(word: str, earlier: Sequence[str], form: Dialect) -> bool:
-    """Return whether a log's last `word` is a truncated form of an `earlier` line's label."""
-    is_prefix = False
-    for line in _lines(earlier[::-1], form):
-        label = "".join(form.split(line)[-1:])
-        if label == word:
-            return False
-        is_prefix = is_prefix or label.startswith(word)
-    return is_prefix
-
-
-def _count_decimals(cell: str) -> tuple[int, bool]:
-    """Return the number of digits after the decimal mark, and whether an exponent follows."""
-    match = re.search(r"[.,](\d*)([eE].*)?$", cell[-_MAX_LABEL_CHARS:])
-    return (len(match[1]), bool(match[2])) if match else (0, False)
 
 
 def _read_time_column(
@@ -632,7 +506,7 @@ def _read_time_column(
         if not signal.is_one_sensor:
             return None
         times = []
-    first = form.split(next(_lines(body, form), ""))
+    first = form.split(next(select_data_lines(body, form), ""))
     stamped = [
         position
         for position, cell in enumerate(first)
@@ -645,7 +519,7 @@ def _read_time_column(
         {*times, *stamped},
         key=lambda candidate: (":" not in "".join(first[candidate : candidate + 1]), candidate),
     )
-    lines = itertools.islice(_lines(body, form), rows)
+    lines = itertools.islice(select_data_lines(body, form), rows)
     cells = form.read_column(lines, column)
     clock = read_clock(form.columns[column] if form.columns else str(column + 1), cells)
     return replace(clock, is_spare=is_spare)
@@ -659,7 +533,7 @@ def _may_have_numeric_time(form: Dialect) -> bool:
 def _normalised_lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
     """Yield the rows with their numbers in the notation that NumPy reads."""
     used = frozenset(form.used)
-    for line in _lines(body, form):
+    for line in select_data_lines(body, form):
         if form.separator != "," and "." not in line and not form.needs_cell_rewrite:
             yield line.replace(",", ".")
         else:
@@ -669,9 +543,9 @@ def _normalised_lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
 
 def _too_many_cells_message(body: Sequence[str], form: Dialect, rows: int) -> str:
     """Return the error for a line with more cells than the others: NumPy skips these."""
-    if _are_all_whole(body, form, rows):
+    if are_all_whole(body, form, rows):
         return ""
-    for line in itertools.islice(_lines(body, form), rows):
+    for line in itertools.islice(select_data_lines(body, form), rows):
         separators = (
             len(line.split()) - 1 if form.separator == SPACE else line.count(form.separator)
         )

@@ -10,7 +10,7 @@ import csv
 import itertools
 import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
 from tinymlaas.data.samples.naming import LABELS, is_label
@@ -445,3 +445,9 @@ def with_decimal_mark(form: Dialect, body: Sequence[str]) -> Dialect:
         (number, form.split(line)) for number, line in marked
     )
     return replace(form, decimal=decimal, grouping=grouping)
+
+
+def select_data_lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
+    """Return the lines of `body` that are neither empty nor comments."""
+    # Most lines are no comments, and a call for each would take a quarter of the time.
+    return (x for x in body if x.strip(EMPTY) and not ("#" in x and form.is_skipped_line(x)))
