@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compiler_names import VECTOR_UNIT, admits_own_compiler, has_weights_block
+from tinymlaas.contract.compiler_names import VECTOR_UNIT, allows_native_compiler, has_weights_block
 from tinymlaas.contract.device import ESP32_P4, DeviceProfile, VectorUnit
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.order import CompileOrder, Payload
@@ -119,7 +119,9 @@ def _find_vector_unit(order: CompileOrder, board: DeviceProfile) -> VectorUnit |
     is_for_speed = order.objective is Objective.LATENCY and not order.race.weights
     is_limited = limits.loss is not None or limits.accuracy is not None
     is_updatable = has_weights_block(order.options) or order.quantiser_options().get("updatable")
-    may_use_unit = admits_own_compiler(order.compiler) and order.options.get(VECTOR_UNIT) != "off"
+    may_use_unit = (
+        allows_native_compiler(order.compiler) and order.options.get(VECTOR_UNIT) != "off"
+    )
     if not (is_for_speed and may_use_unit) or is_limited or is_updatable:
         return None
     if board.capability_class().cpu == ESP32_P4:

@@ -167,4 +167,4 @@ def unsupported_operators(compiler: CompilerDescription, summary: ModelSummary) 
     unsupported_uses = compiler.lacking(summary)
     reasons = [use.unsupported for use in sorted(unsupported_uses, key=lambda use: use.indices[0])]
     advice = [LIMIT_ADVICE[name] for name in compiler.accelerators if name in LIMIT_ADVICE]
-    return reasons and reasons + advice
+    return [*reasons, *advice] if reasons else []

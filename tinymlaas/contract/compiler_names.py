@@ -103,8 +103,8 @@ def predict_compiler(choice: str) -> str:
     return NATIVE if choice in RACES else choice
 
 
-def admits_own_compiler(choice: str) -> bool:
-    """Return whether our compiler may build a job with this value of ``--compiler``."""
+def allows_native_compiler(choice: str) -> bool:
+    """Return whether `NATIVE` may build a job with this value of ``--compiler``."""
     return compiler_of(predict_compiler(choice)) == NATIVE
 
 

@@ -132,7 +132,8 @@ def test_model_that_is_worse_on_the_users_samples_is_not_rolled_out(
 ) -> None:
     stored, data = StoredFleet(tmp_path), np.random.default_rng(0).integers(0, 60, (500, 4), "u1")
     stored.roll_out(good, data=data)
-    assert "former one here: no device runs one" in stored.fleet.remarks[-1]
+    ending = "former one here: no device runs one. Test it before it goes to all devices"
+    assert stored.fleet.remarks[-1].endswith(ending)
     with pytest.raises(Rejection, match=r"on 256 samples, against the module of net-1: .*answers"):
         stored.roll_out(deaf, data=data)
     assert len(stored.fleet.rollouts().rollouts) == 1

@@ -9,6 +9,7 @@ import pytest
 
 from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import HOST, Module
+from tests.support.compiler.operators.simulate import CORES
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 from tinymlaas.compiler.passes.summation_order import keep_summation_order
 from tinymlaas.contract.device import CapabilityClass, Core
@@ -108,7 +109,12 @@ def test_short_sums_and_ordinary_dense_layers_keep_their_plain_loops():
         n("AveragePool", "x", kernel_shape=[8, 16]),
         n("Softmax", n.dense(n("Flatten", "x"), 128, 2048)),
     )
-    assert "pairwise" not in built_for(n.model(*outputs), "small").source
+    model = n.model(*outputs)
+    assert "pairwise" not in built_for(model, "small").source
+    tiled = generate(model, ModelFormat.ONNX, CORES["m4"], "m", {"objective": "latency"})
+    assert "pairwise" not in tiled.source
+    # Linux's library always defines the vector function, so only a call counts.
+    assert "vec_pairwise_add(partial" not in built_for(model).source
 
 
 def test_sums_before_a_dynamic_range_layer_keep_the_order_of_litert():

@@ -76,12 +76,16 @@ class Pair:
         name = "tinymlaas_broker_connections_total"
         return [metric_total(scheduler.process, name) for scheduler in self.schedulers]
 
-    def await_steady_connections(self) -> list[float]:
-        """Return their counts, once a scheduler that has stepped back has connected again."""
-        connections = self.count_connections()
-        if eventually(lambda: self.count_connections() != connections, _RECONNECT_SECONDS):
-            return self.await_steady_connections()
-        return connections
+    def wait_until_reconnected(self) -> None:
+        """Wait until no scheduler opens a new connection, as one does after stepping back."""
+
+        def is_count_stable() -> bool:
+            connections = self.count_connections()
+            return not eventually(
+                lambda: self.count_connections() != connections, _RECONNECT_SECONDS
+            )
+
+        until(is_count_stable)
 
 
 @pytest.fixture(scope="module")
@@ -122,7 +126,8 @@ def test_a_job_ends_beside_a_standby_that_can_read(pair: Pair, fault: str) -> No
 def test_a_fault_that_all_share_moves_no_work(pair: Pair, fault: str) -> None:
     pair.mend()
     job_id = f"shared_{fault}"
-    connections = pair.await_steady_connections()
+    pair.wait_until_reconnected()
+    connections = pair.count_connections()
     for scheduler in pair.schedulers:
         scheduler.set_fault(fault)
     pair.client.submit(job_id, pair.stub.order("a", job_id))

@@ -82,7 +82,7 @@ def list_cases() -> Iterator[Case]:
     yield from _classical_models()
     yield from _rare_layers()
     yield from _unusual_convolutions()
-    yield from _layers_of_the_sweep()
+    yield from _list_cases_for_rare_kernels()
 
 
 def _fixed_and_updatable(boards: Sequence[str], options: str = "") -> list[Build]:
@@ -253,8 +253,8 @@ def _unusual_convolutions() -> Iterator[Case]:
     yield Case("unusual global pool", _global_pool(), [(AVR, _LEAST_RAM), (MSP430, _LEAST_RAM)])
 
 
-def _layers_of_the_sweep() -> Iterator[Case]:
-    """Only these layers, at such sizes, get some of the kernels."""
+def _list_cases_for_rare_kernels() -> Iterator[Case]:
+    """Yield layers of the kernel sweep, at sizes that get kernels which no other case reaches."""
     series_by_name = {series.name: series for series in SERIES}
     for name, sides, builds in (
         ("CONV_2D 1x1/1 int8", Sides(16, 16, 1024, 32), [(M4, _UPDATABLE)]),

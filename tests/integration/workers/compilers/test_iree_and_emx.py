@@ -55,8 +55,8 @@ def test_iree_compiles_int8_bit_exactly_into_its_own_object(cache):
     assert archive.manifest.compiler.version == "3.14.0"
 
 
-def test_a_shipped_program_starts_without_the_clones_root_on_the_path(cli: Cli):
-    """The tests' own processes have that root on their path, and a user's command has not."""
+def test_emx_compiles_from_an_editable_install(cli: Cli):
+    """The tests' own processes have the clone's root on their path, and a user's has not."""
     options = ("--board", "host", "--compiler", "emx")
     ran = cli.run_unforked("compile", DIGITS / "digits.onnx", *options)
     assert ran.status == 0, ran.err

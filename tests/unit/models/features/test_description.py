@@ -147,7 +147,7 @@ def test_clips_in_a_batch_are_independent() -> None:
     [
         (np.zeros((16000, 2)), r"2 samples are too few.*time is its last axis"),
         (np.zeros((16000, 1)), "time is its last axis"),
-        (np.full(500, -900.0), "reach 900, but the sensor's range ends at ±1. .* as int16$"),
+        (np.full(500, -900.0), r"reach 900, but the sensor's range ends at ±1\. .* as int16$"),
         (np.full(500, np.nan), "NaN"),
         (np.full(500, 1 << 20), "16-bit"),
         (np.zeros(500, np.uint8), "not as uint8"),

@@ -14,7 +14,8 @@ from enum import StrEnum, auto
 from functools import cache, lru_cache
 from itertools import cycle, islice
 
-from tests.integration.compiler.operators.sweep.series import SERIES, Series, Sides, Specimen
+from tests.integration.compiler.operators.sweep.series import SERIES, Series, Sides
+from tests.integration.compiler.operators.sweep.specimens import Specimen
 from tests.support.compiler.operators.simulate import CORES
 from tinymlaas.compiler.build import assemble, generic_kernels, with_fused_layers
 from tinymlaas.compiler.built_module import BuiltModule

@@ -21,7 +21,7 @@ import numpy as np
 from elftools.elf.elffile import ELFFile
 
 from tests.integration.compiler.operators.sweep.cases import PREFIX, SweepCase
-from tests.integration.compiler.operators.sweep.series import INFERENCES
+from tests.integration.compiler.operators.sweep.specimens import INFERENCES
 from tests.support.compiler.int8_graphs import P4, S3
 from tests.support.compiler.operators.simulate import CORES
 from tinymlaas import sandbox

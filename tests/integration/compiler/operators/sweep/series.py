@@ -4,13 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import partial
 from typing import NamedTuple
 
 import numpy as np
 from onnx import TensorProto, helper
 
 import tinymlaas
+from tests.integration.compiler.operators.sweep.specimens import (
+    INFERENCES,
+    HandMadeProgram,
+    ModelFile,
+    Specimen,
+)
 from tests.support.compiler import rounded_networks
 from tests.support.compiler.banded_models import draw_banded
 from tests.support.compiler.chain_graphs import Chain
@@ -28,20 +34,11 @@ from tinymlaas.compiler.layers import ExternalCallLayer
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
-from tinymlaas.compiler.pipeline import to_decomposed_graph, to_graph, to_program
-from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
-from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.features.extraction import Extractor
 from tinymlaas.models.features.image import preprocess
-from tinymlaas.models.reference import open_reference
-from tinymlaas.models.summary import inspect
 
-Tensors = Sequence[np.ndarray]
-INFERENCES = 2
-"""Of each module, one after the other."""
-_FLOAT_TOLERANCE = 1e-4  # of the largest output
 _INTEGERS = ("int8", "int16")
 _USUAL_TYPES = (*_INTEGERS, "float32")
 
@@ -58,106 +55,12 @@ class Sides(NamedTuple):
 
 
 @dataclass(frozen=True, eq=False)
-class Example:
-    """Inputs for each inference, and the reference's outputs.
-
-    An integer output may be off by `steps`, and a float by `_FLOAT_TOLERANCE`.
-    """
-
-    inputs: Sequence[Tensors]
-    outputs: Sequence[Tensors]
-    steps: int = 0
-
-    def find_difference(self, outputs: Sequence[Tensors]) -> str:
-        """Return how a module's `outputs` are wrong; nothing if they are right."""
-        for inference, pair in enumerate(zip(outputs, self.outputs, strict=True)):
-            for actual, expected in zip(*pair, strict=True):
-                distance = abs(actual.astype(float).ravel() - expected.ravel())
-                is_float = expected.dtype.kind == "f"
-                tolerance = (
-                    _FLOAT_TOLERANCE * max(abs(expected).max(), 1) if is_float else self.steps
-                )
-                if (wrong := np.flatnonzero(~(distance <= tolerance))).size:
-                    index = wrong[0]
-                    return (
-                        f"inference {inference}: {wrong.size} of {distance.size} elements differ; "
-                        f"element {index} is {actual.flat[index]}, not {expected.flat[index]}"
-                    )
-        return ""
-
-
-class ModelFile:
-    """A TFLite or ONNX file, whose reference is TFLM, LiteRT or onnxruntime."""
-
-    def __init__(self, data: bytes, *, positive_inputs: bool = False) -> None:
-        self.data = data
-        self._inspection = inspect(data, "model")
-        self._positive_inputs = positive_inputs
-
-    def lower(self, switches: Switches) -> Program:
-        model = self._inspection
-        if model.format is ModelFormat.ONNX:
-            graph = to_decomposed_graph(model.model, switches)
-        else:
-            graph = to_graph(model.model, model.format, switches)
-        return to_program(graph, switches, model.summary)
-
-    @cached_property
-    def example(self) -> Example:
-        model = self._inspection
-        rng = np.random.default_rng(0)
-        reference = open_reference(model.model, model.format, model.summary.dtype)
-        inputs = [
-            [
-                _draw_input(rng, spec, positive=self._positive_inputs)
-                for spec in model.summary.inputs
-            ]
-            for _ in range(INFERENCES)
-        ]
-        return Example(inputs, [*map(reference.run, inputs)], steps=int(not reference.exact))
-
-
-@dataclass(frozen=True, eq=False)
-class HandMadeProgram:
-    """A program with a layer that no model file becomes. `compute` is its reference."""
-
-    program: Program
-    compute: Callable[[np.ndarray], np.ndarray]
-    """Takes the inputs of all inferences, stacked, and returns their outputs."""
-
-    def lower(self, switches: Switches) -> Program:
-        return self.program
-
-    @cached_property
-    def example(self) -> Example:
-        (number,) = self.program.inputs
-        rng = np.random.default_rng(0)
-        inputs = np.stack(
-            [_draw_input(rng, self.program.values[number]) for _ in range(INFERENCES)]
-        )
-        return Example(inputs[:, None], np.asarray(self.compute(inputs))[:, None])
-
-
-Specimen = ModelFile | HandMadeProgram
-
-
-@dataclass(frozen=True, eq=False)
 class Series:
     """A kind of layer. Its `long_sides` are also tried at the limits of instructions."""
 
     name: str
     write: Callable[[Sides], Specimen]
     long_sides: Sequence[str] = ("depth",)
-
-
-def _draw_input(
-    rng: np.random.Generator, tensor: TensorSpec | Value, *, positive: bool = False
-) -> np.ndarray:
-    dtype = np.dtype(tensor.dtype.value)
-    if dtype.kind == "f":
-        return rng.uniform(0.05 if positive else -2, 2, tensor.shape).astype(dtype)
-    limits = np.iinfo(dtype)
-    return rng.integers(1 if positive else limits.min, limits.max + 1, tensor.shape).astype(dtype)
 
 
 # Layers of TFLite. Each function adds its layer to a graph, and returns the result.
@@ -206,13 +109,15 @@ def _depth_multiplier(sides: Sides) -> ModelFile:
     return ModelFile(net.conv(None, window, padding=1, multiplier=multiplier).finish().to_bytes())
 
 
-def _shifted_convolution(window, sides: Sides, *, is_depthwise: bool = False) -> ModelFile:
+def _write_power_of_two_convolution(
+    window, sides: Sides, *, is_depthwise: bool = False
+) -> ModelFile:
     """Write a layer whose sums are mostly rescaled by powers of two."""
     net = PowerNetwork(sum(sides), (1, sides.height, sides.width, sides.depth))
     return ModelFile(net.conv(None if is_depthwise else sides.count, window).finish().to_bytes())
 
 
-def _shifted_dense(sides: Sides) -> ModelFile:
+def _write_power_of_two_dense(sides: Sides) -> ModelFile:
     net = PowerNetwork(sum(sides), (sides.height, sides.depth))
     return ModelFile(net.dense(sides.count, sides.depth).finish().to_bytes())
 
@@ -341,10 +246,10 @@ def _weighted_layers() -> Iterator[Series]:
         yield from _tflite(name, partial(_idle_depthwise, window), _INTEGERS, trained=True)
     for window in ((1, 1), (3, 3)):
         name = f"CONV_2D {window[0]}x{window[1]} shifted"
-        yield Series(name, partial(_shifted_convolution, window), ("depth", "count"))
-    shifted_depthwise = partial(_shifted_convolution, (3, 3), is_depthwise=True)
+        yield Series(name, partial(_write_power_of_two_convolution, window), ("depth", "count"))
+    shifted_depthwise = partial(_write_power_of_two_convolution, (3, 3), is_depthwise=True)
     yield Series("DEPTHWISE_CONV_2D 3x3 shifted", shifted_depthwise, ("depth", "width"))
-    yield Series("FULLY_CONNECTED shifted", _shifted_dense, ("depth", "count"))
+    yield Series("FULLY_CONNECTED shifted", _write_power_of_two_dense, ("depth", "count"))
     yield from _tflite("TRANSPOSE_CONV", _transposed, _INTEGERS, "depth count")
     yield from _tflite("FULLY_CONNECTED", _dense, _USUAL_TYPES, "depth count")
     yield from _tflite("FULLY_CONNECTED deep", _deep_dense, ["int8"], "depth count")
@@ -536,7 +441,7 @@ def _layer_norm(sides: Sides) -> bytes:
     return net.model(net("LayerNormalization", "x", *net.weights(2, sides.depth)))
 
 
-def _swish(sides: Sides, *, after_convolution: bool) -> bytes:
+def _write_fusable_swish(sides: Sides, *, after_convolution: bool) -> bytes:
     """Write steps that Linux's kernels fuse. The convolution makes vector kernels worthwhile."""
     net = Net(1, sides.depth, 4 + sides.height, 4 + sides.width)
     convolution = net.conv("x", sides.count, sides.depth, 3, 3, pads=[1, 1, 1, 1])
@@ -629,8 +534,10 @@ def _onnx_layers() -> Iterator[Series]:
     yield _onnx("dense with int8 weights", _rounded_dense, "depth count")
     yield _onnx("LSTM with int8 weights", _rounded_lstm, "depth")
     yield _onnx("LayerNormalization", _layer_norm, "depth")
-    yield _onnx("swish float32", partial(_swish, after_convolution=False), "width")
-    yield _onnx("convolution and swish", partial(_swish, after_convolution=True), "count")
+    yield _onnx("swish float32", partial(_write_fusable_swish, after_convolution=False), "width")
+    yield _onnx(
+        "convolution and swish", partial(_write_fusable_swish, after_convolution=True), "count"
+    )
     yield _onnx("distances", _distances, "depth count")
     yield _onnx("SVM", _svm, "depth count")
     yield _onnx("trees", _trees)
