@@ -41,7 +41,7 @@ from tinymlaas.cli.probe_options import (
     probe_connection,
 )
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.device import Core
+from tinymlaas.contract.core_names import Core
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.system.settings import api_url
