@@ -20,7 +20,7 @@ Each row has the cycles that others measured on a chip, and our modelled cycles 
 A negative error means that the chip is slower than modelled.
 Rows that were *set aside* had no part in correcting the model.
 A result's `time error` is computed from these rows, which are in `tinymlaas/targets/published_times.csv`.
-It is unknown for a board [whose memory is left out](../design/timing-model.md#memories).
+It is unknown for a board [whose memory is left out](../design/timing.md#memories).
 
 | core | times | error | within 20% | of those set aside |
 | --- | ---: | ---: | ---: | ---: |"""  # noqa: E501 - a sentence to a line
