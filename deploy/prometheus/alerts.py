@@ -340,7 +340,7 @@ WORK = (
         wait="0m",
         severity=CRITICAL,
         summary="Modules of pool {{ $labels.pool }} cannot be signed",
-        description="Unsigned modules are not delivered. Each task is retried five times.",
+        description="Jobs wait for a signer that does not answer, and fail if it refuses.",
         panel="slo.signatures",
     ),
 )

@@ -805,7 +805,7 @@ tests:
         pool: tvm
       exp_annotations:
         summary: Modules of pool tvm cannot be signed
-        description: Unsigned modules are not delivered. Each task is retried five times.
+        description: Jobs wait for a signer that does not answer, and fail if it refuses.
         runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaassigningfails
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=6
 - name: TinymlaasUnroutable fires

@@ -256,7 +256,7 @@ spec:
         severity: critical
       annotations:
         summary: Modules of pool {{ $labels.pool }} cannot be signed
-        description: Unsigned modules are not delivered. Each task is retried five times.
+        description: Jobs wait for a signer that does not answer, and fail if it refuses.
         runbook_url: https://docs.example.com/tinymlaas/farm/runbooks.html#tinymlaassigningfails
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=6
     - alert: TinymlaasUnroutable
