@@ -48,9 +48,7 @@ def test_jobs_are_listed_and_counted_after_a_scheduler_is_killed(tmp_path: Path)
         send("slow", "60000", "commit=slow")
         assert [len(client.jobs(labels=f"commit={x}").jobs) for x in ("slow", "x")] == [1, 0]
         client.cancel("slow")
-        # A kill in the middle of this write would leave the job uncounted
-        # (docs/reference/farm.md#how-usage-is-counted). The records that follow are the ones that
-        # the next scheduler has to find.
+        # Once these jobs are counted, the next scheduler has only the records below to find.
         until(lambda: sum(each.jobs for each in client.usage().months.values()) == 3)
         running.schedulers[0].kill()
         for number in range(40):
