@@ -172,7 +172,8 @@ class CompiledModel:
     `report` has the figures of the chosen candidate, and `result` those of all candidates.
     `report("report.html")` writes the HTML report of the job, by default beside the module.
     `remarks` are notes and warnings for the user. In a notebook it displays itself.
-    It has `predict_proba(samples)` if the estimator that it was compiled from has.
+    It has `predict_proba(samples)` if the estimator that it was compiled from has,
+    unless that is a classifier with several outputs.
     """
 
     path: Path
