@@ -443,7 +443,9 @@ def _layer_norm(sides: Sides) -> bytes:
 
 def _write_fusable_swish(sides: Sides, *, after_convolution: bool) -> bytes:
     """Write steps that Linux's kernels fuse. The convolution makes vector kernels worthwhile."""
-    net = Net(1, sides.depth, 4 + sides.height, 4 + sides.width)
+    # With a long side, only an image of one row fits into the simulators' memories.
+    height = 1 if max(sides) > 100 else 4 + sides.height
+    net = Net(1, sides.depth, height, 4 + sides.width)
     convolution = net.conv("x", sides.count, sides.depth, 3, 3, pads=[1, 1, 1, 1])
     x = convolution if after_convolution else "x"
     swish = net("Mul", x, net("Sigmoid", x))
