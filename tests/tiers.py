@@ -16,7 +16,7 @@ import re
 COSTLY_UNIT_FILES = {
     "cli": "cache_folder imports keys_commands",
     "client/audit": "new_signatures",
-    "client/fleet": "agent_export large_fleet",
+    "client/fleet": "agent_export fleet_keys large_fleet",
     "client/jobs": "following store_gc timeouts",
     "client/jobs/embedded": "race",
     "client/orders": "class_files known_samples orders",
@@ -39,12 +39,15 @@ COSTLY_UNIT_FILES = {
     "compiler/stream": "bad_readings caches sliding stacked_caches state",
     "compiler/updatable": "encoder floats layers programs trees",
     "contract": "asyncapi costly_texts",
-    "data/evaluate": "dependence detection evaluation task_metrics",
-    "data/samples": "array_layout copies logs role_rules tables whole_data_set",
+    "data/evaluate": "box_layouts dependence detection evaluation task_metrics",
+    "data/samples": (
+        "array_layout copies logs one_reader resampling role_rules several_sensors tables "
+        "whole_data_set"
+    ),
     "data/user_files": "excerpts",
     "deploy": "*",
     "devices": (
-        "agent_weights firmware_overlap idle_server released_agent rollout_answers "
+        "agent_weights delta firmware_overlap idle_server released_agent rollout_answers "
         "rollout_evaluation"
     ),
     "docs": "*",
@@ -54,8 +57,8 @@ COSTLY_UNIT_FILES = {
     "models/features": "diagnosis libraries motion_axes variants",
     "models/graph": "accumulators other_format quantised_conversion",
     "models/graph/from_onnx": (
-        "classical decompositions dynamic exported_forms int8_operators quantised_onnx selection "
-        "trained_quantised"
+        "classical decompositions dynamic early_rounding exported_forms int8_operators "
+        "quantised_onnx selection trained_quantised"
     ),
     "models/onnx": "ml resampling upgrade",
     "models/tflite": "checks tensor_lists",
@@ -68,7 +71,8 @@ COSTLY_UNIT_FILES = {
     "module/verify/probe": "*",
     "prepare/compression": "*",
     "prepare/training": (
-        "capacity near_copies packing previews search tables time_order verdict whole_takes"
+        "capacity former_model near_copies packing previews search tables time_order verdict "
+        "whole_takes"
     ),
     "project": "browser_lookup docs extras layers packages parallel_runs setup skips test_run",
     "system": "routes tls",
