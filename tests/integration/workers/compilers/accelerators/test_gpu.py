@@ -21,7 +21,6 @@ from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.stream.networks import KEYWORD_FRAMES, keywords
 from tests.support.compiler.stream.running import ending, recording
 from tests.support.optional import needs, optional
-from tests.support.workers.compilers.ethos_u.graphs import GRAPHS
 from tests.support.workers.compilers.ethos_u.running import network
 from tests.support.workers.compilers.gpu.running import write_mock_nvcc
 from tinymlaas.models.summary import inspect
@@ -110,9 +109,14 @@ def build_webgpu_runner(folder: Path) -> None:
 @pytest.mark.slow
 def test_no_runner_takes_llvmpipe_for_loops_that_it_cuts_short(cli: Cli, tmp_path: Path) -> None:
     """Mesa's limit is LP_MAX_TGSI_LOOP_ITERATIONS; other devices give the right outputs."""
-    (tmp_path / "net.tflite").write_bytes(GRAPHS["long_rows"].to_bytes())
+    # One thread searches for a position, whereas many share a long sum.
+    model = parser.parse_model(
+        '<ir_version: 8, opset_import: ["" : 17]> g (float[1, 70000] x) => (int64[1, 1] i) '
+        "{ i = ArgMax <axis = 1> (x) }"
+    )
+    (tmp_path / "net.onnx").write_bytes(model.SerializeToString())
     (tmp_path / "main.c").write_text(MAIN)
-    cli("compile", str(tmp_path / "net.tflite"), "--board", "gpu", "-o", str(tmp_path))
+    cli("compile", str(tmp_path / "net.onnx"), "--board", "gpu", "-o", str(tmp_path))
     is_llvmpipe = "llvmpipe" in cli("verify", ZIP, "--gpu", "webgpu").out
     ran = cli("verify", str(tmp_path / ZIP), "--gpu", "webgpu")
     assert (ran.status != 0) == is_llvmpipe
