@@ -13,7 +13,7 @@ from tests.support.optional import optional
 from tests.support.project.project import ROOT
 from tinymlaas.system import guardian
 
-LAST_RELEASE = "04c33a1b1"  # 0.8.0
+LAST_RELEASE = "a062e4a0e"  # 0.9.0
 _FOLDERS = ("broker", "deploy", "scheduler", "storage", "tinymlaas", "workers")
 
 
