@@ -22,20 +22,16 @@ _WARP_SCHEDULERS = 4
 _RESIDENT_WARPS = 24  # as many as have room for their registers, with tiles of a usual size
 _LINE_WORDS = 32
 _CYCLES = {
-    "blocks": 15.0,
-    "warps": 60.0,
-    "products": 0.7,
-    "addresses": 3.0,
-    "loaded words": 0.5,
-    "cache lines": 0.5,
-    "fetched words": 0.07,
-    "waits": 300.0,
-    "barriers": 80.0,
-    "shared words": 4.0,
-    "serial sums": 6.0,
-    "outputs": 15.0,
+    "blocks": 100.0,
+    "words in turn": 24.0,
+    "loaded words": 0.76,
+    "cache lines": 0.43,
+    "fetched words": 0.03,
+    "shared words": 2.4,
+    "serial sums": 12.0,
+    "outputs": 33.0,
 }
-"""The cycles for each unit of work, estimated from the architecture and not measured.
+"""The cycles for each unit of work, fitted to the times of 4,632 tilings on an H200.
 
 Kinds of work overlap, so most cost less than they do alone.
 """
@@ -215,14 +211,10 @@ def count_work(tiling: Tiling) -> dict[str, float]:
     fetched_lines = tiling.block_rows * shape.taps**0.5 + tiling.block_columns * shape.taps
     return {
         "blocks": blocks,
-        "warps": rounds,
-        "products": rounds * turns * tiling.products_per_turn,
-        "addresses": rounds * (tiling.tap_turns * tiling.rows + turns * row_loads),
+        "words in turn": turns * words,
         "loaded words": warps * turns * words,
         "cache lines": warps * turns * row_loads * -(-places // places_per_line),
         "fetched words": blocks * fetched_lines * shape.depth,
-        "waits": waves * -(-turns // tiling.unrolled_turns),
-        "barriers": waves * is_shared,
         "shared words": warps * tile * is_shared,
         "serial sums": waves * finished_outputs * tiling.sharers * is_shared,
         "outputs": rounds * finished_outputs,
