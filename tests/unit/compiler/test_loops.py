@@ -11,11 +11,11 @@ from tests.support.compiler.loop_models import _COUNT, _ROWS, _STATE, _TURNS, _c
 from tests.support.compiler.operators.options import (
     AddOptions,
     ConcatenationOptions,
-    UnidirectionalSequenceLSTMOptions,
     WhileOptions,
 )
 from tests.support.compiler.operators.running import HOST, Oracle, compiled
 from tests.support.compiler.operators.schema import Model, Op, T
+from tests.support.compiler.operators.sequence_layers import float_lstm
 from tests.support.compiler.small_graphs import STEPS, int8_recurrence
 from tests.support.workers.compilers.tvm import harness
 from tinymlaas.compiler.lower.lowering import lower
@@ -105,13 +105,8 @@ def test_unsupported_while_loops_are_refused(how: dict, reason: str) -> None:
 
 @pytest.mark.parametrize("batch", [1, 3])
 def test_a_fused_lstm_of_floats_keeps_its_state_as_in_tflm(batch: int, tmp_path: Path) -> None:
-    model, rng, size = Model(), np.random.default_rng(0), 9
-    numbers = [model.input(T((batch, 6, 4), "float32"))]
-    shapes = [(size, 4)] * 4 + [(size, size)] * 4 + [None] * 3 + [(size,)] * 4 + [None] * 2
-    numbers += [_constant(model, rng.normal(0, 1, s), "float32") if s else -1 for s in shapes]
-    numbers += [model.add(T((batch, size), "float32", variable=True)) for _ in range(2)] + [-1] * 4
-    options, result = UnidirectionalSequenceLSTMOptions(4, 0.8), T((batch, 6, size), "float32")
-    model.outputs.append(model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", numbers, result, options))
+    model, rng = Model(), np.random.default_rng(0)
+    model.outputs.append(float_lstm(model, rng, model.input(T((batch, 6, 4), "float32")), size=9))
     module, oracle = compiled(model.to_bytes(), tmp_path), Oracle(model.to_bytes())
     for x in rng.normal(0, 1, (3, batch, 6, 4)).astype(np.float32):
         np.testing.assert_allclose(module.run([x])[0], oracle.run([x], 1)[0], atol=2e-6)

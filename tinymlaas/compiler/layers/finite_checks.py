@@ -22,6 +22,8 @@ from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.float_limits import FLOAT_MAX, has_huge_values
 
+NO_ANSWER_BYTES = {DType.FLOAT32: 0xFF, DType.INT32: 0, DType.INT64: 0, DType.BOOL: 0}
+"""What an inference without an answer leaves in its outputs: NaN, and label 0. Others stay."""
 _COPIES = (ReshapeLayer, MoveLayer, HistoryLayer, GatherLayer, ScatterLayer, ScatterNdLayer)
 _Bounded = BinaryF32Layer | ConvolutionF32 | BandedF32Layer
 

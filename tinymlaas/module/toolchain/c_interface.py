@@ -125,8 +125,8 @@ _ON_GPU = "The GPU's driver allocates memory and makes system calls. All else"
 _GPU_RULES = """\
  *
  * All instances share one GPU, so do not run two at the same time.
- * Any status but 0 is an error: CUDA's cudaError_t, or with WebGPU -2 without a device and -3
- * for a device's error.
+ * The GPU's errors are CUDA's cudaError_t, or with WebGPU -2 without a device and -3 for a
+ * device's error.
 """
 
 _RESET = """

@@ -24,6 +24,8 @@ import numpy as np
 from numpy.typing import ArrayLike, NDArray
 
 LLVMPIPE_ITERATIONS = 65535  # LP_MAX_TGSI_LOOP_ITERATIONS in Mesa, for all loops of a kernel
+_NOT_FINITE = -1000  # TINYMLAAS_NOT_FINITE is no error of the device: the outputs show it
+_HUGE = 2.0**100  # a state whose layers stop at the largest float has overflowed from here on
 # What a module's C calls in place of the network: it leads back to Python.
 _CALLBACK = """
 #include <stdint.h>
@@ -69,7 +71,10 @@ class Module:
         self.software: bool = self._runner.software
 
     def __call__(self, *inputs: ArrayLike) -> list[NDArray[Any]]:
-        """Run one inference. A quantised input takes its integers, not real numbers."""
+        """Run one inference. A quantised input takes its integers, not real numbers.
+
+        If a module with state gets NaN or infinity, its float outputs are NaN, and it goes on.
+        """
         if len(inputs) != len(self._inputs):
             raise ValueError(f"the module has {len(self._inputs)} input(s), not {len(inputs)}")
         for view, array in zip(self._inputs, map(np.asarray, inputs), strict=True):
@@ -104,8 +109,9 @@ def _convert_input(array: NDArray[Any], view: NDArray[Any]) -> NDArray[Any]:
 
 
 def _load_plan(folder: Path) -> Any:
-    # Modules from before 0.9.0 have no state on the GPU.
-    return {"state_bytes": 0} | json.loads((folder / "src" / "gpu" / "plan.json").read_bytes())
+    # Modules from before 0.9.0 have no state on the GPU, and those of 0.9.0 do not guard it.
+    defaults = {"state_bytes": 0, "checked_inputs": [], "checked_states": []}
+    return defaults | json.loads((folder / "src" / "gpu" / "plan.json").read_bytes())
 
 
 class _ModuleCLibrary:
@@ -212,8 +218,22 @@ class _WebGpu:
     def reset(self) -> None:
         self.arena[self._plan["input_bytes"] :][: self._first_state.size] = self._first_state
 
-    @_wrap_device_errors()
     def run(self) -> None:
+        """Run the kernels, and guard the state as the runners in C do."""
+        if all(map(self._is_finite, self._plan["checked_inputs"])):
+            self._run_kernels()
+            if all(map(self._is_finite, self._plan["checked_states"])):
+                return
+            self.reset()
+        for output in self._plan["no_answer"]:
+            self.arena[output["offset"] :][: output["size"]] = output["byte"]
+
+    def _is_finite(self, tensor: dict[str, int]) -> bool:
+        floats = np.frombuffer(self.arena.data, np.float32, tensor["count"], tensor["offset"])
+        return bool((np.abs(floats) < (_HUGE if tensor["saturates"] else np.inf)).all())
+
+    @_wrap_device_errors()
+    def _run_kernels(self) -> None:
         # The state lies between the inputs and the outputs, and travels with both.
         start = self._plan["input_bytes"]
         size = self._plan["state_bytes"] + self._plan["output_bytes"]
@@ -281,7 +301,7 @@ class _Cuda:
         self._address = ctypes.c_void_p(arena.ctypes.data)
 
     def _check(self, status: int) -> None:
-        if status != 0:
+        if status not in (0, _NOT_FINITE):
             raise GpuError(f"CUDA cannot run it: {self._describe(status).decode()}")
 
 

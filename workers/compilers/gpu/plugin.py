@@ -103,6 +103,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     Raises:
         UnsupportedModel: the model cannot be compiled.
     """
+    from tinymlaas.compiler.layers.finite_checks import find_checked_inputs, find_checked_states
     from tinymlaas.compiler.wrapper import needs_wrapper, wrap_compiled_network, wrapper_file_name
     from tinymlaas.workers.compilers.gpu.launches import LaunchPlan
     from tinymlaas.workers.compilers.gpu.lowering import lower_model
@@ -123,7 +124,7 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     # Features, window and state are computed on the CPU, around the network's own functions.
     wrapper_file = wrapper_file_name(task.name) if needs_wrapper(task) else None
     prefix = f"{task.name}_net" if wrapper_file else task.name
-    files = generate_files(task.name, launches, prefix=prefix, core=wrapper_file)
+    files = generate_files(task.name, program, launches, prefix=prefix, core=wrapper_file)
     memory = launches.memory
     io_tensors = [
         ArenaTensor(spec=spec, offset=WORD_BYTES * start)
@@ -140,6 +141,8 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
         arena=ArenaPlan(size=WORD_BYTES * memory.words),
         stateful=state.size > 0,
         state=state if state.size else None,
+        checked_inputs=tuple(map(program.inputs.index, find_checked_inputs(program))),
+        checks_state=bool(find_checked_states(program)),
         sources=(f"{task.name}_cpu.c",),
         cflags=("-fno-strict-aliasing", "-fwrapv", "-ffp-contract=off"),
         weight_bytes=len(launches.constants.data),

@@ -32,3 +32,17 @@ def lstm(
     options = UnidirectionalSequenceLSTMOptions(4, float(rng.choice([0, 1, 10])), 0.0, True)
     target = T((steps, batch, size), "int8", *hidden)
     model.outputs.append(model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", numbers, target, options))
+
+
+def float_lstm(model: Model, rng: Random, x: int, size: int) -> int:
+    """Add an LSTM of floats over the tensor `x` [batch, steps, depth], and return its output."""
+    batch, steps, depth = model.tensors[x].shape
+    shapes = [(size, depth)] * 4 + [(size, size)] * 4 + [None] * 3 + [(size,)] * 4 + [None] * 2
+    numbers = [
+        model.add(T(shape, "float32", data=rng.normal(0, 1, shape).astype("f"))) if shape else -1
+        for shape in shapes
+    ]
+    numbers += [model.add(T((batch, size), "float32", variable=True)) for _ in range(2)] + [-1] * 4
+    options = UnidirectionalSequenceLSTMOptions(4, 0.8)
+    target = T((batch, steps, size), "float32")
+    return model.op("UNIDIRECTIONAL_SEQUENCE_LSTM", [x, *numbers], target, options)
