@@ -55,7 +55,9 @@ def _size(count: int) -> str:
 def _files() -> Rows:
     zips = file_formats._LIMITS
     return {
-        "model file": f"{_size(MODEL.file_bytes)}, with external data",
+        "model file": (
+            f"{_size(MODEL.file_bytes)}, with external data; on a farm {_size(MAX_FILE_BYTES)}"
+        ),
         "operators; constants; functions or subgraphs": (
             f"{MODEL.nodes:,}; {MODEL.tensors:,}; {MODEL.functions:,}"
         ),

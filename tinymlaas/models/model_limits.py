@@ -32,12 +32,12 @@ class ModelLimits:
         rank: The dimensions of one tensor.
     """
 
-    file_bytes: int = 64 * 1024 * 1024
+    file_bytes: int = 256 * 1024 * 1024
     nodes: int = 10_000
-    tensor_bytes: int = 256 * 1024 * 1024
+    tensor_bytes: int = 512 * 1024 * 1024
     visited: int = 400_000
-    activation_bytes: int = 64 * 1024 * 1024
-    macs: int = 5_000_000_000
+    activation_bytes: int = 512 * 1024 * 1024
+    macs: int = 50_000_000_000
     summary_bytes: int = 1024 * 1024
     fields: int = 1_000_000
     packed: int = 16 * 1024 * 1024

@@ -8,12 +8,12 @@ from pathlib import Path
 from tinymlaas.client.orders.model_files import read_model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import TensorSpec, format_shape
 from tinymlaas.data.samples import ModelTensors, Samples
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.quantising import quantised, real_values
 from tinymlaas.module.signing.provenance import ExternalParameters
 from tinymlaas.module.source_digest import service_digest
@@ -33,7 +33,7 @@ def open_original(
     Raises:
         Rejection: it is no model, or its inputs and outputs are not those of the module.
     """
-    data = read_model(path, limit=MAX_FILE_BYTES)
+    data = read_model(path, limit=DEFAULT_LIMITS.file_bytes)
     store = MemoryStore()
     source = ModelSource(sha256(data), path.name, lambda: data)
     inspection = inspect_cached(

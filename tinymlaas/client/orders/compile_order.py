@@ -148,6 +148,7 @@ def _collect_input_files(model: UserFile, options: Options, *, for_farm: bool) -
     # Its flag says whether all samples are taken, and not only as many as calibration needs.
     open_samples: Callable[[Samples, str, bool, Options], UserFile] = open_job_samples
     if for_farm:
+        check_job_file_size(model, "model")
         open_samples = functools.partial(_pack_samples_for_farm, model=files[0])
     is_compressed = options.max_loss is not None
     if options.calibration is not None:

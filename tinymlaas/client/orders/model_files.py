@@ -19,18 +19,18 @@ from pydantic import ValidationError
 
 from tinymlaas.client.orders.sample_files import DATA, collect_job_samples, open_job_samples
 from tinymlaas.client.orders.stored_conversions import convert_file_once
-from tinymlaas.client.orders.uploads import Upload, check_job_file_size
+from tinymlaas.client.orders.uploads import Upload
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
-from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.prepared import MAX_ADDRESS_CHARS, Prepared
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.data.samples import DATA_SUFFIXES
 from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.data.user_files.unzipping import LOCAL_LIMITS, unzip
 from tinymlaas.models.c_arrays import extract_tflite
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.zip_formats import is_zipped_folder
 from tinymlaas.prepare.frameworks import dispatch as frameworks
 from tinymlaas.prepare.frameworks.conversion import Conversion, UserSamples
@@ -166,9 +166,6 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
             file = replace(_load(path, options, example), origin=None)
     else:
         file = _load(model, options, example)
-    # The recordings of a training take the model's place. They have a size limit only on a farm.
-    if not file.training:
-        check_job_file_size(file, "model")
     return file
 
 
@@ -193,7 +190,9 @@ def read_unconverted_model(folder: Path) -> bytes:
     Raises:
         Rejection: it holds no model, or that cannot be read.
     """
-    return read_plain_model(find_model(folder, str(folder), MAX_FILE_BYTES), MAX_FILE_BYTES)
+    return read_plain_model(
+        find_model(folder, str(folder), DEFAULT_LIMITS.file_bytes), DEFAULT_LIMITS.file_bytes
+    )
 
 
 def is_keras_model(model: UserFile) -> bool:
@@ -243,7 +242,7 @@ def _load(model: object, options: Options, example: object) -> UserModelFile:
             conversion = _serialise(model, example, samples)
             source = None
         else:
-            conversion, source = _read(origin, MAX_FILE_BYTES, samples)
+            conversion, source = _read(origin, DEFAULT_LIMITS.file_bytes, samples)
     name = origin.name if origin else ""
     data = conversion.model
     return UserModelFile(
@@ -343,7 +342,7 @@ def _serialise(model: object, example: object, samples: _Samples) -> Conversion:
     if isinstance(model, bytes | bytearray | memoryview):
         data = bytes(model)
         if is_zipped_folder(data):
-            return _read_zipped(data, "model", MAX_FILE_BYTES, samples)
+            return _read_zipped(data, "model", DEFAULT_LIMITS.file_bytes, samples)
         converted = _convert_file(data, "model", samples)
         return converted or Conversion(extract_tflite(data, "model") or data)
     if callable(serialise := getattr(model, "SerializeToString", None)):

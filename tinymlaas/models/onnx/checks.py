@@ -90,9 +90,9 @@ def _check_dims(tensor_label: str, dims: Any, limits: ModelLimits) -> None:
         raise InvalidModel(
             f"damaged ONNX model: {tensor_label} has a negative dimension. Export the model again"
         )
-    if prod(dims) > limits.tensor_bytes:
+    if prod(dims) > limits.file_bytes:
         raise InvalidModel(
-            f"{tensor_label} has more than {limits.tensor_bytes} elements. Use a smaller model"
+            f"{tensor_label} has more than {limits.file_bytes} elements. Use a smaller model"
         )
 
 
