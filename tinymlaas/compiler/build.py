@@ -50,6 +50,7 @@ from tinymlaas.compiler.passes.element_chains import fuse_element_chains
 from tinymlaas.compiler.passes.formulas import fuse_formulas
 from tinymlaas.compiler.passes.layer_norm import fuse_layer_norms
 from tinymlaas.compiler.passes.loop_products import move_products_out_of_loops
+from tinymlaas.compiler.passes.sensitivity import mark_sensitive_convolutions
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.updatable.architecture import renumber
@@ -115,6 +116,8 @@ def assemble(
     if conflicts := list(find_conflicts(target, switches)):
         raise UnsupportedModel(*conflicts)
     if not switches.updatable and codes is None:
+        if has_float_vectors(KernelContext(target, switches)):  # only they have Winograd's method
+            program = mark_sensitive_convolutions(program)
         return _assemble_with_shorter_loops(
             program, entry, target, switches, with_debug_copies=with_debug_copies
         )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from enum import Flag, auto
 from math import inf, prod
 from typing import Literal
 
@@ -21,6 +22,19 @@ SHORT_SUM = 128
 """
 SHORT_REDUCTION = 32
 """The same for MEAN and SUM. Variances are differences of these, which amplifies their error."""
+
+
+class Sensitivity(Flag):
+    """Which errors in a result would grow in a later step, however small they are beside the range.
+
+    Attributes:
+        ZEROS: An exact zero must stay one, as before a comparison.
+        SMALL_VALUES: A pixel must be exact in proportion to its own size, as before a division.
+    """
+
+    NONE = 0
+    ZEROS = auto()
+    SMALL_VALUES = auto()
 
 
 class FloatLayer(Layer):
@@ -87,7 +101,12 @@ def _has_long_sum_of_one_sign(layer: ConvolutionF32) -> bool:
 
 @dataclass(frozen=True, eq=False)
 class ConvF32Layer(ConvolutionF32):
-    """CONV_2D, and FULLY_CONNECTED as images of one pixel: `weights` are OHWI."""
+    """CONV_2D, and FULLY_CONNECTED as images of one pixel: `weights` are OHWI.
+
+    `sensitivity` is that of its sums; see ``passes/sensitivity.py``.
+    """
+
+    sensitivity: Sensitivity = Sensitivity.NONE
 
     @property
     def pairwise(self) -> bool:

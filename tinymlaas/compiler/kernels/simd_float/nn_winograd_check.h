@@ -2,8 +2,8 @@
 #if defined(VEC_LANES)
 /* Whether an image may be transformed. The rounding error of an input reaches all outputs of its
    patch, also those whose windows do not have it. So no input may be NaN or infinite, and either
-   all are `harmless`, or no pixel is far smaller than another. */
-NN_ONCE VEC_TARGET int vec_winograd_suits(const float *x, ptrdiff_t pixels, ptrdiff_t channels, float harmless) {
+   all are `harmless`, or no pixel is over `contrast` times as large as another. */
+NN_ONCE VEC_TARGET int vec_winograd_suits(const float *x, ptrdiff_t pixels, ptrdiff_t channels, float harmless, float contrast) {
   const ptrdiff_t size = pixels * channels;
   vec_u32 beyond = (vec_u32)~(vec_abs(vec_load_f32(x + size - VEC_LANES)) <= vec_all_f32(harmless));
   NN_UNROLL_4 for (ptrdiff_t i = 0; i < size - VEC_LANES; i += VEC_LANES) {
@@ -19,6 +19,6 @@ NN_ONCE VEC_TARGET int vec_winograd_suits(const float *x, ptrdiff_t pixels, ptrd
     pixel = vec_largest(pixel);
     largest = vec_larger(largest, pixel), smallest = vec_at_most(smallest, pixel);
   }
-  return largest[0] <= 256.0f * smallest[0];
+  return largest[0] <= contrast * smallest[0];
 }
 #endif

@@ -6,7 +6,7 @@ convolutional neural networks". The filters are transformed at run time. So the 
 deep layers read a quarter as much memory, and the direct convolution can share the weights.
 
 That direct convolution takes every input which the transforms would spoil; see
-``nn_winograd_check.h``.
+``nn_winograd_check.h``. What counts as spoilt depends on the layer's `Sensitivity`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from tinymlaas.compiler.kernels.simd_float.product import (
     estimate_tap_cost,
     list_tiles,
 )
-from tinymlaas.compiler.layers.float32 import ConvF32Layer
+from tinymlaas.compiler.layers.float32 import ConvF32Layer, Sensitivity
 from tinymlaas.targets.cores import record_of
 
 _PATCH_OUTPUTS = 4  # along each axis
@@ -61,6 +61,10 @@ _MAX_WIDE_COLUMNS = 32  # the transformed filters of a wider panel leave the fir
 _DIRECT_ROWS = 4  # that convolution seldom runs, so its code is kept short
 # An input times a weight, up to which the transforms' rounding errors are too small to matter.
 _HARMLESS_PRODUCT = 64.0
+# Beyond that, how many times larger one pixel may be than another. The second limit holds for all
+# inputs of a layer whose small values matter.
+_MAX_CONTRAST = 256.0
+_MAX_SENSITIVE_CONTRAST = 64.0
 _MAX_WEIGHT = 1e15
 
 
@@ -135,6 +139,9 @@ def kernel(
     window = (g.window_height, g.window_width, g.step_y, g.step_x, g.dilation_y, g.dilation_x)
     if window != (3, 3, 1, 1, 1, 1) or g.channels < vectors.lanes or not _is_allowed(context):
         return None
+    # The check of each image sees neither the zeros that weights make, nor windows of padding.
+    if Sensitivity.ZEROS in layer.sensitivity or (layer.sensitivity and max(layer.padding) >= 3):
+        return None
     patches = -(-g.out_height // _PATCH_OUTPUTS) * -(-g.out_width // _PATCH_OUTPUTS)
     tile = min(list_tiles(vectors, patches), key=lambda x: _estimate_cost(vectors, g, patches, x))
     direct_tile = choose_tile(vectors, g.pixels, g.out_channels, line=g.out_width)
@@ -161,6 +168,7 @@ def kernel(
     taps = ((g.channels, 1), (3, plane.step), (3, g.channels))
     convolve = replace(direct, taps=taps).render(vectors)
     by_channel = replace(layer, weights=layer.weights.transpose(0, 3, 1, 2))
+    is_sensitive = Sensitivity.SMALL_VALUES in layer.sensitivity
     body = render_body(
         "simd_float/winograd.c.j2",
         name=function,
@@ -170,7 +178,8 @@ def kernel(
         forms=forms,
         stored_columns=tile.columns,
         convolve=convolve.name,
-        harmless_input=_HARMLESS_PRODUCT / largest_weight,
+        harmless_input=0.0 if is_sensitive else _HARMLESS_PRODUCT / largest_weight,
+        max_contrast=_MAX_SENSITIVE_CONTRAST if is_sensitive else _MAX_CONTRAST,
         activation=activation,
     )
     functions = [x for form in forms for x in (form.transform_filters, form.multiply)]
