@@ -17,6 +17,7 @@ import numpy as np
 
 from tests.fuzz.graphs import (
     converted,
+    empty_regions,
     extreme_sums,
     float_gaps,
     onnx_moves,
@@ -102,7 +103,9 @@ _FOR_VECTORS = (2, 6, 14, 18)
 _FOR_FLOAT_VECTORS = (12, 15)
 _TRAINED = (4, 10, 16)
 _FLOAT_GAPS = (8,)
+_EMPTY_REGIONS = (0,)
 _NEGATED = (
+    *_EMPTY_REGIONS,
     *_EXTREME_SUMS,
     *_TRAINED,
     *_FLOAT_GAPS,
@@ -157,7 +160,7 @@ def list_seeds(first: int, count: int) -> Iterator[int]:
     """Yield `count` seeds of grown graphs, and after some of them also their negative."""
     for seed in range(first, first + count):
         yield seed
-        if seed % _CYCLE in _NEGATED:
+        if seed and seed % _CYCLE in _NEGATED:
             yield -seed
 
 
@@ -183,6 +186,8 @@ def drawn(seed: int) -> Case:
         # Unlike host, this core has vector kernels for the smallest graphs too.
         graph = moves.grown(rng, quantised=False, mixed=False)
         return Case(graph, "x86-64", {"objective": "latency"})
+    if seed < 0 and -seed % _CYCLE in _EMPTY_REGIONS:
+        return Case(empty_regions.draw_graph(rng), "x86-64", {"objective": "latency"})
     if seed >= FIRST_CONVERTED:
         graph = converted.draw_graph(rng, choose_converted_form(seed))
     elif int8_weights:

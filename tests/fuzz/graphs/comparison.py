@@ -134,7 +134,10 @@ class _Shaken:
 
     def _result(self, node: Node, array: np.ndarray) -> np.ndarray:
         if array.dtype.kind == "f":
-            return self._off(array, _magnitudes(array) + (_plain(node) in _APPROXIMATED))
+            sizes = _magnitudes(array)
+            if (axis := self._graph.channel_axis) is not None:
+                sizes = np.abs(array).max(axis, keepdims=True) * (array != 0)
+            return self._off(array, sizes + (_plain(node) in _APPROXIMATED))
         if not self._graph.rounds(node):
             return array
         limits, steps = np.iinfo(array.dtype), self._rng.integers(-1, 2, array.shape)

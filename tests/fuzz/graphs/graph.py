@@ -37,6 +37,8 @@ class Graph:
     """`values` has one array for each sample, of every input and every computed tensor.
 
     A right kernel may err by the share `rounding`: by default, eight last places of a float32.
+    That is a share of the tensor's largest value. With a `channel_axis` it is one of the pixel's
+    largest value, and a zero stays exact.
     """
 
     inputs: list[str] = field(default_factory=list)
@@ -45,6 +47,7 @@ class Graph:
     constants: dict[str, np.ndarray] = field(default_factory=dict)
     values: dict[str, list[np.ndarray]] = field(default_factory=dict)
     rounding: float = 1e-6
+    channel_axis: int | None = None
 
     def file(self) -> bytes:
         """Return the model's file."""

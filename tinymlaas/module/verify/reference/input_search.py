@@ -53,6 +53,7 @@ _BISECTION_STEPS = 4
 # With this ratio of range to magnitude, an output's tolerance is only eight ULPs of a float.
 _MIN_RELATIVE_RANGE = 0.01
 _LEADING_INPUTS = 3  # varied inputs that come before those for tree leaves and table rows
+_MIN_EXTREME_INPUTS = 2  # a loud one, and one that is far from 0
 _MIN_DISTINCT_OUTPUTS = 3  # golden inputs are replaced if they give fewer distinct outputs
 
 
@@ -118,7 +119,7 @@ class InputSearch:
             pool = pool + extreme
             extreme = []
         novel = self._pick_by_new_coverage(pool, random_count - len(extreme))
-        further = _interleave_trials(novel, extreme)
+        further = _interleave_trials(*self._add_zero_parts(novel, extreme, pool))
         coverage_points = self._drawing.generate_coverage_inputs()
         coverage_trials = self._try_points(
             islice(
@@ -169,7 +170,31 @@ class InputSearch:
                 [trial.outputs[self._scored].astype(float) for trial in pool], axis=0
             )
             novel.sort(key=lambda trial: -np.abs(trial.outputs[self._scored] - median_scores).sum())
-        return [trial.sample for trial in _interleave_trials(novel, extreme)]
+        trials = _interleave_trials(*self._add_zero_parts(novel, extreme, pool))
+        return [trial.sample for trial in trials]
+
+    def _add_zero_parts(
+        self, novel: list[Trial], extreme: list[Trial], pool: list[Trial]
+    ) -> tuple[list[Trial], list[Trial]]:
+        """Return as many `novel` and `extreme` inputs, of which early ones are partly zero.
+
+        A float kernel may spread rounding errors from values to the zeros beside them. Integer
+        kernels have no such errors, so their inputs stay.
+        """
+        if len(novel) < 2 or all(use.dtype is not DType.FLOAT32 for use in self._summary.operators):
+            return novel, extreme
+        typical = sorted(pool, key=lambda trial: np.abs(trial.point).max(initial=0))[len(pool) // 2]
+        if (partly_zero := self._try_point(self._drawing.zero_part(typical.point))) is None:
+            return novel, extreme
+        # It replaces the input that adds least, unless a class wins only there.
+        is_only_winner = all(trial.winner != novel[-1].winner for trial in novel[:-1])
+        if is_only_winner and len(extreme) > _MIN_EXTREME_INPUTS:
+            extreme = extreme[:-1]
+        else:
+            novel = novel[:-1]
+        # Where a normalisation has an epsilon, only larger values spread enough to show.
+        loud = self._try_points(self._drawing.zero_part(trial.point) for trial in extreme[:1])
+        return [novel[0], partly_zero, *novel[1:]], loud + extreme[len(loud) :]
 
     def rank_samples(self, samples: Sequence[Sample], count: int) -> list[int]:
         """Return the indices of the `count` samples that together reach most of the model."""

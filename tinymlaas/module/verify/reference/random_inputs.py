@@ -38,6 +38,7 @@ _MAGNITUDES = (
         (500, 1),
     ),
 )
+_MAX_COLOURS = 4  # an axis up to this length is no side of a picture
 _FLOATS = (DType.FLOAT32, DType.FLOAT16)
 _WIDE_INTEGERS = (DType.INT32, DType.INT64)
 
@@ -240,6 +241,12 @@ class InputGenerator:
             level = np.where(self._has_range, np.sign(offset), offset)
             yield self._randomise_discrete_elements(centre + spread * (level + gain * noise))
 
+    def zero_part(self, point: Array) -> Array:
+        """Return `point` with exact zeros in a part of each tensor, as padding or a mask leaves."""
+        is_zero = np.concatenate([_choose_zero_part(spec.shape) for spec in self._summary.inputs])
+        zeros, _ = edge_inputs(self._summary)
+        return np.where(is_zero & ~self._discrete, flatten_sample(zeros), point)
+
     def generate_coverage_inputs(self) -> Iterator[Array]:
         """Yield test inputs that reach every decision tree leaf and every embedding table row."""
         yield from map(self._complete_input, self._hints.leaves)
@@ -314,6 +321,21 @@ class InputGenerator:
 def flatten_sample(sample: Sample) -> Array:
     """Flatten a sample's input tensors into a single float64 vector."""
     return np.concatenate([np.ravel(array).astype(np.float64) for array in sample])
+
+
+def _choose_zero_part(shape: tuple[int, ...]) -> Array:
+    """Return a flat mask of all but one corner of a picture, or of the second half of a row.
+
+    The corner's edge is diagonal, so that it cuts a kernel's tiles at every offset. That holds for
+    any order of the axes.
+    """
+    positions = np.indices(shape, sparse=True)
+    shares = [
+        position / n for position, n in zip(positions, shape, strict=True) if n > _MAX_COLOURS
+    ]
+    if len(shares) < 2:
+        return np.arange(prod(shape)) >= prod(shape) / 2
+    return np.broadcast_to(sum(shares) >= 1, shape).ravel()
 
 
 def _dtype_range(spec: TensorSpec) -> tuple[float, float]:
