@@ -18,6 +18,8 @@ from tinymlaas.contract.front_ends.image_keys import MAX_FRAME_BYTES
 from tinymlaas.contract.job import pins
 from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder
 from tinymlaas.contract.models import classes, head_description
+from tinymlaas.contract.models.board_limits import LARGE_BOARDS, SMALL_BOARDS, BoardLimits
+from tinymlaas.contract.text import format_count
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS
 from tinymlaas.contract.webhooks import WebhookOrder
 from tinymlaas.data.samples import loading
@@ -31,7 +33,7 @@ from tinymlaas.farm.web.api import application, bodies, body_limits, export_rout
 from tinymlaas.farm.web.status import site
 from tinymlaas.farm.webhooks import lanes, registry
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
-from tinymlaas.models.model_limits import MAX_LOOP_STEPS
+from tinymlaas.models.model_limits import MAX_LOOP_MACS, MAX_LOOP_STEPS
 from tinymlaas.models.tflite import tensor_lists
 from tinymlaas.module import archive, stored_zip
 from tinymlaas.module.signing import dsse, keyring, trust
@@ -52,20 +54,31 @@ def _size(count: int) -> str:
     return f"{count:,} bytes"
 
 
+def _describe_board_limits(limits: BoardLimits) -> str:
+    return (
+        f"a file of {_size(limits.file_bytes)}, with external data; "
+        f"{_size(limits.activation_bytes)} of activations; {format_count(limits.macs)} MACs"
+    )
+
+
+def _boards() -> Rows:
+    return {
+        "`host`, `gpu` and Linux boards": _describe_board_limits(LARGE_BOARDS),
+        "all others, also `wasm` and FPGAs": _describe_board_limits(SMALL_BOARDS),
+        "any board, on a farm": f"a file of {_size(MAX_FILE_BYTES)}",
+    }
+
+
 def _files() -> Rows:
     zips = file_formats._LIMITS
     return {
-        "model file": (
-            f"{_size(MODEL.file_bytes)}, with external data; on a farm {_size(MAX_FILE_BYTES)}"
-        ),
         "operators; constants; functions or subgraphs": (
             f"{MODEL.nodes:,}; {MODEL.tensors:,}; {MODEL.functions:,}"
         ),
         "dimensions of a tensor; its size": f"{MODEL.rank}; {_size(MODEL.tensor_bytes)}",
-        "work of the model": (
-            f"{_size(MODEL.activation_bytes)} of activations, {MODEL.macs // 10**9}·10⁹ MACs"
+        "steps of a loop; work of a TFLite model's loops": (
+            f"{MAX_LOOP_STEPS:,}; {format_count(MAX_LOOP_MACS)} MACs"
         ),
-        "steps of a loop": f"{MAX_LOOP_STEPS:,}",
         "numbers in a tensor list; in all; loops that fill lists": (
             f"{tensor_lists._MAX_ELEMENTS:,}; {tensor_lists._MAX_TOTAL_ELEMENTS:,}; "
             f"{tensor_lists._MAX_LOOPS}"
@@ -209,7 +222,8 @@ def _table(title: str, rows: Rows) -> str:
 
 def page() -> str:
     """Return the page with its tables made anew."""
-    made = _table("file", _files()) + _table("text", _texts()) + _table("request", _requests())
+    tables = {"model for": _boards(), "file": _files(), "text": _texts(), "request": _requests()}
+    made = "".join(_table(title, rows) for title, rows in tables.items())
     text, count = _GENERATED.subn(
         lambda found: f"{found[1]}{made}\n{found[2]}", PAGE.read_text(encoding="utf-8")
     )

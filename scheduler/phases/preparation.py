@@ -11,7 +11,9 @@ from functools import partial
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.job.pool_messages import (
+    PREPARE_POOL,
     TaskEnd,
     TaskStatus,
 )
@@ -19,6 +21,12 @@ from tinymlaas.contract.job.task_adapter import decode_result
 from tinymlaas.contract.job.task_kinds import TRAIN, UNPACK, TrainTask
 from tinymlaas.contract.job.training import TrainedModel
 from tinymlaas.contract.job.unpacking import FileRole
+from tinymlaas.contract.models.board_limits import (
+    LARGE_BOARDS,
+    SMALL_BOARDS,
+    BoardLimits,
+    find_board_limits,
+)
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
@@ -138,8 +146,12 @@ class PrepareModel(JobPhase):
             self.plan.model.original = None
         elif self.plan.model.original is None:
             tasks.append((work_item(make_inspect_task(order)), self._on_inspected))
+        elif self._reject_if_beyond_limits(self.plan.model.original):
+            return
         if order.quantises:
             task = make_quantise_task(order, self._find_board())
+            if self._needs_limits_in_quantiser():
+                task = task.model_copy(update={"small_board": True})
             tasks.append((work_item(task), self._on_quantised))
         if self.plan.has_loss_limit:
             tasks.append((work_item(make_compress_task(order)), self._on_original_run))
@@ -152,10 +164,39 @@ class PrepareModel(JobPhase):
         except Rejection:
             return None
 
+    def _find_limits(self) -> BoardLimits:
+        board = self._find_board()
+        return LARGE_BOARDS if board is None else find_board_limits(board)
+
+    def _needs_limits_in_quantiser(self) -> bool:
+        """Return whether only the quantiser can refuse a model that is too large for the board.
+
+        That is so if the original is not inspected. Workers of the last release do not know how
+        to be asked, and have those limits anyway.
+        """
+        if self.plan.order.float_races or self._find_limits() is not SMALL_BOARDS:
+            return False
+        workers = self.shared.actions.pool(PREPARE_POOL).workers
+        return self.shared.pools.runs_own_version(PREPARE_POOL, workers)
+
+    def _reject_if_beyond_limits(self, inspection: Inspection) -> bool:
+        """End the job if its board does not take the model, and return whether it has ended.
+
+        All boards share an inspection, so that has applied only the highest limits.
+        """
+        try:
+            self._find_limits().check_work(inspection.summary.unstreamed())
+        except Rejection as error:
+            self.end_job(JobState.REJECTED, error.reasons)
+            return True
+        return False
+
     def _on_inspected(self, _: WorkItem, end: TaskEnd) -> None:
         self.plan.model.original = end.inspection
         if end.inspection is None:
             _fail_job(self, end)
+        else:
+            self._reject_if_beyond_limits(end.inspection)
 
     def _on_original_run(self, _: WorkItem, end: TaskEnd) -> None:
         self.plan.model.original_outputs = end.compression
@@ -190,6 +231,8 @@ class PrepareModel(JobPhase):
         self.plan.model.quantised = end.inspection
         if end.inspection is None:
             self._continue_unquantised(end)
+        elif not self.plan.order.float_races:  # it may have been quantised for a larger board
+            self._reject_if_beyond_limits(end.inspection)
 
     def _on_weights_rounded(
         self, int8_report: QuantisationReport, _: WorkItem, end: TaskEnd

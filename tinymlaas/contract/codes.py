@@ -106,6 +106,14 @@ class Code(Enum):
     )
     COMPRESSED = "the model was compressed; its loss: {loss}"
     WEAK_CHECK = _Warns("the check is weak: {why}. A wrong module could pass, so {advice}")
+    SAVED_BY_OTHER_VERSION = _Warns(
+        "the model was saved by {saved_by}, but its conversion was compared with {installed}, "
+        "which may read it differently. Test the module on labelled samples, with --data"
+    )
+    OLD_MEANING_KEPT = (
+        "the model has the form of an older scikit-learn, and the module predicts what that did. "
+        "The installed version gives other answers for this model"
+    )
     INTERPRETERS_DISAGREE = _Stops(
         "the model's own scales make {first} and {second} disagree, by up to {share} of the "
         "output's range. So this module cannot be checked. Quantise the float model again, with "
@@ -699,6 +707,17 @@ class Code(Enum):
     REQUEST_EXPIRED = _Stops(
         "the request's AMQP expiration passed before a scheduler accepted it: send it again, with "
         "a longer expiration or none"
+    )
+    MODEL_TOO_LARGE = _Stops(
+        "the model has {size}, and no board takes more than {limit}. Use a smaller model"
+    )
+    NEEDS_LARGE_BOARD = _Stops(
+        "the model has {size}, and most boards take only {limit}. Use a smaller model, or a board "
+        "whose limit is {highest}: host, gpu, or a Linux board such as raspberry-pi-5"
+    )
+    TOO_LARGE_FOR_FARM = _Stops(
+        "the {role} has {size}, and a farm takes files of up to {limit}. Use a smaller model, or "
+        "compile it on your own machine for host, gpu or a Linux board"
     )
     ESTIMATED_TOO_LARGE = _Stops("needs {needed} {memory} of {available} (estimated)")
     NO_CODE_GENERATOR = _Stops(

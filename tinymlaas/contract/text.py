@@ -1,4 +1,4 @@
-"""Turns users' bytes into text, and compares names in any Unicode form."""
+"""Turns users' bytes into text, compares names in any Unicode form, and writes messages' parts."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ import unicodedata
 from collections.abc import Iterable, Sequence
 
 _MAX_LISTED_NAMES = 8
+_MAX_WRITTEN_COUNT = 1 << 60  # a forged number may have more digits than Python converts
 # In the order of preference. UTF-16 and UTF-32 need a byte order mark, and Latin-1 fits any bytes.
 _DETECTED_ENCODINGS = ["utf_8", "utf_32", "utf_16", "cp1252", "latin_1"]
 _WIDE_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE)
@@ -120,3 +121,28 @@ def join_names(names: Sequence[str]) -> str:
     unlisted_count = len(names) - _MAX_LISTED_NAMES
     remainder = f" and {unlisted_count} more" if unlisted_count > 0 else ""
     return (", ".join(names[:_MAX_LISTED_NAMES]) or "nothing") + remainder
+
+
+def format_bytes(count: int) -> str:
+    """Write a size for a message, such as ``97.5 MiB``; see `_format_in_unit`."""
+    units = (("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10))
+    return _format_in_unit(count, units) or f"{count:,} bytes"
+
+
+def format_count(count: int) -> str:
+    """Write a large number for a message, such as ``10.8 billion``; see `_format_in_unit`."""
+    return _format_in_unit(count, (("billion", 10**9), ("million", 10**6))) or f"{count:,}"
+
+
+def _format_in_unit(count: int, units: Iterable[tuple[str, int]]) -> str:
+    """Write `count` in the first unit that it reaches, or else return "".
+
+    It is rounded up to a tenth, so that an amount just above a limit does not read as that limit.
+    """
+    if count > _MAX_WRITTEN_COUNT:
+        return f"over {_format_in_unit(_MAX_WRITTEN_COUNT, units)}"
+    for name, unit in units:
+        if count >= unit:
+            whole, tenths = divmod(-(-10 * count // unit), 10)
+            return f"{whole:,}.{tenths} {name}" if tenths else f"{whole:,} {name}"
+    return ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 
+from tinymlaas.contract.codes import about_file
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
@@ -34,11 +35,8 @@ def check_format(data: bytes, name: str, limits: ModelLimits = DEFAULT_LIMITS) -
     """
     if not data:
         raise InvalidModel(f"{name}: the file is empty: {GIVE_MODEL}")
-    if len(data) > limits.file_bytes:
-        raise InvalidModel(
-            f"{name}: {len(data)} bytes; the limit for a model is {limits.file_bytes}. "
-            "Use a smaller model"
-        )
+    if reason := limits.explain_excess(file_bytes=len(data)):
+        raise InvalidModel(about_file(name, reason))
     try:
         if data[4:8] == IDENTIFIER:
             check_tflite(data, limits)

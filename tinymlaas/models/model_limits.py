@@ -5,22 +5,22 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.models.board_limits import SMALL_BOARDS, BoardLimits
 
 MAX_LOOP_STEPS = 1 << 15
+# A summary leaves out the work of loops, so neither a board's limit nor a budget of inputs sees it.
+MAX_LOOP_MACS = SMALL_BOARDS.macs
 
 
 @dataclass(frozen=True)
-class ModelLimits:
-    """Upper limits for a model. All are far beyond a microcontroller's flash.
+class ModelLimits(BoardLimits):
+    """Upper limits for reading a model, whatever its board is.
 
     Attributes:
-        file_bytes: The size of the file.
         nodes: The operators in all graphs and subgraphs.
-        tensor_bytes: The size of one tensor.
+        tensor_bytes: In TFLite, the size of one tensor.
         visited: The flatbuffer tables and vector elements that are followed while verifying. A
             crafted file can refer to one table many times.
-        activation_bytes: The estimated RAM.
-        macs: The multiply-accumulates of one inference, which the reference has to run too.
         summary_bytes: The summary as JSON. Names in a model may have any length; messages may not.
         fields: In ONNX, the fields in all protobuf messages.
         packed: In ONNX, the packed integers, except raw bytes.
@@ -32,12 +32,9 @@ class ModelLimits:
         rank: The dimensions of one tensor.
     """
 
-    file_bytes: int = 256 * 1024 * 1024
     nodes: int = 10_000
     tensor_bytes: int = 512 * 1024 * 1024
     visited: int = 400_000
-    activation_bytes: int = 512 * 1024 * 1024
-    macs: int = 50_000_000_000
     summary_bytes: int = 1024 * 1024
     fields: int = 1_000_000
     packed: int = 16 * 1024 * 1024

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from math import prod
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
@@ -158,37 +157,19 @@ def check_within_limits(summary: ModelSummary, limits: ModelLimits = DEFAULT_LIM
     Raises:
         UnsupportedModel: the model needs more than `limits` allow.
     """
-    bounds = (
-        ("bytes of activations", summary.estimated_ram_bytes, limits.activation_bytes),
-        ("multiply-accumulates", summary.macs, limits.macs),
-    )
-    for quantity, needed, limit in bounds:
-        if needed > limit:
-            raise UnsupportedModel(
-                f"the model needs {needed} {quantity}; the limit is {limit}. Use a smaller model"
-            )
     boundary = (*summary.inputs, *summary.outputs)
     if any(len(spec.shape) > limits.rank for spec in boundary):
         raise UnsupportedModel(
             f"an input or output has more than {limits.rank} dimensions. "
             "Export the model with fewer dimensions"
         )
-    if sum(map(_stored_bytes, boundary)) > limits.activation_bytes:
-        raise UnsupportedModel(
-            f"inputs and outputs take more than {limits.activation_bytes} bytes together. "
-            "Use a smaller model"
-        )
+    limits.check_work(summary)
     size = len(summary.model_dump_json().encode())
     if size > limits.summary_bytes:
         raise UnsupportedModel(
             f"the model's summary has {size} bytes, the limit is {limits.summary_bytes}: give its "
             "inputs, outputs and operators shorter names"
         )
-
-
-def _stored_bytes(spec: TensorSpec) -> int:
-    """Return the bytes of `spec`, a dimension of 0 counted as 1: numpy multiplies the others."""
-    return prod(max(dim, 1) for dim in spec.shape) * spec.dtype.itemsize
 
 
 def summarise(model: bytes, format: ModelFormat) -> ModelSummary:

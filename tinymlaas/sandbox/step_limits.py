@@ -53,7 +53,7 @@ class Limits:
     processes: int = 64
     cpu: int = 3600
     descriptors: int = 256
-    answer: int = 128 * _MIB
+    answer: int = 512 * _MIB
     log: int = 4 * _MIB
 
     @property
@@ -63,9 +63,7 @@ class Limits:
 
 
 DEFAULTS: Mapping[WorkKind, Limits] = {
-    WorkKind.INSPECT: Limits(
-        memory=3 * _GIB, files=256 * _MIB, seconds=120, cpu=240, answer=512 * _MIB
-    ),
+    WorkKind.INSPECT: Limits(memory=3 * _GIB, files=256 * _MIB, seconds=120, cpu=240),
     WorkKind.QUANTISE: Limits(memory=8 * _GIB, files=2 * _GIB, seconds=1800, processes=256),
     WorkKind.COMPRESS: Limits(
         memory=8 * _GIB,
@@ -73,19 +71,14 @@ DEFAULTS: Mapping[WorkKind, Limits] = {
         seconds=7200,
         processes=256,
         cpu=7200,
-        answer=512 * _MIB,
         log=256 * _MIB,  # it carries the best model so far
     ),
-    WorkKind.ESTIMATE: Limits(memory=3 * _GIB, files=256 * _MIB, seconds=60, cpu=120),
-    WorkKind.COMPILE: Limits(
-        memory=6 * _GIB, files=1 * _GIB, seconds=600, cpu=1200, processes=128, answer=512 * _MIB
-    ),
-    WorkKind.LINK: Limits(
-        memory=4 * _GIB, files=1 * _GIB, seconds=900, cpu=1200, processes=128, answer=512 * _MIB
-    ),
+    WorkKind.ESTIMATE: Limits(memory=3 * _GIB, files=1 * _GIB, seconds=60, cpu=120),
+    WorkKind.COMPILE: Limits(memory=6 * _GIB, files=2 * _GIB, seconds=600, cpu=1200, processes=128),
+    WorkKind.LINK: Limits(memory=4 * _GIB, files=2 * _GIB, seconds=900, cpu=1200, processes=128),
     WorkKind.REFERENCE: Limits(memory=4 * _GIB, files=256 * _MIB, seconds=300, cpu=600),
     WorkKind.SIMULATE: Limits(
-        memory=4 * _GIB, files=512 * _MIB, seconds=600, cpu=1200, processes=128
+        memory=4 * _GIB, files=1536 * _MIB, seconds=600, cpu=1200, processes=128
     ),
 }
 

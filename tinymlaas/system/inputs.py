@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import IO
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import format_bytes
 
 _PIECE_BYTES = 256 << 10
 
@@ -42,6 +43,6 @@ def read_input(path: Path, file_kind: str, limit: int) -> bytes:
         ) from None
     if too_large or len(data) > limit:
         raise UsageError(
-            f"the {file_kind} {path} is larger than {limit:,} bytes. Give a smaller one"
+            f"the {file_kind} {path} is larger than {format_bytes(limit)}. Give a smaller one"
         )
     return data

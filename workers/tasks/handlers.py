@@ -241,6 +241,7 @@ def plan_quantise_task(
         input_factors=work.input_factors,
         keeps_operators=work.keeps_operators,
         vector_unit=work.vector_unit,
+        small_board=work.small_board,
         calibration_is_test_data=work.samples is None,
     )
     return plan_quantisation(request, tools.store, seconds, tools.progress)

@@ -15,6 +15,12 @@ def convolutions(channels: int, steps: int) -> tuple[Net, str]:
     return n, n("Flatten", n("GlobalAveragePool", x))
 
 
+def long_convolution(billion_macs: int) -> bytes:
+    """Return a small file with little RAM, and about that many multiply-accumulates."""
+    n = Net(1, 1, 300, 1000)
+    return n.model(n.conv("x", 2 * billion_macs, 1, 45, 45))
+
+
 def with_fitted_classes(n: Net, hidden: str, x: np.ndarray, labels: np.ndarray) -> bytes:
     """Return the model with a last layer that ridge regression fits to `labels`."""
     found = by_onnxruntime(n.model(hidden), x)

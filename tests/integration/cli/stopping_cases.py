@@ -9,6 +9,7 @@ import numpy as np
 from scipy.io import wavfile
 
 from tests.integration.accuracy.tasks import chain_model
+from tests.integration.cli.large_models import long_convolution
 from tests.support.cli.limited_modules import compile_with_limits
 from tests.support.cli.retraining import compile_module, write_convolutions
 from tests.support.cli.runner import Cli
@@ -57,6 +58,10 @@ TESTED_ELSEWHERE = {
         "unit/prepare/training/test_units.py",
         "test_readings_that_the_module_would_clip_are_refused",
     ),
+    Code.TOO_LARGE_FOR_FARM: (
+        "unit/client/orders/test_orders.py",
+        "test_files_the_farm_would_not_take_are_not_sent",
+    ),
     Code.NO_SAMPLES_TO_JUDGE: (
         "integration/workers/compilers/plugins/test_own_arithmetic.py",
         "test_chip_beats_the_core_only_once_its_loss_is_known",
@@ -99,6 +104,18 @@ def change_confident_answers(cli: Cli) -> Case:
 def change_two_answers_of_twelve(cli: Cli) -> Case:
     write_clipped_samples(cli, 12, 2, labelled=False, last="Softmax")
     return Case((*INT8_ONLY, "--data", "test.npz"), ("--accept-loss",))
+
+
+@provokes(Code.NEEDS_LARGE_BOARD)
+def give_much_work_to_a_microcontroller(cli: Cli) -> Case:
+    (cli.home / "net.onnx").write_bytes(long_convolution(6))
+    return Case(("compile", "net.onnx", "--board", "nucleo-l4r5zi"))
+
+
+@provokes(Code.MODEL_TOO_LARGE)
+def give_more_work_than_any_board_takes(cli: Cli) -> Case:
+    (cli.home / "net.onnx").write_bytes(long_convolution(51))
+    return Case(("compile", "net.onnx", *HOST))
 
 
 @provokes(Code.BLIND_CAMERA)

@@ -61,7 +61,7 @@ def test_memory_use_depends_on_input_size_not_on_the_limit(
 def test_a_file_over_the_limit_is_refused_by_its_size(tmp_path: Path) -> None:
     with (tmp_path / "sparse").open("wb") as file:
         file.truncate((1 << 40) + 1)
-    with pytest.raises(UsageError, match="is larger than 1,099,511,627,776 bytes"):
+    with pytest.raises(UsageError, match="is larger than 1,024 GiB"):
         read_input(tmp_path / "sparse", "model", 1 << 40)
 
 

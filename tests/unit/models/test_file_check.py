@@ -92,7 +92,7 @@ def test_text_file_as_model_is_refused_with_advice(text):
 
 
 def test_oversized_model_file_is_refused():
-    assert "the limit for a model is 100" in reason(tiny_onnx(), limits=ModelLimits(file_bytes=100))
+    assert "100 bytes" in reason(tiny_onnx(), limits=ModelLimits(file_bytes=100))
 
 
 def test_model_with_too_many_nodes_is_refused():

@@ -57,7 +57,7 @@ def test_while_at_the_limit_is_accepted():
 
 def test_work_of_all_steps_counts_towards_the_limit():
     data = counting(0, 1, "LESS", 32_768, lambda body, x: body.dense(x, np.eye(32)), (200, 32))
-    with pytest.raises(UnsupportedModel, match="loops need 6,710,886,400 multiply-accumulates"):
+    with pytest.raises(UnsupportedModel, match=r"loops need 6\.8 billion multiply-accumulates"):
         inspect(data, "model")
 
 

@@ -201,8 +201,8 @@ def test_defaulted_batch_size_gets_a_note():
 @pytest.mark.parametrize(
     ("limits", "words"),
     [
-        (ModelLimits(activation_bytes=2000), "bytes of activations; the limit is 2000"),
-        (ModelLimits(macs=100), "multiply-accumulates; the limit is 100"),
+        (ModelLimits(activation_bytes=1024), "2 KiB of activations.* 1 KiB"),
+        (ModelLimits(macs=100), "multiply-accumulates.* 100"),
         (ModelLimits(summary_bytes=100), "the limit is 100: give its inputs.* shorter names"),
     ],
 )

@@ -166,6 +166,9 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
             file = replace(_load(path, options, example), origin=None)
     else:
         file = _load(model, options, example)
+    # The recordings of a training take the model's place. They have a size limit only on a farm.
+    if not file.training:
+        DEFAULT_LIMITS.check_file(file.size)
     return file
 
 

@@ -6,8 +6,10 @@ import hashlib
 from dataclasses import dataclass
 from typing import BinaryIO
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES, MAX_INLINE
+from tinymlaas.contract.text import format_bytes
 from tinymlaas.data.user_files.excerpts import UserFile
 
 _PIECE = 256 << 10
@@ -36,5 +38,14 @@ def check_job_file_size(file: UserFile, file_role: str) -> None:
     """Raise UsageError if `file` is too large for a job; `file_role` names it in the message."""
     if file.size > MAX_FILE_BYTES:
         raise UsageError(
-            f"the {file_role} is larger than {MAX_FILE_BYTES:,} bytes. Give a smaller one"
+            f"the {file_role} is larger than {format_bytes(MAX_FILE_BYTES)}. Give a smaller one"
+        )
+
+
+def check_farm_model_size(model: UserFile, role: str) -> None:
+    """Raise UsageError if a farm does not take the `model`; `role` names it in the message."""
+    if model.size > MAX_FILE_BYTES:
+        limit = format_bytes(MAX_FILE_BYTES)
+        raise UsageError(
+            Code.TOO_LARGE_FOR_FARM(role=role, size=format_bytes(model.size), limit=limit)
         )

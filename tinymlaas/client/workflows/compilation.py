@@ -38,6 +38,7 @@ from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageE
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.models.board_limits import find_board_limits
 from tinymlaas.contract.names import module_name, symbol_prefix, to_identifier
 from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, RULED_OUT, Progress, Silent
 from tinymlaas.contract.python_interface import python_interface, warn, with_cli_flags
@@ -417,6 +418,9 @@ class _CompileSteps:
         self.options = (
             replace(options, board=device.name) if shipped else replace(options, device=device)
         )
+        # Before it is read, since converting a framework's file may take long.
+        if compilation.farm is None and file is not None and file.is_file():
+            find_board_limits(device).check_file(file.stat().st_size)
         self.model = compilation.model.file
         # A quantised model keeps its scales, so calibration samples are dropped unless they have
         # another use.

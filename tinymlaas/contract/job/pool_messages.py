@@ -188,11 +188,14 @@ class QuantiseTask(QuantiserOptions, _QuantiseInputs):
     module which takes new weights by the compiler's option, and not by `updatable`.
 
     For a `vector_unit`, scales that it applies faster are tried too.
+
+    For a `small_board`, a model beyond the limits of such boards is refused before it is quantised.
     """
 
     input_factors: bool = omittable(False)
     keeps_operators: bool = omittable(False)
     vector_unit: VectorUnit | None = omittable(None)
+    small_board: bool = omittable(False)
 
 
 class BuildTask(Model):

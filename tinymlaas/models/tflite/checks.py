@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
+from tinymlaas.contract.text import format_bytes
 from tinymlaas.models.model_limits import ModelLimits
 from tinymlaas.models.tflite.model import (
     TfliteGraph,
@@ -167,8 +168,8 @@ def _check_tensor(
         raise _error(f"{tensor_label} has a negative dimension: {tensor.shape}")
     if (tensor.nbytes or tensor.size) > limits.tensor_bytes:
         raise InvalidModel(
-            f"{tensor_label} of shape {tensor.shape} is larger than {limits.tensor_bytes} bytes. "
-            "Use a smaller model"
+            f"{tensor_label} of shape {tensor.shape} is larger than "
+            f"{format_bytes(limits.tensor_bytes)}. Use a smaller model"
         )
     _check_shape_signature(tensor_label, tensor)
     if tensor.data_bytes is not None and tensor.nbytes is None:

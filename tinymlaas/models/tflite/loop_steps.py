@@ -7,7 +7,8 @@ from math import inf
 from typing import NamedTuple
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.model_limits import DEFAULT_LIMITS, MAX_LOOP_STEPS, long_loop_error
+from tinymlaas.contract.text import format_count
+from tinymlaas.models.model_limits import MAX_LOOP_MACS, MAX_LOOP_STEPS, long_loop_error
 from tinymlaas.models.tflite.macs import count_macs
 from tinymlaas.models.tflite.model import (
     TfliteGraph,
@@ -73,10 +74,10 @@ def check_loops(data: bytes) -> None:
         body = graphs[body_index]
         step_macs = sum(count_macs(operator, body) for operator in body.operators)
         macs += runs.get(owner, 1) * steps * step_macs
-    if macs > DEFAULT_LIMITS.macs:
+    if macs > MAX_LOOP_MACS:
         raise UnsupportedModel(
-            f"the model's loops need {macs:,} multiply-accumulates; the limit is "
-            f"{DEFAULT_LIMITS.macs:,}. Use a smaller model"
+            f"the model's loops need {format_count(macs)} multiply-accumulates; the limit is "
+            f"{format_count(MAX_LOOP_MACS)}. Use a smaller model"
         )
 
 

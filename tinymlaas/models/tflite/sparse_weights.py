@@ -9,6 +9,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.text import format_bytes
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
 from tinymlaas.models.tflite.model import constant_bytes, read_tflite
@@ -27,8 +28,8 @@ def densify_weights(data: bytes) -> bytes:
         return data
     if (size := sum(x.nbytes or 0 for x in sparse)) > DEFAULT_LIMITS.file_bytes:
         raise UnsupportedModel(
-            f"with their zeros, the sparse weights take {size:,} bytes; the limit is "
-            f"{DEFAULT_LIMITS.file_bytes:,}. Use a smaller model"
+            f"with their zeros, the sparse weights take {format_bytes(size)}; the limit is "
+            f"{format_bytes(DEFAULT_LIMITS.file_bytes)}. Use a smaller model"
         )
     tree = unpack(data)
     buffers = constant_bytes(data)

@@ -11,6 +11,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import format_bytes
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
 from tinymlaas.prepare.frameworks.saved_models import pack
@@ -72,7 +73,7 @@ class _ExternalWeights:
         if self._left < 0:
             raise UsageError(
                 f"the model {self._model} is too large: the limit for its external weights is "
-                f"{self._limit:,} bytes. Use a smaller model"
+                f"{format_bytes(self._limit)}. Use a smaller model"
             )
         with open(file, "rb", closefd=False) as stream:
             stream.seek(byte_range.offset)

@@ -14,6 +14,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.front_ends.sensor import Readings
+from tinymlaas.contract.models.board_limits import SMALL_BOARDS
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.classes import check_names_match_scores
 from tinymlaas.contract.models.graph_facts import GraphFacts
@@ -91,6 +92,11 @@ class ModelInterface:
         if self.is_onnx and min(len(self.inputs), len(self.outputs)) > 1:
             names = ONNX_ORDER_MARK + names
         return names + input_columns.encode_columns(self.columns) + self.export_mark
+
+    def check_small_board_limits(self) -> None:
+        """Raise `UnsupportedModel` if the model's work is beyond the limits of small boards."""
+        if self.graph_reader is not None:
+            SMALL_BOARDS.check_work(self.graph_reader.summary)
 
     def with_classes(self, names: Sequence[str]) -> ModelInterface:
         """Return this boundary with the class `names` that the user has given, if there are any.

@@ -144,6 +144,7 @@ class QuantisationRequest:
         keeps_operators: Whether normalisations that earlier releases kept stay unfolded; see
             `QuantiseTask`.
         vector_unit: The unit for which faster scales are tried.
+        small_board: Whether the limits of small boards apply. The result does not depend on it.
         calibration_is_test_data: Whether the calibration samples only measure the loss, and do not
             shape the model.
     """
@@ -167,6 +168,7 @@ class QuantisationRequest:
     input_factors: bool = False
     keeps_operators: bool = False
     vector_unit: VectorUnit | None = None
+    small_board: bool = False
     calibration_is_test_data: bool = False
 
     @property
@@ -328,6 +330,8 @@ def _load_float_model(
     if request.int8_weights and source is FloatFormat.TFLITE:
         load = partial(FloatTfliteModel, needs_graph=False)
     model = load(data, request.model_name, request.shapes or {}, scratch)
+    if request.small_board:
+        model.boundary.check_small_board_limits()
     model.boundary = model.boundary.with_classes(request.classes)
     return model
 

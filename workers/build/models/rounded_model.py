@@ -46,6 +46,8 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
         boundary = converted.boundary
     else:
         static, boundary = read_float_model(data, name, task.shapes)
+    if task.small_board:
+        boundary.check_small_board_limits()
     rounded = round_and_check(
         static,
         boundary.with_classes(task.classes or ()),
@@ -103,6 +105,7 @@ def plan_rounding(
         return QuantisationOutcome(model_digest=sha256(done.model), report=done.report)
 
     converter = libraries.require_libraries(FloatFormat.KERAS) if is_keras(model) else ""
-    key = make_result_key(task, service_sources_digest(), converter)
+    any_board_task = task.model_copy(update={"small_board": False})  # which has the same result
+    key = make_result_key(any_board_task, service_sources_digest(), converter)
     inputs = (task.model.digest,)
     return CachedWork(key, QuantisationOutcome, compute, inputs=inputs)

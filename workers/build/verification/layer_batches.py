@@ -15,7 +15,7 @@ from tinymlaas.models.numerics import tolerance_usage
 from tinymlaas.module.verify.layer_differences import summarise
 from tinymlaas.module.verify.reference.stepwise.tensor_comparison import StepwiseResult
 
-_MAX_BATCH_BYTES = 64 << 20  # half of what a sandbox may answer
+_MAX_BATCH_BYTES = 64 << 20  # well below what a sandbox may answer
 
 
 @dataclass(frozen=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import io
 import tempfile
+from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from hypothesis import strategies as st
 import tinymlaas
 from tinymlaas import Client
 from tinymlaas.client.orders.compile_order import MAX_FILE_BYTES, deadline_seconds, make_farm_order
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.client_messages import CompileRequested
@@ -120,8 +122,12 @@ def test_malformed_order_option_is_named(asked: Options, said: str) -> None:
 
 
 def test_files_the_farm_would_not_take_are_not_sent(tmp_path: Path) -> None:
-    with pytest.raises(UsageError, match="larger than"):
-        make_farm_order("a", bytes(MAX_FILE_BYTES + 1), HOST)
+    large = bytes(MAX_FILE_BYTES + 1)
+    teaching = replace(HOST, student=large, max_loss="1%", calibration=np.ones((4, 2)))
+    for model, options in ((large, HOST), (b"m", teaching)):
+        with pytest.raises(UsageError) as refusal:
+            make_farm_order("a", model, options)
+        assert Code.TOO_LARGE_FOR_FARM.matches(refusal.value.reasons[0])
     with pytest.raises(UsageError, match="folder or ZIP file without a model"):
         make_farm_order("a", tmp_path, HOST)
 

@@ -49,10 +49,10 @@ def result(
 @pytest.mark.parametrize(
     ("forge", "said"),
     [
-        (shaped(2**36), "take more than"),
-        (shaped(VAST // 4 + 1, side="outputs"), "take more than"),
-        (shaped(0, 2**40, 2**40), "take more than"),
-        (shaped(*[10**4000] * 16), "take more than"),
+        (shaped(2**36), "of activations"),
+        (shaped(VAST // 4 + 1, side="outputs"), "of activations"),
+        (shaped(0, 2**40, 2**40), "of activations"),
+        (shaped(*[10**4000] * 16), "of activations"),
         (shaped(*[1] * (DEFAULT_LIMITS.rank + 1)), "dimensions"),
         (told({"macs": 10**30}), "multiply-accumulates"),
         (told({"digest": "0" * 64}), "of another model"),
@@ -86,5 +86,5 @@ def test_inspector_refuses_oversized_inputs_and_outputs() -> None:
     data = bytes(made.SerializeToString())
     needed = inspect(data, "copies.onnx").summary.estimated_ram_bytes
     assert needed < 9 * 4 * shape[1]
-    with pytest.raises(UnsupportedModel, match="inputs and outputs take more than"):
+    with pytest.raises(UnsupportedModel, match=r"2\.3 MiB of activations"):
         inspect(data, "copies.onnx", limits=ModelLimits(activation_bytes=needed))

@@ -12,6 +12,7 @@ from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.models.board_limits import SMALL_BOARDS
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.names import module_name, symbol_prefix
 from tinymlaas.contract.progress import Progress, Silent
@@ -125,6 +126,14 @@ class LocalMachine:
             stream=stream,
         )
 
+    def _inspect_for_small_boards(self, model: Path | UserFile, options: Options) -> Inspection:
+        """Inspect a model, and refuse it if no board whose sizes are estimated would take it."""
+        data = read_model(model, DEFAULT_LIMITS.file_bytes)
+        SMALL_BOARDS.check_file(len(data))
+        inspection = self.inspect_content(data, model.name or "model", options)
+        SMALL_BOARDS.check_work(inspection.summary)
+        return inspection
+
     def estimate_sizes(
         self, model: Path | UserFile, options: Options, groups: Sequence[Sequence[DeviceProfile]]
     ) -> dict[str, list[CandidateEstimate]]:
@@ -139,7 +148,7 @@ class LocalMachine:
         compilers = self._registry.select_compilers(options.compiler).values()
         # First, since this imports much, and the sandbox may still be starting.
         descriptions = [compiler.describe() for compiler in compilers]
-        inspection = self.inspect(model, options)
+        inspection = self._inspect_for_small_boards(model, options)
         data = self._store.get(keys.blob(inspection.static_digest))
         name = symbol_prefix(module_name(Path(model.name).stem))
         features = None if options.features is None else read_features(options.features)
@@ -154,7 +163,7 @@ class LocalMachine:
         Raises:
             Rejection: the model is not accepted, or has no integer form.
         """
-        inspection = self.inspect(model, options)
+        inspection = self._inspect_for_small_boards(model, options)
         if inspection.summary.quantised:
             return model
         self._progress.stage("model", "quantising")
