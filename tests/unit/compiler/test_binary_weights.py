@@ -1,5 +1,6 @@
 """A large module's constants are a binary file, which gcc and clang include from any folder."""
 
+import json
 import os
 import subprocess
 from pathlib import Path
@@ -11,6 +12,8 @@ from tinymlaas.compiler.emit.binary_weights import MIN_FILE_BYTES, pack_binary_w
 from tinymlaas.compiler.kernels.common.code import Constant
 
 STRICT = ("-std=c11", "-O2", "-Wall", "-Wextra", "-Wpedantic", "-Wconversion", "-Werror")
+# It has what an assembler could take for escapes, comments, or a macro's arguments.
+FOLDER = r"""C:\new\header\x41 "my" modèl's; a,b #1 @%s"""
 MAIN = """\
 #include <stdint.h>
 #include "m_weights.h"
@@ -51,15 +54,16 @@ def build_and_run(command: list[str], cwd: Path) -> bytes:
 
 @pytest.mark.parametrize("compiler", ["gcc", "clang", "gcc -flto -flto-partition=max"])
 def test_arrays_have_their_values_wherever_the_compiler_runs(compiler: str, tmp_path: Path) -> None:
-    folder = tmp_path / "my modèl"
+    folder = tmp_path / FOLDER
     content = write_sources(folder)
-    for cwd, source in ((folder, "main.c"), (tmp_path, "my modèl/main.c")):
+    for cwd, source in ((folder, "main.c"), (tmp_path, f"{FOLDER}/main.c")):
         assert build_and_run([*compiler.split(), source], cwd) == content
 
 
 def test_a_macro_gives_the_path_if_the_build_maps_paths(tmp_path: Path) -> None:
-    content = write_sources(folder := tmp_path / "src")
-    flags = [f"-ffile-prefix-map={folder}=/usr/src", f'-DM_WEIGHTS_PATH="{folder}/m_weights.h.bin"']
+    content = write_sources(folder := tmp_path / FOLDER)
+    literal = json.dumps(f"{folder}/m_weights.h.bin", ensure_ascii=False)
+    flags = [f"-ffile-prefix-map={folder}=/usr/src", f"-DM_WEIGHTS_PATH={literal}"]
     assert build_and_run(["gcc", *flags, f"{folder}/main.c"], tmp_path) == content
 
 
@@ -68,10 +72,10 @@ def test_a_macro_gives_the_path_if_the_build_maps_paths(tmp_path: Path) -> None:
     ["arm64-apple-macos", "x86_64-apple-macos", "x86_64-pc-windows-msvc", "i686-w64-mingw32"],
 )
 def test_objects_for_macos_and_windows_hold_the_weights(target: str, tmp_path: Path) -> None:
-    write_sources(tmp_path)
-    command = ["clang", f"--target={target}", "-ffreestanding", *STRICT, "-c", "main.c", "-o", "o"]
-    subprocess.run(command, cwd=tmp_path, check=True)
-    assert (tmp_path / "m_weights.h.bin").read_bytes() in (tmp_path / "o").read_bytes()
+    write_sources(folder := tmp_path / FOLDER)
+    command = ["clang", f"--target={target}", "-ffreestanding", *STRICT, "-c", folder / "main.c"]
+    subprocess.run([*command, "-o", "o"], cwd=tmp_path, check=True)
+    assert (folder / "m_weights.h.bin").read_bytes() in (tmp_path / "o").read_bytes()
 
 
 @pytest.mark.parametrize("compiler", ["gcc", "clang"])

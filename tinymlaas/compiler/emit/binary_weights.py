@@ -22,14 +22,14 @@ _MIN_ARRAY_BYTES = 1 << 10  # the C compiler may fold the values of smaller arra
 _LINE_BYTES = 64  # each array begins at a multiple of this in the file
 
 # Make and the caches of C compilers do not see the file, but its digest changes this text with it.
+# The assembler reads escapes as C does, so it gets the path as C spells it, quoted once more.
 # The symbol is global, since link-time optimisation may part the assembly from the code.
 _DEFINITION = """\
 /* The larger arrays are in {file}, which must stay beside this header.
    Its SHA-256 is {digest}.
-   If -ffile-prefix-map or -fmacro-prefix-map changes __FILE__, define this macro as its path. */
-#ifndef {macro}
-#define {macro} __FILE__ ".bin"
-#endif
+   If -ffile-prefix-map or -fmacro-prefix-map changes __FILE__, define {macro} as its path. */
+#define NN_QUOTE(string) #string
+#define NN_QUOTE_MACRO(macro) NN_QUOTE(macro)
 #if !defined(__GNUC__) && !defined(__clang__)
 #error "the weights of a large module need the assembler of gcc or clang"
 #elif __BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__
@@ -54,7 +54,13 @@ __asm__(
     ".balign 16\\n" /* an image for a device promises no more */
 #endif
     "{symbol}:\\n"
-    ".incbin \\"" {macro} "\\"\\n"
+#if defined({macro})
+    ".incbin " NN_QUOTE_MACRO({macro}) "\\n"
+#else /* .irp takes the quotes off, so that the name can go on */
+    ".irp header," NN_QUOTE_MACRO(__FILE__) "\\n"
+    ".incbin \\"\\\\header\\\\().bin\\"\\n"
+    ".endr\\n"
+#endif
 #if defined(__clang__) /* its .if cannot measure; .org fails for a shorter, then a longer file */
     ".org . + (. - {symbol} - {size}) /* {wrong_size} */\\n"
     ".org {symbol} + {size} /* {wrong_size} */\\n"
