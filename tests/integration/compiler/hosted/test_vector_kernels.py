@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import platform
+import subprocess
 from dataclasses import astuple, dataclass, field, replace
 from math import inf, prod
 from pathlib import Path
@@ -19,6 +20,7 @@ from tinymlaas.compiler.build import assemble, generic_kernels
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import find_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.library import inline_library_files
 from tinymlaas.compiler.layers import ConvLayer, Requantisation
 from tinymlaas.compiler.layers.float32 import (
     ConvF32Layer,
@@ -182,6 +184,23 @@ def many(tmp_path_factory) -> Layers:
 @pytest.mark.parametrize("core", CORES[2:])
 def test_vector_kernels_match_generic_kernels_on_a_few_layers(few, core, tmp_path):
     few.check(core, tmp_path)
+
+
+@on_x86
+def test_a_build_for_microsofts_abi_finds_the_same_extensions_without_a_library(tmp_path):
+    """clang links no library for __builtin_cpu_supports there: llvm/llvm-project, issue 144630."""
+    names = ("fma", "avx2", "avxvnni", "avx512bw", "avx512vl", "avx512vnni")
+    bits = " | ".join(f"!!NN_CPU_HAS({name}) << {bit}" for bit, name in enumerate(names))
+    text, headers = inline_library_files(["nn_avx2.h"])
+    includes = "".join(f"#include {header}\n" for header in headers)
+    (tmp_path / "main.c").write_text(f"{includes}{text}int main(void) {{ return {bits}; }}\n")
+    programs = {"./builtin": [], "./own": ["-D_MSC_VER=1930", "-nodefaultlibs", "-lc"]}
+    for program, flags in programs.items():
+        subprocess.run(["gcc", "main.c", *flags, "-o", program], cwd=tmp_path, check=True)
+    cpus = ("core2duo", "SandyBridge", "Haswell,-fma", "Haswell,-xsave", "Haswell")
+    for runner in ([], *(["qemu-x86_64", "-cpu", cpu] for cpu in cpus)):
+        expected, own = (subprocess.call([*runner, name], cwd=tmp_path) for name in programs)
+        assert 0 <= own == expected, runner
 
 
 @on_x86

@@ -2,9 +2,45 @@
    <immintrin.h> takes longer to compile than a model. */
 #include "nn_scalar.h"
 #if defined(__x86_64__) && (__GNUC__ >= 9 || defined(__clang__)) && !defined(NN_NO_VECTORS)
+#if defined(_MSC_VER)
+/* __builtin_cpu_supports needs clang's own library, which is not linked for Microsoft's ABI.
+   The bits are those of Intel's manual, volume 2, "CPUID", and volume 1, section 13.2. */
+enum { NN_CPU_KNOWN = 1, NN_CPU_fma = 2, NN_CPU_avx2 = 4, NN_CPU_avxvnni = 8, NN_CPU_avx512bw = 16, NN_CPU_avx512vl = 32, NN_CPU_avx512vnni = 64 };
+typedef struct { uint32_t a, b, c, d; } nn_cpu_leaf;
+NN_INLINE nn_cpu_leaf nn_cpuid(uint32_t leaf, uint32_t subleaf) {
+  nn_cpu_leaf r;
+  __asm volatile("cpuid" : "=a"(r.a), "=b"(r.b), "=c"(r.c), "=d"(r.d) : "a"(leaf), "c"(subleaf));
+  return r;
+}
+static __attribute__((noinline)) int nn_ask_cpu(void) {
+  const uint32_t basic = nn_cpuid(1, 0).c;
+  uint32_t saved = 0; /* the registers that the system saves */
+  if (basic >> 27 & 1) __asm volatile("xgetbv" : "=a"(saved) : "c"(0) : "edx");
+  if ((saved & 0x06) != 0x06 || nn_cpuid(0, 0).a < 7) return 0;
+  const nn_cpu_leaf extended = nn_cpuid(7, 0);
+  int features = basic >> 12 & 1 ? NN_CPU_fma : 0;
+  if (extended.b >> 5 & 1) features |= NN_CPU_avx2;
+  if (extended.a >= 1 && nn_cpuid(7, 1).a >> 4 & 1) features |= NN_CPU_avxvnni;
+  if ((saved & 0xE0) != 0xE0) return features;
+  if (extended.b >> 30 & 1) features |= NN_CPU_avx512bw;
+  if (extended.b >> 31 & 1) features |= NN_CPU_avx512vl;
+  if (extended.c >> 11 & 1) features |= NN_CPU_avx512vnni;
+  return features;
+}
+/* It asks only once, since in a virtual machine that takes as long as a small layer. */
+NN_INLINE int nn_cpu_features(void) {
+  static int stored;
+  int features = __atomic_load_n(&stored, __ATOMIC_RELAXED);
+  if (!features) __atomic_store_n(&stored, features = nn_ask_cpu() | NN_CPU_KNOWN, __ATOMIC_RELAXED);
+  return features;
+}
+#define NN_CPU_HAS(feature) (nn_cpu_features() & NN_CPU_##feature)
+#else
+#define NN_CPU_HAS(feature) __builtin_cpu_supports(#feature)
+#endif
 #define VEC_LANES 8
 #define VEC_TARGET __attribute__((target("avx2,fma")))
-#define VEC_USABLE (__builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma"))
+#define VEC_USABLE (NN_CPU_HAS(avx2) && NN_CPU_HAS(fma))
 #define VEC_INLINE NN_ALWAYS_INLINE VEC_TARGET
 typedef int32_t vec_i32 __attribute__((vector_size(32)));
 typedef uint64_t vec_u64 __attribute__((vector_size(32)));

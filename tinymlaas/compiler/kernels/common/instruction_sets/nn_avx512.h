@@ -9,7 +9,7 @@
 #if defined(VEC_LANES) && !defined(NN_NO_DOT_PRODUCTS)
 #define WIDE_LANES 16
 #define WIDE_TARGET __attribute__((target("fma,avx512f,avx512bw,avx512vl,avx512vnni")))
-#define WIDE_USABLE (__builtin_cpu_supports("avx512vnni") && __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512vl"))
+#define WIDE_USABLE (NN_CPU_HAS(avx512vnni) && NN_CPU_HAS(avx512bw) && NN_CPU_HAS(avx512vl))
 #define WIDE_KERNEL(name) (WIDE_USABLE ? wide_##name : VEC_KERNEL(name))
 #define WIDE_INLINE NN_ALWAYS_INLINE WIDE_TARGET
 #define WIDE_OP(name, a, b) \

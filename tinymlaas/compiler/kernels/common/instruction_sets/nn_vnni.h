@@ -27,7 +27,7 @@ VEC_INLINE vec_i32 vec_scale(vec_i32 sum, vec_i32 multiplier, vec_i32 shift) {
 
 #if !defined(NN_NO_DOT_PRODUCTS) && (__GNUC__ >= 11 || __clang_major__ >= 19)
 #define DOT_TARGET VEC_TARGET
-#define DOT_USABLE (VEC_USABLE && __builtin_cpu_supports("avxvnni"))
+#define DOT_USABLE (VEC_USABLE && NN_CPU_HAS(avxvnni))
 typedef vec_i32 dot_sums, dot_quads, dot_taps;
 VEC_INLINE dot_quads dot_load_quads(const int8_t *w) { return VEC_LOAD("vmovdqu", w, 32); }
 VEC_INLINE dot_taps dot_load_taps(const int8_t *x) { return VEC_LOAD("vpbroadcastd", x, 4); }
