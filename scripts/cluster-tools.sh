@@ -7,8 +7,10 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
 readonly TOOLS=$PWD/.cache/cluster-tools NODE=$PWD/.cache/node-tools
 
-if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap nft wine go npm openocd cppcheck strace 2>/dev/null; then
+if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap nft wine go npm openocd cppcheck strace \
+  x86_64-w64-mingw32-gcc 2>/dev/null; then
   packages=(buildah debootstrap nftables wine wine64 golang-go openocd cppcheck strace)
+  packages+=(libwine-dev gcc-mingw-w64-x86-64-win32)
   packages+=(golang-github-rabbitmq-amqp091-go-dev golang-github-minio-minio-go-v7-dev)
   hash npm 2>/dev/null || packages+=(npm) # NodeSource's nodejs has it, and conflicts with Debian's
   scripts/system-packages.sh none "${packages[@]}"

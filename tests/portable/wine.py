@@ -44,8 +44,11 @@ class Windows:
         )
 
     def python(self, *words: object, cwd: Path, **more: str) -> subprocess.CompletedProcess[bytes]:
+        return self.run(self.folder / "python/python.exe", *words, cwd=cwd, **more)
+
+    def run(self, *words: object, cwd: Path, **more: str) -> subprocess.CompletedProcess[bytes]:
         return subprocess.run(
-            ["wine", self.folder / "python/python.exe", *map(str, words)],
+            ["wine", *map(str, words)],
             cwd=cwd,
             env=self.variables | more,
             input=b"",
@@ -64,7 +67,7 @@ def path(place: Path) -> str:
 def windows(folder: Path) -> Iterator[Windows]:
     if not all(map(shutil.which, ("wine", "micromamba", "clang", "lld-link"))):
         pytest.skip("needs micromamba, and scripts/cluster-tools.sh as root")
-    made, python = Windows(folder), folder / "python"
+    python = folder / "python"
     _run(
         *("micromamba", "create", "--quiet", "--yes", "--prefix", python),
         *("--platform", "win-64", "--channel", "conda-forge", f"python={PYTHON}"),
@@ -75,6 +78,14 @@ def windows(folder: Path) -> Iterator[Windows]:
     _run("clang", "--target=x86_64-pc-windows-msvc", "-c", "-xc", os.devnull, "-o", empty)
     forwarded = "/export:ProcessPrng=advapi32.SystemFunction036"
     _run("lld-link", "/dll", "/noentry", forwarded, f"/out:{python}/bcryptprimitives.dll", empty)
+    with bare_windows(folder) as system:
+        yield system
+
+
+@contextlib.contextmanager
+def bare_windows(folder: Path) -> Iterator[Windows]:
+    """Start wine, without Python."""
+    made = Windows(folder)
     try:
         _run("wine", "winecfg", "-v", "win10", env=made.variables)
         yield made

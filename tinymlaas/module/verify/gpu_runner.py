@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import ctypes
 import json
+import os
 import shutil
 import subprocess
 import tempfile
@@ -60,12 +61,11 @@ class Module:
         name = self._manifest["name"]
         plan = _load_plan(Path(folder))
         self._runner = APIS[api](Path(folder), name, self._manifest["arena"]["size"])
-        self._inputs = self._make_views("inputs")
-        self._outputs = self._make_views("outputs")
+        self.inputs = self._make_views("inputs")
+        self.outputs = self._make_views("outputs")
         self._core = None
         if "core" in plan:
             self._core = _ModuleCLibrary(Path(folder), name, self._runner)
-        self._run = (self._core or self._runner).run
         self.reset()
         self.device: str = self._runner.device
         self.software: bool = self._runner.software
@@ -75,13 +75,17 @@ class Module:
 
         If a module with state gets NaN or infinity, its float outputs are NaN, and it goes on.
         """
-        if len(inputs) != len(self._inputs):
-            raise ValueError(f"the module has {len(self._inputs)} input(s), not {len(inputs)}")
-        for view, array in zip(self._inputs, map(np.asarray, inputs), strict=True):
+        if len(inputs) != len(self.inputs):
+            raise ValueError(f"the module has {len(self.inputs)} input(s), not {len(inputs)}")
+        for view, array in zip(self.inputs, map(np.asarray, inputs), strict=True):
             is_exact = array.dtype == view.dtype and array.shape == view.shape
             view[...] = array if is_exact else _convert_input(array, view)
-        self._run()
-        return [view.copy() for view in self._outputs]
+        self.run()
+        return [view.copy() for view in self.outputs]
+
+    def run(self) -> None:
+        """Run one inference on the arrays in `inputs`, and overwrite those in `outputs`."""
+        (self._core or self._runner).run()
 
     def reset(self) -> None:
         """Forget all earlier inferences, for example after a gap in a stream's data."""
@@ -114,6 +118,10 @@ def _load_plan(folder: Path) -> Any:
     return defaults | json.loads((folder / "src" / "gpu" / "plan.json").read_bytes())
 
 
+def _make_library_folder() -> tempfile.TemporaryDirectory[str]:
+    return tempfile.TemporaryDirectory(ignore_cleanup_errors=True)  # Windows keeps a loaded file
+
+
 class _ModuleCLibrary:
     """The module's own C for features, window and state. It calls `network` in each inference."""
 
@@ -122,7 +130,7 @@ class _ModuleCLibrary:
         plan = _load_plan(folder)
         if compiler is None:
             raise GpuError("this module's features or stream need a C compiler: install gcc")
-        with tempfile.TemporaryDirectory() as scratch:
+        with _make_library_folder() as scratch:
             library = f"{scratch}/core.so"
             callback = Path(scratch, "callback.c")
             callback.write_text(_CALLBACK.format(network=plan["network"]))
@@ -260,10 +268,18 @@ class _Cuda:
         nvcc = shutil.which("nvcc") or shutil.which("/usr/local/cuda/bin/nvcc")
         if nvcc is None:
             raise GpuError("nvcc is not installed: it comes with NVIDIA's CUDA Toolkit")
-        with tempfile.TemporaryDirectory() as scratch:
-            library = f"{scratch}/module.so"
-            command = [nvcc, "--fmad=false", "-shared", "-Xcompiler=-fPIC", "-Iinclude"]
-            command += ["src/gpu/cuda.cu", "-o", library]
+        plan = _load_plan(folder)
+        network = plan.get("network", name)
+        linking = "-Xcompiler=-fPIC"
+        source = Path("src/gpu/cuda.cu")
+        if os.name == "nt":
+            functions = (f"{network}_setup", f"{network}_run", f"{name}_describe", f"{name}_pinned")
+            linking = "-Xlinker=" + ",".join(f"/EXPORT:{function}" for function in functions)
+            source = folder.resolve() / source  # the library reads its weights from beside it
+        with _make_library_folder() as scratch:
+            library = f"{scratch}/module.{'dll' if os.name == 'nt' else 'so'}"
+            command = [nvcc, "--fmad=false", "-shared", linking, "-Iinclude"]
+            command += [str(source), "-o", library]
             # A toolkit that is older than the GPU leaves the last step to the driver.
             for architecture in (["-arch=native"], []):
                 done = subprocess.run(
@@ -274,8 +290,6 @@ class _Cuda:
             else:
                 raise GpuError(f"nvcc failed: {done.stderr.strip()[-300:]}")
             self._library = ctypes.CDLL(library)
-        plan = _load_plan(folder)
-        network = plan.get("network", name)
         self._describe = self._library[f"{name}_describe"]
         self._describe.restype = ctypes.c_char_p
         self._setup = self._library[f"{network}_setup"]

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import numpy as np
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 
 from tinymlaas.compiler.emit.binary_weights import embed_file
@@ -19,6 +20,7 @@ from tinymlaas.compiler.layers.finite_checks import (
     find_saturating_states,
 )
 from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.contract.compiler_names import weights_path_macro
 from tinymlaas.module.verify import gpu_runner
 from tinymlaas.workers.compilers.gpu.kernels.float_elements import C_FUNCTIONS, WGSL_FUNCTIONS
 from tinymlaas.workers.compilers.gpu.language.expressions import WORD_BYTES
@@ -73,7 +75,11 @@ def generate_files(
         f"{name}_plan.h": render("plan.h", kernels=kernels, float_tests=float_tests),
         f"{name}_cpu.c": render("cpu.c"),
         "gpu/constants": render(
-            "constants", constant_bytes=len(constants), embedded_file=embedded_file
+            "constants",
+            constant_bytes=len(constants),
+            embedded_file=embedded_file,
+            path_macro=weights_path_macro(name),
+            checksum=_sum_words(constants),
         ),
         "gpu/cuda.cu": render("cuda.cu"),
         "gpu/webgpu.c": render(
@@ -86,6 +92,12 @@ def generate_files(
         "gpu/run.py": Path(gpu_runner.__file__).read_text(),
     }
     return {path: text.encode() for path, text in texts.items()} | {"gpu/constants.bin": constants}
+
+
+def _sum_words(content: bytes) -> int:
+    """Return word 0 + 3 × word 1 + 5 × word 2 and so on, modulo 2^32."""
+    words = np.frombuffer(content, "<u4")
+    return int(words @ np.arange(1, 2 * len(words), 2, dtype=np.uint32))
 
 
 def _plan_finite_checks(program: Program, memory: MemoryPlan) -> dict[str, list[dict[str, int]]]:

@@ -2,21 +2,51 @@
 
 from __future__ import annotations
 
+import shutil
 import zipfile
+from collections.abc import Iterator
 from pathlib import Path
 
 import numpy as np
 import pytest
-from onnx import TensorProto, helper, numpy_helper
+from onnx import TensorProto, helper, load, numpy_helper
 
 from tests.integration.module.exports import builds
+from tests.portable import wine
 from tests.support.cli.runner import Cli
 from tests.support.module.exports.exported_projects import assert_golden, exported, slow
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.verify.replay.sources_run import HostLibrary
+from tinymlaas.system import guardian
 
 WIDTH = 750  # its square is just over 2 MiB of floats
 WEIGHTS = "src/large_weights.h.bin"
+MINGW = "x86_64-w64-mingw32-gcc"
+# wine's headers and import libraries stand in for Microsoft's, and `START` for its start-up code.
+CLANG_CL = ("clang", "--driver-mode=cl")
+CL_FLAGS = ("/GS-", "/Zl", "-D_UCRT", "-imsvc/usr/include/wine/wine/msvcrt")
+CL_FLAGS += ("-imsvc/usr/include/wine/wine/windows",)
+WINE_LIBRARIES = [
+    f"/defaultlib:/usr/lib/x86_64-linux-gnu/wine/x86_64-windows/lib{name}.a"
+    for name in ("ucrtbase", "ntdll", "kernel32")
+]
+START = """
+#include <stdlib.h>
+int main(void), _fltused;
+void start(void) { exit(main()); }
+"""
+PRINT_OUTPUT = """
+#include <stdio.h>
+#include "large.h"
+static _Alignas(LARGE_ARENA_ALIGN) uint8_t arena[LARGE_ARENA_BYTES];
+int main(void) {
+  if (large_init(arena)) return 1;
+  for (unsigned i = 0; i < LARGE_INPUT0_BYTES / 4; i++) ((float *)large_input(0))[i] = i % 7;
+  if (large_invoke()) return 2;
+  for (int i = 0; i < 10; i++) printf("%f ", ((const float *)large_output(0))[i]);
+  return 0;
+}
+"""
 
 
 def compile_large(user: Cli, folder: Path, board: str, *options: str, seed: int = 0) -> Path:
@@ -111,3 +141,85 @@ def test_linux_boards_get_binary_weights(board: str, user: Cli, tmp_path: Path) 
 def test_other_boards_keep_standard_c(board: str, user: Cli, tmp_path: Path) -> None:
     names = zipfile.ZipFile(compile_large(user, tmp_path, board)).namelist()
     assert {Path(name).suffix for name in names if name.startswith("src/")} == {".c", ".h"}
+
+
+@pytest.fixture(scope="module")
+def windows() -> Iterator[wine.Windows]:
+    if not all(map(shutil.which, ("wine", MINGW))):
+        pytest.skip("needs scripts/cluster-tools.sh as root")
+    with guardian.scratch_folder("wine") as folder, wine.bare_windows(folder) as system:
+        yield system
+
+
+def prepare_microsoft_link(folder: Path) -> list[str]:
+    """Return the linker's options for a program that has only the C library and the system's."""
+    (folder / "start.c").write_text(START)
+    builds.run(*CLANG_CL, *CL_FLAGS, "/c", "start.c", cwd=folder)
+    return ["/entry:start", "/subsystem:console", f"{folder}/start.obj", *WINE_LIBRARIES]
+
+
+@slow
+def test_mingw_builds_the_sources_in_a_folder_with_backslashes(
+    module: Path, windows: wine.Windows, tmp_path: Path
+) -> None:
+    library = exported(module, "platformio", tmp_path / "export")
+    zipfile.ZipFile(module).extractall(folder := tmp_path / r"Users\tom")
+    example = (f"-I{library}/include", library / "examples/plain/main.c")
+    builds.run(MINGW, "-O2", *example, *folder.glob("src/*.c"), "-o", "app.exe", cwd=tmp_path)
+    assert_golden(windows.run("app.exe", cwd=tmp_path).stdout.decode(), module)
+
+
+@slow
+def test_clang_cl_builds_the_cmake_export(
+    module: Path, windows: wine.Windows, tmp_path: Path
+) -> None:
+    library = exported(module, "cmake", tmp_path / "with space")
+    (tmp_path / "clang-cl").symlink_to(shutil.which("clang"))
+    settings = {
+        "SYSTEM_NAME": "Windows",
+        "BUILD_TYPE": "Release",
+        "C_COMPILER": tmp_path / "clang-cl",
+        "C_FLAGS": " ".join((*CL_FLAGS, "-Werror=unknown-argument")),
+        "C_STANDARD_LIBRARIES": "",
+        "LINKER": "lld-link",
+        "EXE_LINKER_FLAGS": " ".join(("/manifest:no", *prepare_microsoft_link(tmp_path))),
+    }
+    options = [f"-DCMAKE_{name}={value}" for name, value in settings.items()]
+    builds.run(
+        "cmake",
+        "-B",
+        "build",
+        "-DCMAKE_TRY_COMPILE_TARGET_TYPE=STATIC_LIBRARY",
+        *options,
+        cwd=library,
+    )
+    builds.run("cmake", "--build", "build", cwd=library)
+    assert_golden(
+        windows.run(library / "build/large_golden.exe", cwd=tmp_path).stdout.decode(), module
+    )
+
+
+@slow
+@pytest.mark.parametrize("reads_file", [False, True])
+def test_a_gpu_program_for_windows_finds_its_weights_from_any_folder(
+    reads_file: bool, user: Cli, windows: wine.Windows, tmp_path: Path
+) -> None:
+    """Without its own macro, clang takes the way of Microsoft's compiler, which embeds nothing."""
+    folder = tmp_path / "мой model"
+    zipfile.ZipFile(compile_large(user, tmp_path, "gpu")).extractall(folder)
+    (folder / "main.c").write_text(PRINT_OUTPUT)
+    (folder / "bin").mkdir()
+    command = [*CLANG_CL, *CL_FLAGS, *["-U__clang__"] * reads_file, "-fuse-ld=lld", "-Iinclude"]
+    command += ["main.c", "src/large_module.c", "src/large_cpu.c", "/Febin/app.exe", "/link"]
+    builds.run(*command, *prepare_microsoft_link(tmp_path), cwd=folder)
+    # The working directory has another module's weights, by the same name and of the same size.
+    weights = folder / "src/gpu/constants.bin"
+    (tmp_path / "src/gpu").mkdir(parents=True)
+    (tmp_path / "src/gpu/constants.bin").write_bytes(weights.read_bytes()[::-1])
+    hidden, last = map(numpy_helper.to_array, load(tmp_path / "large.onnx").graph.initializer)
+    expected = np.maximum(np.arange(WIDTH) % 7 @ hidden, 0) @ last
+    for cwd in (folder, tmp_path):
+        output = windows.run(folder / "bin/app.exe", cwd=cwd).stdout.split()
+        np.testing.assert_allclose(np.array(output, float), expected, atol=1e-4)
+    weights.unlink()
+    assert windows.run(folder / "bin/app.exe", cwd=tmp_path).returncode == reads_file
