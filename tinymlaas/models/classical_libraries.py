@@ -62,10 +62,13 @@ def to_utf8(data: bytes) -> bytes:
 
 def pickled_libraries(data: bytes) -> set[str]:
     """Return the packages whose classes a pickle or a compressed joblib file names."""
-    start = data if _PICKLE.match(data) else _decompress_beginning(data)
-    if not _PICKLE.match(start):
-        return set()
-    return {name.decode() for name in _PICKLED_CLASS.findall(start)}
+    return {name.decode() for name in _PICKLED_CLASS.findall(read_pickle(data, _PEEKED_BYTES))}
+
+
+def read_pickle(data: bytes, max_bytes: int) -> bytes:
+    """Return a pickle, or up to `max_bytes` of that in a compressed joblib file; else nothing."""
+    start = data if _PICKLE.match(data) else _decompress_beginning(data, max_bytes)
+    return start if _PICKLE.match(start) else b""
 
 
 def is_model_file(data: bytes) -> bool:
@@ -96,7 +99,7 @@ def require_libraries(names: Iterable[str]) -> None:
             raise UsageError(f"reading this model needs {TITLES.get(name, name)}: {command}")
 
 
-def _decompress_beginning(data: bytes) -> bytes:
+def _decompress_beginning(data: bytes, max_bytes: int) -> bytes:
     """Return the beginning of a file in one of joblib's compressed formats; else nothing."""
     reader: Any
     if data.startswith((b"x", b"\x1f\x8b")):
@@ -117,6 +120,6 @@ def _decompress_beginning(data: bytes) -> bytes:
     else:
         return b""
     try:
-        return bytes(reader.decompress(data[:_PEEKED_BYTES], _PEEKED_BYTES))
+        return bytes(reader.decompress(data[:max_bytes], max_bytes))
     except errors:
         return b""

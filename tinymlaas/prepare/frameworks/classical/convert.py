@@ -11,12 +11,13 @@ import sys
 import warnings
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
 
 import numpy as np
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection, TinymlaasError, UnsupportedModel, UsageError
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.input_columns import InputColumn
@@ -50,6 +51,7 @@ from tinymlaas.prepare.frameworks.classical.library_comparison import (
     Prediction,
     PredictionComparison,
 )
+from tinymlaas.prepare.frameworks.classical.old_estimators import restore_old_meaning
 from tinymlaas.prepare.frameworks.classical.predictions import Predictor, find_columns, list_labels
 from tinymlaas.prepare.frameworks.classical.tree_model import (
     OPSETS,
@@ -101,11 +103,12 @@ def convert_model(model: Any, samples: UserSamples) -> Conversion:
         UnsupportedModel: it cannot be converted, or then predicts something else.
     """
     classical_libraries.require_libraries(())
-    estimator = _unwrap_fitted(model)
-    title = _name_model(estimator)
+    title = _name_model(model)
     try:
+        title = _name_model(_unwrap_fitted(model))
+        restored = restore_old_meaning(model)
         with warnings.catch_warnings(action="ignore"), np.errstate(all="ignore"):
-            return _convert_and_compare(model, samples)
+            conversion = _convert_and_compare(restored, samples)
     except UsageError:
         raise
     except TinymlaasError as error:
@@ -115,6 +118,9 @@ def convert_model(model: Any, samples: UserSamples) -> Conversion:
             f"{title} cannot be converted with these options: {first_line(error).rstrip('.')}; "
             "fit it again with other options, or with another estimator"
         ) from error
+    if restored is model:
+        return conversion
+    return replace(conversion, notes=(*conversion.notes, Code.OLD_MEANING_KEPT()))
 
 
 def _unwrap_fitted(model: Any) -> Any:

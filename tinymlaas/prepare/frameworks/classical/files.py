@@ -14,10 +14,12 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import InvalidModel, Rejection
 from tinymlaas.models import classical_libraries
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.zip_formats import is_skops_file
+from tinymlaas.prepare.frameworks.classical import old_pickles
 from tinymlaas.prepare.frameworks.conversion import Conversion, UserSamples
 
 # The last line of a whole file; LightGBM's src/boosting/gbdt_model_text.cpp and its Python package.
@@ -26,18 +28,30 @@ _TREE_SIZES = re.compile(r"^tree_sizes=(.*)\n", re.MULTILINE)
 # XGBoost writes the keys of a model in alphabetical order, and "version" is the last.
 _UBJSON_END = re.compile(rb"\x07version\[.{0,48}\}\s*\Z", re.DOTALL)
 _INCOMPLETE = "is an incomplete {} model: copy or save it again"
+_UNKNOWN_CAUSE = (
+    "It is damaged, needs your own code, or is from another version of its library. Where it "
+    "loads, pass the fitted object to tinymlaas.compile, or write a booster with save_model"
+)
 
 
 def convert_file(data: bytes, name: str, samples: UserSamples) -> Conversion:
     """Load a saved model, which may run code, and convert it; see `convert.convert_model`."""
     from tinymlaas.prepare.frameworks.classical.convert import convert_model  # it imports NumPy
 
+    origins = old_pickles.find_other_versions(data)
     try:
+        # A library's warning of another version is replaced by the note below.
         with warnings.catch_warnings(action="ignore"), suppress_output():
-            model = _load_file(data)
-        return replace(convert_model(model, samples), is_reusable=not _holds_users_code(model))
+            model = _load_file(data, origins)
+        old_pickles.complete_estimators(model, origins)
+        conversion = convert_model(model, samples)
     except Rejection as error:
-        raise type(error)(*(f"{name}: {reason}" for reason in error.reasons)) from None
+        reasons = (*error.reasons, *(origin.advise() for origin in origins))
+        raise type(error)(*(f"{name}: {reason}" for reason in reasons)) from None
+    notes = (Code.SAVED_BY_OTHER_VERSION(saved_by=x.title, installed=x.installed) for x in origins)
+    return replace(
+        conversion, notes=(*conversion.notes, *notes), is_reusable=not _holds_users_code(model)
+    )
 
 
 class _PackageLister(pickle.Pickler):
@@ -63,8 +77,10 @@ def _holds_users_code(model: Any) -> bool:
     return not lister.packages <= {*classical_libraries.PICKLED_PACKAGES, *sys.stdlib_module_names}
 
 
-def _load_file(data: bytes) -> Any:
+def _load_file(data: bytes, origins: list[old_pickles.OtherVersion]) -> Any:
     """Return the model in a pickle, a file of joblib or skops, or a file in a booster's own format.
+
+    `origins` are the versions that have saved it, if they are not the installed ones.
 
     Raises:
         InvalidModel: it cannot be loaded, or holds no model.
@@ -76,14 +92,18 @@ def _load_file(data: bytes) -> Any:
     }
     library = classical_libraries.library_of_file(data)
     try:
-        model = loaders[library](classical_libraries.to_utf8(data)) if library else _unpickle(data)
+        if library:
+            model = loaders[library](classical_libraries.to_utf8(data))
+        else:
+            with old_pickles.accept_old_names(origins):
+                model = _unpickle(data)
     except InvalidModel:
         raise
     except Exception as error:  # a pickle can raise anything
-        raise InvalidModel(
-            f"cannot be loaded ({first_line(error)}). It is damaged, is from another version of "
-            "its library, or needs your own code. Pass the fitted object to tinymlaas.compile"
-        ) from None
+        # Python adds the path of a module that lacks a class.
+        cause = re.sub(r" from '.*'>", ">", first_line(error))
+        advice = "" if origins else f". {_UNKNOWN_CAUSE}"
+        raise InvalidModel(f"cannot be loaded ({cause}){advice}") from None
     if not classical_libraries.is_model(model):
         raise InvalidModel(
             f"holds a {type(model).__name__}, not a model: save the fitted estimator or pipeline "
