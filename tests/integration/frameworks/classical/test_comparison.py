@@ -129,3 +129,31 @@ def test_a_class_in_one_narrow_leaf_is_reached(steps):
 def test_a_regressor_with_one_answer_gets_a_note():
     (note,) = convert_model(linear_model.Lasso(1e9).fit(X, Y), NO_SAMPLES).notes
     assert "all inputs got the same answer" in note
+
+
+@pytest.mark.parametrize(
+    ("model", "class_count"),
+    [
+        (svm.SVC(kernel="linear"), 2),
+        (svm.SVC(kernel="linear", C=20), 4),
+        (svm.NuSVC(kernel="linear"), 3),
+        (svm.SVR(kernel="linear"), 3),
+        (calibration.CalibratedClassifierCV(svm.SVC(kernel="linear"), cv=2), 2),
+    ],
+    ids=lambda value: value if isinstance(value, int) else type(value).__name__,
+)
+def test_a_linear_svm_on_unscaled_columns_keeps_its_predictions(model, class_count):
+    random = np.random.default_rng(class_count)
+    labels = np.repeat(np.arange(class_count), 20)
+    centres = random.normal([310, 55, 120], 5, (class_count, 3))
+    rows = random.normal(centres[labels], 4).round()
+    fresh = random.uniform(rows.min(axis=0), rows.max(axis=0), (200, 3)).astype(np.float32)
+    answers = run_outputs(convert_model(model.fit(rows, labels), NO_SAMPLES).model, fresh)[0]
+    np.testing.assert_allclose(answers.ravel(), model.predict(fresh), atol=1e-4)
+
+
+def test_a_linear_svm_whose_export_has_another_border_is_refused():
+    model = svm.SVC(kernel="linear").fit(X[:60, :2], X[:60, 0] > 300)
+    model.intercept_ = model.intercept_ + 0.02  # only the export reads this copy
+    with pytest.raises(UnsupportedModel):
+        convert_model(model, NO_SAMPLES)

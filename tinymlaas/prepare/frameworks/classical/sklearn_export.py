@@ -6,6 +6,7 @@ import copy
 import threading
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import permutations
 from typing import Any
 
 import numpy as np
@@ -148,6 +149,8 @@ def _simplify_step(step: Any, *, is_last: bool) -> Any:
         return to_pca(step)
     if is_kind(step, "KBinsDiscretizer") and step.encode == "onehot":
         step.encode = "onehot-dense"
+    if is_kind(step, "BaseLibSVM") and step.kernel == "linear":
+        _sum_support_vectors(step)
     if is_kind(step, "SequentialFeatureSelector", "RFE"):
         step = select_columns(step.get_support(indices=True).tolist(), step.n_features_in_)
     if hasattr(step, "transformers_"):  # its columns may be given by name, mask or function
@@ -170,6 +173,28 @@ def _simplify_step(step: Any, *, is_last: bool) -> Any:
     elif is_kind(step, "RUSBoostClassifier"):  # of imbalanced-learn, which only trains otherwise
         step.__class__ = type(step).__base__
     return step
+
+
+def _sum_support_vectors(svm: Any) -> None:
+    """Replace the support vectors of a linear SVM by their sum for each pair of classes.
+
+    Their products with an input nearly cancel, so adding those in float32 loses several digits.
+    In libsvm's layout each class gets a vector for each other class. That of the pair's first
+    class holds the weights, and that of its second class is zero.
+    """
+    weights = svm.coef_.toarray() if hasattr(svm.coef_, "toarray") else svm.coef_
+    class_count = len(svm.classes_) if is_kind(svm, "BaseSVC") else 2
+    pairs = np.array(list(permutations(range(class_count), 2)))
+    is_first = pairs[:, 0] < pairs[:, 1]
+    svm.support_vectors_ = np.zeros((len(pairs), weights.shape[1]))
+    svm.support_vectors_[is_first] = weights
+    # onnxruntime moves the threshold of two classes if no coefficient is negative.
+    svm.dual_coef_ = np.tile(np.eye(class_count - 1), class_count) * np.where(is_first, 1, -1)
+    # scikit-learn keeps libsvm's own form too, which has the other sign for two classes.
+    is_flipped = is_kind(svm, "BaseSVC") and class_count == 2
+    svm._dual_coef_ = -svm.dual_coef_ if is_flipped else svm.dual_coef_
+    svm.support_ = np.arange(len(pairs))
+    svm._n_support = np.full(class_count, class_count - 1, np.int32)
 
 
 def _reject_unknown_steps(model: Any) -> None:
