@@ -168,6 +168,10 @@ class ListCandidates(JobPhase):
         """
         limited_pools = self._list_limited_pools()
         table = [row for form in forms for row in self._make_rows(form, board, limited_pools)]
+        # The calibration samples of a quantised model have another use, so nothing has failed.
+        has_other_use = self.plan.has_loss_limit or self.plan.order.anomaly_score
+        if has_other_use and not any(form.inspection.summary.is_float for form in forms):
+            self.plan.model.not_quantised = None
         if self.plan.model.not_quantised is not None:
             table.append(CandidateRow(report=self.plan.model.not_quantised))
         return table + [CandidateRow(report=unknown_pool_report(name)) for name in missing_pools]

@@ -59,6 +59,14 @@ def test_a_model_that_is_quantised_already_takes_real_or_quantised_samples(cli):
         assert built.status == 0, built.err
         threshold, scores = scored(cli.home / "pump-nucleo-l4r5zi.zip", real)
         assert threshold == pytest.approx(np.quantile(scores, 0.99), rel=1e-4)
+    np.savez(cli.home / "other.npz", x=(others := normal(300)))
+    order = ("compile", "pump.tflite", *ORDER, "--calibration", "fit.npz", "--anomaly-score")
+    order += ("--data", "other.npz", "--json")
+    tested = cli(*order, "--limit", "false-alarms=10%")
+    assert tested.status == 0, tested.err
+    assert "quantise" not in [candidate["compiler"] for candidate in tested.json["candidates"]]
+    np.savez(cli.home / "other.npz", x=others + 0.3)
+    assert cli(*order, "--limit", "false-alarms=10%").status == 2
     np.savez(cli.home / "faults.npz", x=samples, labels=np.ones(len(samples), int))
     refused = cli("compile", "pump.tflite", *ORDER, "--calibration=faults.npz", "--anomaly-score")
     assert refused.status == 2

@@ -9,6 +9,7 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.progress import Progress
 from tinymlaas.data.samples import ModelTensors, read_samples
 from tinymlaas.data.user_files.excerpts import UserFile
@@ -17,6 +18,7 @@ from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.prepare.quantise.precheck import ModelInput, inspect_samples
+from tinymlaas.prepare.quantise.source_model import is_quantised
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import CachedWork
 from tinymlaas.storage.port import ObjectStore
@@ -77,11 +79,11 @@ def _collect_notes(
     content = model.data or b""
     if order.streaming is not None or may_declare_state(content):
         return ()  # a recording is read for the module, once there is one
-    # `float_races` says that the model is also built as it is, and not only after quantising.
-    if order.calibration is not None and order.features is not None and not order.float_races:
-        return ()  # only the quantised form may be inspected
-    # Check the samples as the quantiser will read them.
-    if order.calibration is not None and order.features is None:
+    summary, static_model = _inspect(order, model, store, progress) or (None, b"")
+    # Check the samples as the quantiser will read them. It does not take a quantised model, whose
+    # calibration samples have another use, such as an anomaly threshold.
+    is_for_quantiser = summary is None or not is_quantised(summary)
+    if order.calibration is not None and order.features is None and is_for_quantiser:
         model_input = ModelInput(
             content,
             model.name or order.model.filename,
@@ -94,27 +96,9 @@ def _collect_notes(
         inspect_samples(
             model_input, data, Path(os.devnull), is_evaluated=True, need_labels=order.needs_labels
         )
-        if not order.float_races:
-            return ()
+    if summary is None or summary.streams:
+        return ()
     # Check them against the model as it is, as its module will read them.
-    source = ModelSource(model.digest, model.name or order.model.filename, lambda: content)
-    service = service_digest()
-    try:
-        inspection = inspect_cached(
-            source,
-            shapes=order.shapes,
-            service=service,
-            store=store,
-            progress=progress,
-            signature=order.signature,
-        )
-        inspection = inspection.with_features(order.features)
-    except Rejection:
-        return ()
-    summary = inspection.summary
-    if summary.streams:
-        return ()
-    static_model = store.get(keys.blob(inspection.static_digest))
     classes = class_names.UserClassNames.from_names(
         order.classes or (), class_names.read_embedded(static_model)
     )
@@ -133,3 +117,26 @@ def _collect_notes(
     if order.needs_labels:
         loaded.require_answers(data.name)
     return loaded.remarks
+
+
+def _inspect(
+    order: CompileOrder, model: UserFile, store: ObjectStore, progress: Progress
+) -> tuple[ModelSummary, bytes] | None:
+    """Return the model's summary and its form with static shapes; None if it is not built as is."""
+    # `float_races` says that the model is also built as it is, and not only after quantising.
+    if order.calibration is not None and not order.float_races:
+        return None
+    name = model.name or order.model.filename
+    try:
+        inspection = inspect_cached(
+            ModelSource(model.digest, name, lambda: model.data or b""),
+            shapes=order.shapes,
+            service=service_digest(),
+            store=store,
+            progress=progress,
+            signature=order.signature,
+        )
+        inspection = inspection.with_features(order.features)
+    except Rejection:
+        return None
+    return inspection.summary, store.get(keys.blob(inspection.static_digest))
