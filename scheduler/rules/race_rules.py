@@ -557,17 +557,21 @@ def make_compile_result(
     failed = any(report.status in _MIGHT_HAVE for report in final_reports)
     return CompileResult(
         status=ResultStatus.FAILED if failed else ResultStatus.REJECTED,
-        reasons=_explain_no_winner(final_reports, failed),
+        reasons=_explain_no_winner(final_reports, race.limits, failed),
         candidates=final_reports,
     )
 
 
-def _explain_no_winner(candidates: Sequence[CandidateReport], failed: bool) -> tuple[str, ...]:
+def _explain_no_winner(
+    candidates: Sequence[CandidateReport], limits: Limits, failed: bool
+) -> tuple[str, ...]:
     """Return why no candidate can be used. The candidate that came closest to working is named
     first.
 
     Compilers that do not read the model's format are left out, unless none reads it.
     """
+    if not failed:
+        candidates = _drop_futile_refusals(candidates, limits)
     relevant = sorted((r for r in candidates if _is_cause(r, failed)), key=_closest_to_working_key)
     applicable = [r for r in relevant if r.applicable]
     several = len({report.compiler for report in applicable or relevant}) > 1
@@ -588,6 +592,28 @@ def _explain_no_winner(candidates: Sequence[CandidateReport], failed: bool) -> t
             entry = needed if isinstance(needed, int) else 0, text
             reasons[kind] = min(entry, reasons.get(kind, entry))
     return tuple(text for _, text in reasons.values())
+
+
+def _drop_futile_refusals(
+    candidates: Sequence[CandidateReport], limits: Limits
+) -> Sequence[CandidateReport]:
+    """Leave out the refused candidates that would have been stopped for their answers too.
+
+    Every compiler gives a model the same answers, and quantising does not improve them. A chip with
+    its own arithmetic says nothing about the others.
+    """
+    stopped = [
+        report
+        for report in candidates
+        if report.lost and report.own_arithmetic is None
+        if report.shortfalls or any(_quality_violations(report, limits))
+    ]
+    return [
+        report
+        for report in candidates
+        if report.status is not CandidateStatus.REJECTED
+        or not any(report.quantised or not other.quantised for other in stopped)
+    ]
 
 
 def _is_cause(report: CandidateReport, failed: bool) -> bool:

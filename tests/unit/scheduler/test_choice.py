@@ -55,6 +55,19 @@ def test_job_without_a_winner_fails_if_any_candidate_failed_else_is_rejected() -
     assert (rejected.status, rejected.reasons) == (ResultStatus.REJECTED, ("no",))
 
 
+@pytest.mark.parametrize(
+    ("stops_int8", "reasons"), [(False, {"stop"}), (True, {"a: stop", "b: no floats"})]
+)
+def test_a_stop_for_the_answers_hides_refusals_that_it_would_have_hit_too(stops_int8, reasons):
+    stop = {"shortfalls": ("stop",), "quantised": stops_int8}
+    candidates = [
+        report(compiler="a").model_copy(update=stop),
+        report(REJECTED, compiler="b", reasons=("no floats",)),
+        report(REJECTED, compiler="c", reasons=("no int8",)).model_copy(update={"quantised": True}),
+    ]
+    assert set(make_compile_result(candidates, Objective.LATENCY).reasons) == reasons
+
+
 def test_reasons_name_the_compiler_where_there_are_several() -> None:
     candidates = [
         report(REJECTED, compiler="a", reasons=("x",)),
