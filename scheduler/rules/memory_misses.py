@@ -27,10 +27,15 @@ def find_room(board: DeviceProfile, limits: Limits, fast_bytes: int = 0) -> Room
         for kind in (MemoryKind.FLASH, MemoryKind.RAM)
     )
     return Room(
-        flash_bytes=min(sum(flash), limits.flash_bytes or _UNLIMITED),
+        flash_bytes=_apply_limit(sum(flash), limits.flash_bytes),
         arena_bytes=max(ram),
-        ram_bytes=min(max(ram) + fast_bytes, limits.ram_bytes or _UNLIMITED),
+        ram_bytes=_apply_limit(max(ram) + fast_bytes, limits.ram_bytes),
     )
+
+
+def _apply_limit(size: int, limit: int | None) -> int:
+    # A limit of 0 is a limit too. It leaves one byte, since needs are divided by the room.
+    return size if limit is None else min(size, max(limit, 1))
 
 
 @dataclass(frozen=True)

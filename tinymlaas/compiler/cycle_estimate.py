@@ -27,7 +27,7 @@ from typing import NamedTuple
 from tinymlaas.compiler import layers
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.estimate import sizes
-from tinymlaas.compiler.kernels.choice.cycles import cycles_of
+from tinymlaas.compiler.kernels.choice.cycles import GUESSED_BY_PRODUCTS, cycles_of
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
 from tinymlaas.compiler.kernels.common.isa import Family, choose_kernel_target, isa_of
@@ -68,6 +68,8 @@ FLOAT_MAC_FOR_SIZE = 4
 """The extra cycles of a float multiplication in a loop that is not unrolled."""
 
 _SIMILAR_CORES = {Family.PLAIN: CortexM3, Family.DSP: CortexM33}  # for a core without prices
+# For a kind of layer without prices in a tier. A compact convolution is as slow as a small one.
+_STAND_IN_TIERS = {Tier.WINOGRAD: Tier.FAST, Tier.COMPACT: Tier.SMALL}
 _FLOAT_ON_SMALL_CORES = 4.0  # times the cycles of 32-bit arithmetic
 _INTEGERS_ON_SMALL_CORES = 9.0  # the same; int8 convolutional networks take 7 to 11 on an AVR
 _FEATURES_ON_SMALL_CORES = 8.0  # the same for a front end; measured with motion features on an AVR
@@ -140,8 +142,8 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     target = choose_kernel_target(target, built.switches)
     for priced in list_priced_layers(built):
         counts = priced.counts
-        is_winograd = priced.tier is Tier.WINOGRAD  # which has no prices of its own
-        prices = find_prices(target, priced.kind, Tier.FAST if is_winograd else priced.tier)
+        is_winograd = priced.tier is Tier.WINOGRAD
+        prices = _find_nearest_prices(target, priced)
         if isinstance(priced.layer, FrontEndLayer):
             cycles += estimate_front_end_cycles(priced.layer.front_end, target, built.switches)
             continue
@@ -183,6 +185,30 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     ):  # it is read once
         cycles += code_bytes / timing.line_bytes * timing.wait_states
     return round(cycles * timing.correction)
+
+
+def has_known_cycles(built: BuiltModule, target: CapabilityClass) -> bool:
+    """Return whether `estimate_cycles` may be stated as a time, and not only rank modules.
+
+    It is off several times on a core without prices, and where a guess ignores a layer's products.
+    """
+    if record_of(target.core).small or target.core.hosted:
+        return False
+    target = choose_kernel_target(target, built.switches)
+    return all(
+        not priced.counts.macs
+        or isinstance(priced.layer, (*GUESSED_BY_PRODUCTS, FrontEndLayer, TreesLayer))
+        or _find_nearest_prices(target, priced)
+        for priced in list_priced_layers(built)
+    )
+
+
+def _find_nearest_prices(
+    target: CapabilityClass, priced: PricedLayer
+) -> tuple[LayerCounts, LayerCounts] | None:
+    """Return the prices of a layer's tier, or else those of the tier that stands in for it."""
+    tiers = (priced.tier, _STAND_IN_TIERS.get(priced.tier, priced.tier))
+    return next(filter(None, (find_prices(target, priced.kind, tier) for tier in tiers)), None)
 
 
 def _estimate_loop_waits(cycles: float, target: CapabilityClass, timing: Timing) -> float:

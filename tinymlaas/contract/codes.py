@@ -785,7 +785,7 @@ class Code(Enum):
     TRY_COMPRESSING = "compressed it may fit: add {options}"
     MAY_WORK_AS_INT8 = "it may work as int8: {advice}"
     WAY_TO_FIT = (
-        "it fits {how}, with {flash_bytes:,} B of flash and {ram_bytes:,} B of RAM{time} "
+        "it {fits} {how}, with {flash_bytes:,} B of flash and {ram_bytes:,} B of RAM{time} "
         "(estimated): {advice}"
     )
     TRY_OTHER_BOARDS = "'{command}' lists the boards that have room"

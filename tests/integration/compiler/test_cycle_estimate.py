@@ -9,6 +9,7 @@ import tinymlaas
 from tests.support.compiler.traced_models import trace_model
 from tests.support.features.front_end_costs import FRONT_ENDS, M0, M4, M55, ours
 from tests.support.models.tflite import networks
+from tests.support.project.project import DIGITS
 from tinymlaas.compiler.cycle_estimate import estimate_cycles, estimate_front_end_cycles
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -29,6 +30,17 @@ def test_estimated_cycles_are_within_a_quarter_of_the_traced(
     model, profile = networks.write(family, 2, tmp_path).read_bytes(), catalog.get(board)
     target = profile.capability_class()
     built, work = trace_model(model, target, {"objective": objective}, cache)
+    traced = speed.estimate_cycles(work.total, profile)
+    assert estimate_cycles(built, target, profile.timing) == pytest.approx(traced, rel=0.25)
+
+
+@pytest.mark.wide("nucleo-f446re")
+@pytest.mark.parametrize("board", ["nucleo-f446re", "rpi-pico", "nucleo-h743zi"])
+def test_estimated_cycles_of_small_convolutions_are_within_a_quarter(board, cache):
+    """They get the compact kernel, which has no prices of its own."""
+    profile = catalog.get(board)
+    target = profile.capability_class()
+    built, work = trace_model((DIGITS / "digits_int8.tflite").read_bytes(), target, {}, cache)
     traced = speed.estimate_cycles(work.total, profile)
     assert estimate_cycles(built, target, profile.timing) == pytest.approx(traced, rel=0.25)
 

@@ -1,6 +1,7 @@
 """The inverse question: which boards can run this model."""
 
 import shlex
+import shutil
 from pathlib import Path
 
 import numpy as np
@@ -136,6 +137,30 @@ def test_a_rejection_for_memory_lists_the_planned_ways(cli: Cli) -> None:
     assert external["board"] == "nucleo-h743zi+sdram=8M"
     assert external["milliseconds"] > two_memories["milliseconds"]
     assert boards[0]["board"] == "nucleo-l4r5zi"
+
+
+def test_a_way_states_no_time_for_an_avr(cli: Cli) -> None:
+    net = Net(1, 100)  # the weights outgrow the Uno's flash
+    hidden = net("Relu", net.dense("x", 45, 100))
+    (cli.home / "net.onnx").write_bytes(net.model(net.dense(hidden, 100, 45)))
+    ran = cli("compile", "net.onnx", "--board", "arduino-uno", "--compiler", "native", "--json")
+    times = {way.get("board"): way.get("milliseconds") for way in ran.json["ways"]}
+    assert times["arduino-mega2560"] is None
+    assert times["arduino-zero"] > 0
+
+
+@pytest.mark.slow
+def test_a_limit_on_flash_offers_int8_only_if_that_can_meet_it(cli: Cli) -> None:
+    job = ("compile", DIGITS / "digits.onnx", "--board", "nucleo-f446re", "--compiler", "native")
+    for limit in ("0", "4k"):
+        assert "ways" not in cli(*job, "--max-flash", limit, "--json").json
+    result = cli(*job, "--max-flash", "8k", "--json").json
+    (way,) = result["ways"]
+    assert (way["kind"], way["tight"]) == ("int8", True)
+    shutil.copy(DIGITS / "calibration_digits.npz", cli.home / "SAMPLES.npz")
+    built = cli(*shlex.split(result["hints"][0].partition("(estimated): ")[2])[1:], "--json").json
+    winner = built["candidates"][built["chosen"]]
+    assert winner["milliseconds"] == pytest.approx(way["milliseconds"], rel=0.25)
 
 
 @pytest.mark.slow

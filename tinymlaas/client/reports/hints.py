@@ -143,6 +143,7 @@ def _for_board_as_typed(ways: Iterable[WayToFit], board: str) -> Iterator[WayToF
 def _describe_way(way: WayToFit, advice: str) -> str:
     time = "" if way.milliseconds is None else f", in {float(f'{way.milliseconds:.2g}'):,g} ms"
     return Code.WAY_TO_FIT(
+        fits="may just fit" if way.tight else "fits",
         how=way.describe(),
         flash_bytes=way.flash_bytes,
         ram_bytes=way.ram_bytes,

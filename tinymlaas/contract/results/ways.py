@@ -28,8 +28,10 @@ class WayToFit(Model):
     flash_bytes: int
     # The module's RAM, in all regions together.
     ram_bytes: int
-    # The time of one inference; None if the board's clock is not known.
+    # The time of one inference; None if it cannot be estimated, as on AVR, MSP430 and Linux.
     milliseconds: float | None = None
+    # Whether the estimate leaves so little flash that only a build shows if the module fits.
+    tight: bool = omittable(False)
 
     def describe(self) -> str:
         """Return what the way changes, as in "as int8"."""

@@ -10,7 +10,7 @@ from functools import cache
 from itertools import islice
 
 from tinymlaas.compiler.built_module import BuiltModule
-from tinymlaas.compiler.cycle_estimate import estimate_cycles, estimate_ram_waits
+from tinymlaas.compiler.cycle_estimate import estimate_cycles, estimate_ram_waits, has_known_cycles
 from tinymlaas.compiler.estimate import sizes
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import Rejection
@@ -117,19 +117,28 @@ def _plan_way(task: PlanWaysTask, form: _Form, trial: WayTrial) -> WayToFit | No
             is_better = has_room and rival.cycles < module.cycles
             module = rival if is_better else module
             options = options | {_CONVOLUTION: "winograd" if is_better else "direct"}
-    milliseconds = 1e3 * module.cycles / trial.clock_hz if trial.clock_hz else None
+    milliseconds = None
+    if trial.clock_hz and has_known_cycles(module.built, trial.target):
+        milliseconds = 1e3 * module.cycles / trial.clock_hz
     if _may_be_too_slow(task, trial, module.built, milliseconds):
         return None
-    figures = {"flash_bytes": module.estimate.flash_bytes, "ram_bytes": module.estimate.ram_bytes}
-    return trial.way.model_copy(
-        update={**figures, "milliseconds": milliseconds, "options": options}
-    )
+    figures = {
+        "flash_bytes": module.estimate.flash_bytes,
+        "ram_bytes": module.estimate.ram_bytes,
+        "milliseconds": milliseconds,
+        "tight": not _has_flash(module, trial),
+    }
+    return trial.way.model_copy(update={**figures, "options": options})
 
 
 def _plan_fitting_module(
     form: _Form, summary: ModelSummary, trial: WayTrial
 ) -> _PlannedModule | None:
-    """Return a module that has room, or None. As in a job, small code is tried if flash lacks."""
+    """Return a module that has room, or None. As in a job, small code is tried if flash lacks.
+
+    An int8 module is returned even if it leaves no margin of flash, since no other way keeps the
+    board. Other boards with that little room would only displace those that surely have it.
+    """
     for options in (trial.options, trial.options | {"objective": "flash"}):
         module = _plan_module(form, summary, trial, options)
         estimate = module.estimate
@@ -142,7 +151,7 @@ def _plan_fitting_module(
             return module
         if estimate.flash_at_least > trial.room.flash_bytes or options["objective"] == "flash":
             break
-    return None
+    return module if trial.way.int8 and estimate.flash_bytes <= trial.room.flash_bytes else None
 
 
 def _plan_module(
@@ -182,6 +191,8 @@ def _may_be_too_slow(
         return True
     if task.max_instructions is None:
         return False
+    if not has_known_cycles(built, trial.target):
+        return True
     # Instructions have no estimate of their own. The cycles without waits stand in for them.
     per_cycle = _DUAL_ISSUE_INSTRUCTIONS if record_of(trial.target.core).dual_issue else 1
     return margin * per_cycle * estimate_cycles(built, trial.target, None) > task.max_instructions

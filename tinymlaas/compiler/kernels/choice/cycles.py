@@ -49,6 +49,8 @@ _FLOAT_IN_INTEGERS = _Costs(7, 45, 90, 0)
 _THUMB1_FLOAT_IN_INTEGERS = _Costs(20, 95, 130, 0)
 _DEPTHWISE = (layers.DepthwiseLayer, layers.DepthwiseS16Layer, f32.DepthwiseF32Layer)
 _IMAGES = (layers.Convolution, layers.ConvolutionS16, f32.ConvolutionF32)
+GUESSED_BY_PRODUCTS = (*_IMAGES, layers.DenseLayer, BandedProduct, ElementChainLayer, LoopLayer)
+"""The layers whose guess counts their multiplications. That of any other counts only results."""
 
 
 def cycles_of(layer: layers.Layer, elements: int, context: KernelContext) -> float:

@@ -96,14 +96,14 @@ function figures(report, board, training, doubts) {
 }
 
 // Says how the model would fit, and what to change in the form for that.
-function describeWay({ board, options = {}, int8, flash_bytes: flash, ram_bytes: ram, milliseconds }) {
+function describeWay({ board, options = {}, int8, flash_bytes: flash, ram_bytes: ram, milliseconds, tight }) {
   const changes = [
     board && `set --board to “${board}”`,
     ...Object.entries(options).map(([name, value]) => `set --option to “${name}=${value}”`),
     int8 && "give --calibration for int8",
   ];
   const costs = [`${bytes(flash)} of flash`, `${bytes(ram)} of RAM`, milliseconds != null && time(milliseconds)];
-  return `It fits if you ${changes.filter(Boolean).join(" and ")}: ${costs.filter(Boolean).join(", ")} (estimated).`;
+  return `It ${tight ? "may just fit" : "fits"} if you ${changes.filter(Boolean).join(" and ")}: ${costs.filter(Boolean).join(", ")} (estimated).`;
 }
 
 function progress(job, race) {
