@@ -38,6 +38,7 @@ from tinymlaas.models.tflite import tensor_lists
 from tinymlaas.module import archive, stored_zip
 from tinymlaas.module.signing import dsse, keyring, trust
 from tinymlaas.scheduler.jobs import saved_cancellations
+from tinymlaas.scheduler.runtime import finisher
 from tinymlaas.storage import s3_download
 from tinymlaas.targets import check
 
@@ -65,7 +66,9 @@ def _boards() -> Rows:
     return {
         "`host`, `gpu` and Linux boards": _describe_board_limits(LARGE_BOARDS),
         "all others, also `wasm` and FPGAs": _describe_board_limits(SMALL_BOARDS),
-        "any board, on a farm": f"a file of {_size(MAX_FILE_BYTES)}",
+        "any board, on a farm": (
+            f"a file of {_size(MAX_FILE_BYTES)}; a module of {_size(finisher.MAX_MODULE_BYTES)}"
+        ),
     }
 
 

@@ -22,7 +22,6 @@ from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse_stored
 from tinymlaas.module.signing import dsse
-from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.scheduler.runtime.file_memory import FileMemory, Read
 from tinymlaas.scheduler.runtime.finisher_work import (
     InputFile,
@@ -47,6 +46,8 @@ from tinymlaas.storage.port import (
 )
 
 _THREADS = 48  # for the files of modules, which are moved side by side
+# Less than an archive may have, since a scheduler holds it and its image in memory to copy them.
+MAX_MODULE_BYTES = 256 << 20
 _MAX_ENVELOPES = 64  # copied for a tenant if the signers are not known
 
 
@@ -259,7 +260,7 @@ class StoreWriter:
         images = [keys.module_image(copy.digest, image)] if image else []
         large_keys = (keys.module_archive(copy.digest), *images)
         contents = self._threads.map(
-            lambda key: read(copy.key_for(key), MAX_ARCHIVE_BYTES), large_keys
+            lambda key: read(copy.key_for(key), MAX_MODULE_BYTES), large_keys
         )
         return files | dict(zip(large_keys, contents, strict=True))
 

@@ -143,6 +143,6 @@ def _format_in_unit(count: int, units: Iterable[tuple[str, int]]) -> str:
         return f"over {_format_in_unit(_MAX_WRITTEN_COUNT, units)}"
     for name, unit in units:
         if count >= unit:
-            whole, tenths = divmod(-(-10 * count // unit), 10)
-            return f"{whole:,}.{tenths} {name}" if tenths else f"{whole:,} {name}"
+            integer, tenths = divmod(-(-10 * count // unit), 10)
+            return f"{integer:,}.{tenths} {name}" if tenths else f"{integer:,} {name}"
     return ""

@@ -17,9 +17,8 @@ from pydantic import TypeAdapter, ValidationError
 from tinymlaas.contract.errors import Failure, VerificationError, one_line
 from tinymlaas.contract.module.compiler import RelativePath
 
-MAX_ARCHIVE_BYTES = (
-    1 << 30
-)  # a module has its weights twice: beside its sources, and in its library
+# A module has its weights twice: beside its sources, and in its library.
+MAX_ARCHIVE_BYTES = 1 << 30
 MAX_MEMBERS = 4096
 
 _MEMBER_OVERHEAD_BYTES = 30 + 46  # a local header and a directory entry, each without the name

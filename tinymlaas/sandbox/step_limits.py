@@ -63,7 +63,7 @@ class Limits:
 
 
 DEFAULTS: Mapping[WorkKind, Limits] = {
-    WorkKind.INSPECT: Limits(memory=3 * _GIB, files=256 * _MIB, seconds=120, cpu=240),
+    WorkKind.INSPECT: Limits(memory=4 * _GIB, files=256 * _MIB, seconds=120, cpu=240),
     WorkKind.QUANTISE: Limits(memory=8 * _GIB, files=2 * _GIB, seconds=1800, processes=256),
     WorkKind.COMPRESS: Limits(
         memory=8 * _GIB,

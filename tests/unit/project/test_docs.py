@@ -59,7 +59,9 @@ def test_the_changelog_names_each_step_of_the_latest_upgrade() -> None:
 def test_package_changelog_and_manual_name_one_version() -> None:
     assert f'\nversion = "{__version__}"\n' in (ROOT / "pyproject.toml").read_text(encoding="utf-8")
     changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
-    assert re.findall(r"^## (.*)", changelog, re.M) == [__version__], "others: changelogs/"
+    assert re.findall(r"^## (?!Unreleased$)(.*)", changelog, re.M) == [__version__], (
+        "others: changelogs/"
+    )
     for page in ("farm/gitops.md", "farm/container-images.md", "start/install.md"):
         text = (ROOT / "docs" / page).read_text(encoding="utf-8")
         assert set(re.findall(r"[ :=v](\d+\.\d+\.\d+)\b(?!\.)", text)) == {__version__}, page

@@ -5,9 +5,10 @@ These limits bound the time and memory of a job. Whether its module fits the boa
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from math import prod
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from tinymlaas.contract.accelerators import FPGA
 from tinymlaas.contract.codes import Code
@@ -25,6 +26,14 @@ _WORDING = {
     "activation_bytes": (format_bytes, "{} of activations"),
     "macs": (format_count, "{} multiply-accumulates"),
 }
+
+
+class _Excess(NamedTuple):
+    """In words: what a model has too much of, its limit, and the highest limit of any board."""
+
+    size: str
+    limit: str
+    highest: str
 
 
 @dataclass(frozen=True)
@@ -62,15 +71,23 @@ class BoardLimits:
 
         Larger boards are advised only if they allow all of these amounts.
         """
-        for limits, code in ((LARGE_BOARDS, Code.MODEL_TOO_LARGE), (self, Code.NEEDS_LARGE_BOARD)):
-            for name, amount in amounts.items():
-                if amount > getattr(limits, name):
-                    format_amount, phrase = _WORDING[name]
-                    return code(
-                        size=phrase.format(format_amount(amount)),
-                        limit=format_amount(getattr(limits, name)),
-                        highest=format_amount(getattr(LARGE_BOARDS, name)),
-                    )
+        if excess := LARGE_BOARDS._find_excess(amounts):
+            return Code.MODEL_TOO_LARGE(size=excess.size, limit=excess.limit)
+        if excess := self._find_excess(amounts):
+            return Code.NEEDS_LARGE_BOARD(
+                size=excess.size, limit=excess.limit, highest=excess.highest
+            )
+        return None
+
+    def _find_excess(self, amounts: Mapping[str, int]) -> _Excess | None:
+        for name, amount in amounts.items():
+            if amount > getattr(self, name):
+                format_amount, phrase = _WORDING[name]
+                return _Excess(
+                    size=phrase.format(format_amount(amount)),
+                    limit=format_amount(getattr(self, name)),
+                    highest=format_amount(getattr(LARGE_BOARDS, name)),
+                )
         return None
 
 
