@@ -53,7 +53,8 @@ def test_the_changelog_names_each_step_of_the_latest_upgrade() -> None:
     steps = re.findall(r"^#### (.*)", latest_upgrade, re.M)
     anchors = {re.sub(r"[^\w -]", "", step.lower()).replace(" ", "-") for step in steps}
     changelog = (ROOT / "CHANGELOG.md").read_text(encoding="utf-8")
-    assert set(re.findall(r"upgrades\.md#([\w-]+)", changelog)) == anchors
+    latest_changes = changelog.split("\n## ")[1]
+    assert set(re.findall(r"upgrades\.md#([\w-]+)", latest_changes)) == anchors
 
 
 def test_package_changelog_and_manual_name_one_version() -> None:
