@@ -41,6 +41,10 @@ def standardise(n: OnnxGrower, y: str) -> str:
     return n("LayerNormalization", pixels, np.ones(CHANNELS), epsilon=1e-6)
 
 
+def choose_classes(n: OnnxGrower, y: str) -> str:
+    return n("ArgMax", y, axis=1)
+
+
 def classify(n: OnnxGrower, y: str) -> str:
     features = n("Flatten", n("GlobalAveragePool", n("Relu", y)))
     return n("Add", n("MatMul", features, n.rng.normal(size=(CHANNELS, 10))), n.rng.normal(size=10))
@@ -76,7 +80,7 @@ def ignore_sensitivity(monkeypatch: pytest.MonkeyPatch) -> None:
         (normalise, 1e-3, 1),
         (normalise, 1e-3, 4),
         (standardise, 0, 1),
-        (lambda n, y: n("ArgMax", y, axis=1), 0, 1),
+        (choose_classes, 0, 1),
         (lambda n, y: n("Sign", y), 1e-9, 1),
     ],
     ids=["no bias", "small bias", "windows of padding", "epsilon", "classes", "tiny bias"],
@@ -115,7 +119,7 @@ def test_layer_with_a_bias_keeps_winograds_method_before_a_normalisation():
     assert "vec_winograd_inputs(&shape" in compile_source(n, normalise(n, y))
 
 
-@pytest.mark.parametrize("end", [normalise, standardise])
+@pytest.mark.parametrize("end", [normalise, standardise, choose_classes])
 def test_verification_finds_noise_in_empty_regions(end, monkeypatch):
     n, y = start_picture()
     case = make_case(n, end(n, y))

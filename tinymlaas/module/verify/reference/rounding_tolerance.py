@@ -159,11 +159,14 @@ def _find_near_ties(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
 
 
 def _is_tie(scores: Array, axis: int, sign: int, tie: float) -> bool:
-    """Return whether the two best of `sign` × `scores` are within the share `tie` of each other."""
+    """Return whether the two best of `sign` × `scores` are within the share `tie` of each other.
+
+    Scores that are all zero have not been rounded, so they are no tie: the first must win.
+    """
     if scores.dtype.kind != "f" or scores.shape[axis] < 2:
         return False
     second, first = np.moveaxis(np.sort(sign * scores, axis), axis, 0)[-2:]
-    return bool((first - second <= tie * np.abs(scores).max(axis)).any())
+    return bool((first - second < tie * np.abs(scores).max(axis)).any())
 
 
 def _argmax_argmin_inputs(files: ModelFiles) -> list[tuple[TensorId, int, int]]:
