@@ -128,7 +128,12 @@ class _Shaken:
         return [values[name] for name in self._graph.outputs]
 
     def _cancel(self, difference: np.ndarray, operand: np.ndarray) -> np.ndarray:
-        """A difference that is only rounding may be exactly 0, which random errors never give."""
+        """A difference that is only rounding may be exactly 0, which random errors never give.
+
+        Half of the time it keeps its errors, since the reference's own 0 need not be a module's.
+        """
+        if self._rng.random() < 0.5:
+            return difference
         is_rounding = np.abs(difference) < _CLOSE * self._graph.rounding * np.abs(operand)
         return np.where(is_rounding, np.zeros_like(difference), difference)
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+import numpy as np
 import pytest
 
 from tests.fuzz.graphs.cases import RIGHT, WARNED, Case, drawn, verdict
@@ -153,3 +156,9 @@ def test_int8_relu6_may_change_its_scale():
     result = n("RELU6", x := n.input([1, 32]))
     assert n.graph.steps[result] != n.graph.steps[x]
     assert_right(n, result, verified=True)
+
+
+def test_division_by_a_difference_that_is_only_rounding_may_be_finite():
+    case = drawn(-2525)  # a flat input minus its mean: 0 in onnxruntime, one last place here
+    assert np.isinf(case.graph.values[case.graph.outputs[0]]).any()
+    assert verdict(replace(case, simulated=False)).kind == RIGHT
