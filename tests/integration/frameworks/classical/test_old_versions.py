@@ -114,7 +114,9 @@ def test_a_logistic_regression_keeps_its_link(option, labels):
     """The formulas are those of predict_proba in 1.6's sklearn/linear_model/_logistic.py."""
     model = linear_model.LogisticRegression().fit(X, labels)
     model.multi_class = option
-    decisions = model.decision_function(FRESH)
+    if option == "ovr":
+        model.intercept_ -= 25  # every sigmoid is then far below float32's step at 1
+    decisions = model.decision_function(FRESH).astype(float)
     weights = expit(decisions) if option == "ovr" else np.exp(np.c_[-decisions, decisions])
     converted = convert_file(save_as("1.6.1", model), "old.pkl", NO_SAMPLES).model
     expected = weights / weights.sum(axis=1, keepdims=True)

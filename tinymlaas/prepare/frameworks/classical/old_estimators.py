@@ -74,7 +74,7 @@ def _has_other_link(model: Any) -> bool:
         return False
     option = vars(model).get("multi_class")
     if len(model.classes_) == 2:
-        return option == "multinomial"
+        return bool(option == "multinomial")
     # newton-cholesky fitted each class against the rest until 1.5, with an `n_iter_` for each.
     fits_each_class = model.solver == "newton-cholesky" and len(model.n_iter_) > 1
     return option == "ovr" or model.solver == "liblinear" or fits_each_class

@@ -37,7 +37,7 @@ _WAYS_TO_EXPORT = {
     LIGHTGBM: "call booster_.save_model('model.txt')",
 }
 # The attributes that later versions need, by class, with the values that keep the old behaviour.
-_ADDED_ATTRIBUTES = {
+_ADDED_ATTRIBUTES: dict[str, dict[str, Any]] = {
     "MaxAbsScaler": {"clip": False},
     "SplineTransformer": {"handle_missing": "error"},
 }
@@ -138,7 +138,7 @@ def complete_estimators(model: Any, origins: list[OtherVersion]) -> None:
         kind = type(part).__name__
         if kind == "AdaBoostClassifier" and version < _SYMMETRIC_ADABOOST:
             raise UnsupportedModel("AdaBoost's probabilities have changed in scikit-learn 1.3.1")
-        attributes: dict[str, Any] = _ADDED_ATTRIBUTES.get(kind, {})
+        attributes = _ADDED_ATTRIBUTES.get(kind, {})
         if kind == "SimpleImputer" and hasattr(part, "statistics_"):
             dtype = vars(part).get("_fit_dtype", part.statistics_.dtype)
             attributes = {"_fit_dtype": dtype, "_fill_dtype": dtype, "keep_empty_features": False}

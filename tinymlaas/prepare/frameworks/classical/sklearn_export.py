@@ -211,7 +211,7 @@ def _reject_unknown_steps(model: Any) -> None:
 
 
 def _mend_linear_classifier(graph: Any, model: Any) -> None:
-    """Correct two mistakes of skl2onnx 1.20, if the last step `model` is affected."""
+    """Correct three mistakes of skl2onnx 1.20, if the last step `model` is affected."""
     kind = type(model).__name__
     # The last node of each operator type.
     last = {node.op_type: node for node in graph.node}
@@ -223,6 +223,29 @@ def _mend_linear_classifier(graph: Any, model: Any) -> None:
         # The class follows from the decisions; large ones all have the probability 1.
         product = last["MatMul"].output[0]
         last["ArgMax"].input[0] = next(n.output[0] for n in graph.node if product in n.input)
+    elif is_kind(model, "LogisticRegression") and len(model.classes_) > 2:
+        _divide_sigmoids_by_softmax(graph, last["LinearClassifier"])
+
+
+def _divide_sigmoids_by_softmax(graph: Any, classifier: Any) -> None:
+    """Replace ``sigmoid(x) / sum(sigmoid(x))``, if the `classifier` has it, by an equal softmax.
+
+    The quotient is only rounding noise if all decisions are far below zero, where each sigmoid is
+    about 0. Its logarithm, ``-softplus(-x)``, stays exact there.
+    """
+    from onnx import helper
+
+    link = next(x for x in classifier.attribute if x.name == "post_transform")
+    if link.s != b"LOGISTIC":
+        return
+    link.s = b"NONE"
+    value = classifier.output[1]
+    position, quotient = next((i, node) for i, node in enumerate(graph.node) if value in node.input)
+    for offset, operator in enumerate(("Neg", "Softplus", "Neg")):
+        node = helper.make_node(operator, [value], [f"{value}_{operator}"])
+        graph.node.insert(position + offset, node)
+        value = node.output[0]
+    quotient.CopyFrom(helper.make_node("Softmax", [value], quotient.output, quotient.name, axis=1))
 
 
 def _remove_dictionaries(graph: Any) -> None:
