@@ -90,7 +90,7 @@ _FAMILIES = {
 }
 
 _NO_CODE = re.compile(r"^\S.*\n|^.*NN_FORGET.*\n", re.MULTILINE)  # heads, and a loop's calls
-_MATH_FUNCTION = re.compile(r"\bnn_(exp|logistic|tanh|erf|gelu)")
+_MATH_FUNCTION = re.compile(r"\bnn_(exp|logistic|tanh|erf)")
 # A kernel's `#if` branch holds assembly, and its `#else` branch the same in plain C.
 _ASSEMBLY = re.compile(r"#if.*?#else", re.DOTALL)
 _ALTERNATIVE = re.compile(r"^#else.*?^#endif", re.DOTALL | re.MULTILINE)

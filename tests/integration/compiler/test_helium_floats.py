@@ -53,7 +53,7 @@ def test_helium_depthwise_and_elementwise_floats_match_onnxruntime(channels, tmp
     )
     text = (tmp_path / "out/model.c").read_text()
     assert all(
-        sign in text for sign in ("vaddq_f32(sum0, vmulq", "vsubq_f32(vldr", "vabsq_f32(vldr")
+        sign in text for sign in ("vaddq_f32(sum0, vmulq", "vsubq_f32(a, b)", "vabsq_f32(x)")
     )
     wanted = ort.InferenceSession(model).run(None, {"x": x[0]})
     for got, with_nan, right in zip(*ran.outputs, wanted, strict=True):
@@ -78,7 +78,7 @@ def test_helium_softmax_and_simple_functions_match_onnxruntime(size, tmp_path):
         inspect(model, "m.onnx").model, CORES["m55"], tmp_path, [[each] for each in x]
     )
     text = (tmp_path / "out/model.c").read_text()
-    assert all(sign in text for sign in ("nn_softmax_mve_f32", "sixth", "vcmpgeq_f32(v, u)"))
+    assert all(sign in text for sign in ("nn_softmax_mve_f32", "vfmaq_n_f32(", "vcmpgeq_f32(b, a)"))
     session = ort.InferenceSession(model)
     for sample, outputs in zip(x[:2], ran.outputs, strict=False):
         for got, right in zip(outputs, session.run(None, {"x": sample}), strict=True):

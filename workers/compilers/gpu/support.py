@@ -8,7 +8,8 @@ from math import prod
 import numpy as np
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
+from tinymlaas.compiler.kernels.common.float_functions import apply
+from tinymlaas.compiler.layers.float32 import ActivationF32Layer, RecurrentF32Layer
 from tinymlaas.compiler.layers.indexing import GatherLayer, UnquantisedLayer
 from tinymlaas.compiler.layers.matmul import MatMulLayer
 from tinymlaas.compiler.layers.steps import Program, Step
@@ -16,6 +17,7 @@ from tinymlaas.contract.accelerators import GPU, LIMIT_ADVICE
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.gpu.kernels.elements import FORMULAS
+from tinymlaas.workers.compilers.gpu.kernels.float_elements import PRINTER
 from tinymlaas.workers.compilers.gpu.kernels.plain_elements import OPERATIONS
 from tinymlaas.workers.compilers.gpu.kernels.recurrent import MAX_UNITS, count_units
 from tinymlaas.workers.compilers.gpu.kernels.table import WRITERS
@@ -50,6 +52,8 @@ def _find_lack(layer: layers.Layer) -> str | None:
             | MatMulLayer(dtype=DType.INT16)
         ):
             has_kernel = False
+        case ActivationF32Layer(kind=kind, parameters=parameters):
+            has_kernel = PRINTER.knows(apply(kind, "x", *parameters))
         case UnquantisedLayer(kind=kind):
             has_kernel = kind in OPERATIONS
         case _:

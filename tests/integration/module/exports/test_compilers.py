@@ -28,7 +28,7 @@ _SIGNS = {
     "mps2-an505": _DSP,
     "mps3-an547": "tk_product_vectors tk_product_s16 tk_depthwise_7x7 vmaxq_s8 tk_mve_conv"
     " tk_mve_dense tk_mve_depthwise tk_gates_of nn_tanh4 vmlaldavaq_s16 tk_copy_bytes"
-    " vmladavaq_s16(sum vmulq_f32(vldrwq_f32(pixels vabsq_f32(vldrwq nn_lstm_cell4 w8_0plus7"
+    " vmladavaq_s16(sum vmulq_f32(vldrwq_f32(pixels vabsq_f32(x) nn_lstm_cell4 w8_0plus7"
     " tk_three_taps vqrdmlash.s32 _squares",
     "esp32-c3-devkitm-1": "tk_product_packed tk_fill_bytes",
     "arduino-mega2560": "nn_dot_s8 nn_far",

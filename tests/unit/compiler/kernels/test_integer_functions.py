@@ -17,7 +17,7 @@ EXACT = {
     "exp": np.exp,
     "logistic": lambda x: 1 / (1 + np.exp(-x)),
     "tanh": np.tanh,
-    "exp_less_one": np.expm1,
+    "expm1": np.expm1,
 }
 FLAGS = ("-O1", "-std=c11", "-Wall", "-Wextra", "-Wconversion", "-Werror", "-DNN_INTEGER_FUNCTIONS")
 TRAPS = ("-fsanitize=undefined", "-fsanitize-undefined-trap-on-error")
@@ -48,7 +48,7 @@ def inputs() -> np.ndarray:
 def test_integer_function_is_within_a_few_units_of_the_last_place(name, library):
     x = inputs()
     with np.errstate(all="ignore"):
-        x = x[~(x > 0)] if name == "exp_less_one" else x  # as ELU uses it
+        x = x[~(x > 0)] if name == "expm1" else x  # as ELU uses it
         exact = EXACT[name](x.astype(np.float64))
         exact[exact > np.finfo(np.float32).max] = np.inf
     got = x.copy()

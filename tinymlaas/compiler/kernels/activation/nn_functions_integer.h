@@ -93,7 +93,7 @@ NN_INLINE float nn_exp(float x) {
 }
 
 /* Only a negative x keeps its precision near 0. */
-NN_INLINE float nn_exp_less_one(float x) {
+NN_INLINE float nn_expm1(float x) {
   static const uint32_t terms[] = {2147483648u, 715827883, 178956971, 35791394, 5965232, 852176};
   const uint32_t bits = nn_bits_of(x);
   const int32_t exponent = nn_exponent_of(bits);

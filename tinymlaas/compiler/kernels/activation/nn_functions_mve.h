@@ -26,12 +26,12 @@ NN_ALWAYS_INLINE float32x4_t nn_quotient4(float32x4_t above, float32x4_t below) 
 
 /* e^x + `more`, for |x| up to 80. */
 NN_ALWAYS_INLINE float32x4_t nn_exp_plus4(float32x4_t x, float more) {
-  const int32x4_t whole = vcvtnq_s32_f32(vmulq_n_f32(x, 1.44269504f));
+  const int32x4_t whole = vcvtnq_s32_f32(vmulq_n_f32(x, NN_LOG2_E));
   const float32x4_t n = vcvtq_f32_s32(whole);
-  const float32x4_t r = vfmaq_n_f32(vfmaq_n_f32(x, n, -0.693359375f), n, 2.12194440e-4f);
+  const float32x4_t r = vfmaq_n_f32(vfmaq_n_f32(x, n, -NN_LN2_HIGH), n, NN_LN2_EXCESS);
   const float32x4_t power = vreinterpretq_f32_s32(vshlq_n_s32(vaddq_n_s32(whole, 127), 23));
-  float32x4_t sum = vfmasq_n_f32(vdupq_n_f32(0.00138825306f), r, 0.00836651865f);
-  sum = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(sum, r, 0.0416672006f), r, 0.166665435f), r, 0.49999997f);
+  float32x4_t sum = vfmasq_n_f32(vdupq_n_f32(NN_EXP_6), r, NN_EXP_5);
+  sum = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(sum, r, NN_EXP_4), r, NN_EXP_3), r, NN_EXP_2);
   return vfmaq_f32(vaddq_n_f32(power, more), vmulq_f32(vfmasq_n_f32(sum, r, 1.0f), r), power);
 }
 
@@ -60,23 +60,13 @@ NN_ALWAYS_INLINE float32x4_t nn_tanh4(float32x4_t x) {
 
 NN_ALWAYS_INLINE float32x4_t nn_erf4(float32x4_t x) {
   const float32x4_t s = vmulq_f32(x, x);
-  float32x4_t above = vfmasq_n_f32(vfmasq_n_f32(vdupq_n_f32(2.05003528e-6f), s, 0.000284880296f), s, 0.0037656498f);
-  float32x4_t below = vfmasq_n_f32(vfmasq_n_f32(vdupq_n_f32(3.80910513e-5f), s, 0.00116253776f), s, 0.0149692815f);
-  above = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(above, s, 0.0527488046f), s, 0.190407665f), s, 1.12837915f);
-  below = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(below, s, 0.114109538f), s, 0.50207714f), s, 1.0f);
+  float32x4_t above = vfmasq_n_f32(vfmasq_n_f32(vdupq_n_f32(NN_ERF_P5), s, NN_ERF_P4), s, NN_ERF_P3);
+  float32x4_t below = vfmasq_n_f32(vfmasq_n_f32(vdupq_n_f32(NN_ERF_Q5), s, NN_ERF_Q4), s, NN_ERF_Q3);
+  above = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(above, s, NN_ERF_P2), s, NN_ERF_P1), s, NN_ERF_P0);
+  below = vfmasq_n_f32(vfmasq_n_f32(vfmasq_n_f32(below, s, NN_ERF_Q2), s, NN_ERF_Q1), s, 1.0f);
   const float32x4_t near = nn_quotient4(vmulq_f32(above, x), below);
   /* From 3 on, the quotient may be rounded to more than 1. */
   const float32x4_t bounded = nn_within4(vpselq_f32(x, near, vcmpgtq_n_f32(s, 3.92f * 3.92f)), 1.0f);
   return vpselq_f32(bounded, near, vcmpgtq_n_f32(s, 9.0f));
-}
-
-NN_ALWAYS_INLINE float32x4_t nn_gelu4(float32x4_t x) {
-  const float32x4_t half = vmulq_n_f32(x, 0.5f);
-  return vfmaq_f32(half, half, nn_erf4(vmulq_n_f32(x, 0.707106781f)));
-}
-
-NN_ALWAYS_INLINE float32x4_t nn_gelu_tanh4(float32x4_t x) {
-  const float32x4_t slope = vfmasq_n_f32(vmulq_n_f32(x, 0.0713548163f), x, 1.59576912f);
-  return vmulq_f32(x, nn_logistic4(vmulq_f32(x, slope)));
 }
 #endif

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.kernels.common.code import Snippet
+from tinymlaas.compiler.kernels.common.float_functions import apply
+from tinymlaas.compiler.kernels.common.float_printers import HELIUM_CURVES, PLAIN_C
 from tinymlaas.compiler.kernels.common.templates import render_shared
 
 KINDS = ("erf", "gelu", "gelu_tanh", "logistic", "tanh")
@@ -16,8 +18,8 @@ def curve_snippet(kind: str, *, helium: bool) -> Snippet:
     return render_shared(
         "activation/curve_f32.c.j2",
         f"nn_each_{kind}{'4' if helium else ''}",
-        kind=kind,
-        helium=helium,
+        plain=PLAIN_C.print_c(apply(kind, "x"), "float"),
+        vectors=helium and HELIUM_CURVES.print_c(apply(kind, "x"), "float32x4_t"),
     )
 
 

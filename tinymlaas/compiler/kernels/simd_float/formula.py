@@ -6,6 +6,8 @@ from dataclasses import dataclass
 
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of, parameter_names
 from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.float_functions import apply, bound
+from tinymlaas.compiler.kernels.common.float_printers import make_vector_printer
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
 from tinymlaas.compiler.kernels.simd_float.functions import (
     Function,
@@ -17,12 +19,9 @@ from tinymlaas.compiler.layers.float32 import ActivationF32Layer, BinaryF32Layer
 from tinymlaas.compiler.layers.formulas import ActivatedF32Layer, FormulaF32Layer, to_formula
 from tinymlaas.compiler.strides import Shape, merge
 
-# The activations that ``formula.c.j2`` knows. It knows all operations on two tensors.
-_ACTIVATIONS = (
-    *("abs", "affine", "clamp", "elu", "erf", "exp", "gelu", "gelu_tanh", "hard_swish"),
-    *("leaky_relu", "logistic", "mish", "neg", "reciprocal", "rsqrt", "softsign", "sqrt"),
-    *("square", "tanh"),
-)
+_PREFIXES = ("one", "vec", "wide")
+# The C compiler could fuse the last product of any other function with a later sum.
+_WITHOUT_PRODUCT = ("add", "clamp", "div", "maximum", "minimum", "neg", "sub")
 
 
 @dataclass(frozen=True)
@@ -52,7 +51,8 @@ class Activation:
 def has_vector_form(layer: ActivationF32Layer | BinaryF32Layer) -> bool:
     """Return whether the layer can be a term of a formula."""
     if isinstance(layer, ActivationF32Layer):
-        return layer.kind in _ACTIVATIONS and layer.size > 0
+        term = apply(layer.kind, "x", *layer.parameters)
+        return make_vector_printer("vec", is_exact=True).knows(term) and layer.size > 0
     counts, steps = merge(layer.shape, *layer.strides)
     return all(counts) and all(strides[-1:] in ((), (0,), (1,)) for strides in steps)
 
@@ -106,8 +106,22 @@ def _render(
         "formula",
         vectors,
         wide=gains_from_wide(vectors, counts[-1]),
-        terms=layer.terms,
+        terms={prefix: _print_terms(layer, prefix, context) for prefix in _PREFIXES},
         inner_counts=counts[1:],
         steps=steps,
-        is_exact=not context.fused_simd,
     )
+
+
+def _print_terms(
+    layer: FormulaF32Layer, prefix: str, context: KernelContext
+) -> list[tuple[list[str], str]]:
+    """Return the C of each term. Operands and terms are the variables t0, t1 and so on."""
+    printer = make_vector_printer(prefix, is_exact=not context.fused_simd)
+    printed_terms = []
+    for position, term in enumerate(layer.terms):
+        value = apply(term.kind, *(f"t{number}" for number in term.operands), *term.parameters)
+        if term.kind not in _WITHOUT_PRODUCT:
+            value = apply("rounded", value)
+        value = bound(value, term.bounds)
+        printed_terms.append(printer.print_c(value, f"{prefix}_f32", f"part{position}_"))
+    return printed_terms

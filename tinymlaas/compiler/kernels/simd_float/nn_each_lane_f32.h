@@ -1,5 +1,6 @@
 /* The float operations that treat each lane by itself, and so suit vectors of any width. */
 #include "nn_vector.h"
+#include "nn_functions_f32.h"
 #if defined(VEC_LANES)
 typedef uint32_t vec_u32 __attribute__((vector_size(4 * VEC_LANES)));
 
@@ -36,14 +37,13 @@ VEC_INLINE vec_f32 vec_pairwise_total(const vec_f32 *partial, uint32_t blocks) {
   return total;
 }
 
-/* The curves have the coefficients of nn_functions_f32.h.
-   e^x = (1 + the result) * 2^`exponent`, for |x| up to 104. */
+/* e^x = (1 + the result) * 2^`exponent`, for |x| up to 104. */
 VEC_INLINE vec_f32 vec_exp_parts(vec_f32 x, vec_i32 *exponent) {
   /* Beside 1.5 * 2^23 a float has no fraction, and its bits count whole numbers. */
-  *exponent = (vec_i32)((vec_u32)(x * 1.44269504f + 12582912.0f) - 0x4B400000u);
+  *exponent = (vec_i32)((vec_u32)(x * NN_LOG2_E + 12582912.0f) - 0x4B400000u);
   const vec_f32 n = vec_to_f32(*exponent);
-  const vec_f32 r = x - n * 0.693359375f + n * 2.12194440e-4f, s = r * r;
-  return r + s * (0.49999997f + r * 0.166665435f + s * (0.0416672006f + r * 0.00836651865f + s * 0.00138825306f));
+  const vec_f32 r = x - n * NN_LN2_HIGH + n * NN_LN2_EXCESS, s = r * r;
+  return r + s * (NN_EXP_2 + r * NN_EXP_3 + s * (NN_EXP_4 + r * NN_EXP_5 + s * NN_EXP_6));
 }
 VEC_INLINE vec_f32 vec_power_of_two(vec_i32 exponent) { return (vec_f32)(((vec_u32)exponent + 127u) << 23); }
 
@@ -62,27 +62,23 @@ VEC_INLINE vec_f32 vec_quick_power(vec_f32 x, float factor) {
   x = (1.0f + r * 0.693147004f) + s * ((0.240222424f + r * 0.0555073358f) + s * (0.00967151299f + r * 0.00132647273f));
   return x * (vec_f32)((vec_u32)whole << 23);
 }
-VEC_INLINE vec_f32 vec_exp_of_negative(vec_f32 x) { return vec_quick_power(vec_at_least(x, vec_all_f32(-88.0f)), 1.44269504f); }
-VEC_INLINE vec_f32 vec_exp_less_one(vec_f32 x) {
+VEC_INLINE vec_f32 vec_exp_of_negative(vec_f32 x) { return vec_quick_power(vec_at_least(x, vec_all_f32(-88.0f)), NN_LOG2_E); }
+VEC_INLINE vec_f32 vec_expm1(vec_f32 x) {
   vec_i32 exponent;
   x = vec_exp_parts(vec_within(x, -87.0f, 87.0f), &exponent);
   return x * vec_power_of_two(exponent) + (vec_power_of_two(exponent) - 1.0f);
 }
 /* Far below zero the power is infinite, so the result is exactly 0, also times a huge x. */
-VEC_INLINE vec_f32 vec_logistic(vec_f32 x) { return 1.0f / (vec_quick_power(vec_within(x, -88.7f, 87.0f), -1.44269504f) + 1.0f); }
+VEC_INLINE vec_f32 vec_logistic(vec_f32 x) { return 1.0f / (vec_quick_power(vec_within(x, -88.7f, 87.0f), -NN_LOG2_E) + 1.0f); }
 VEC_INLINE vec_f32 vec_tanh(vec_f32 x) {
-  x = vec_exp_less_one(x + x);
+  x = vec_expm1(x + x);
   return x / (x + 2.0f);
 }
 VEC_INLINE vec_f32 vec_erf(vec_f32 x) {
   x = vec_within(x, -4.5f, 4.5f); /* there the fraction is above 1 */
   const vec_f32 s = x * x;
-  const vec_f32 above = 1.12837915f + s * (0.190407665f + s * (0.0527488046f + s * (0.0037656498f + s * (0.000284880296f + s * 2.05003528e-6f))));
-  const vec_f32 below = 1.0f + s * (0.50207714f + s * (0.114109538f + s * (0.0149692815f + s * (0.00116253776f + s * 3.80910513e-5f))));
+  const vec_f32 above = NN_ERF_P0 + s * (NN_ERF_P1 + s * (NN_ERF_P2 + s * (NN_ERF_P3 + s * (NN_ERF_P4 + s * NN_ERF_P5))));
+  const vec_f32 below = 1.0f + s * (NN_ERF_Q1 + s * (NN_ERF_Q2 + s * (NN_ERF_Q3 + s * (NN_ERF_Q4 + s * NN_ERF_Q5))));
   return vec_within(x * above / below, -1.0f, 1.0f);
-}
-VEC_INLINE vec_f32 vec_mish(vec_f32 x) {
-  const vec_f32 e = vec_exp(vec_at_most(x, vec_all_f32(20.0f))), n = e * (e + 2.0f);
-  return x * (n / (n + 2.0f));
 }
 #endif

@@ -1,7 +1,7 @@
 /* The float operations of the vector kernels. It follows the header of an instruction set. */
 #include "nn_vector.h"
 #include "nn_each_lane_f32.h"
-#include "nn_rare_functions_f32.h"
+#include "nn_functions_f32.h"
 #include "nn_pairwise.h"
 
 NN_INLINE float one_where_negative(float x, float then, float otherwise) { return x < 0.0f ? then : otherwise; }
@@ -15,11 +15,10 @@ NN_INLINE float one_smallest(float x) { return x; }
 #define one_sqrt sqrtf
 #define one_exp nn_exp
 #define one_exp_of_negative nn_exp
-#define one_exp_less_one nn_exp_less_one
+#define one_expm1 nn_expm1
 #define one_logistic nn_logistic
 #define one_tanh nn_tanh
 #define one_erf nn_erf
-#define one_mish nn_mish_f32
 #define one_pairwise_add nn_pairwise_add
 #define one_pairwise_total nn_pairwise_total
 

@@ -2,19 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from functools import partial
-from math import isfinite, pi, sqrt
+from math import isfinite, sqrt
 
+from tinymlaas.compiler.kernels.common.float_functions import (
+    ARITHMETIC,
+    Printer,
+    apply,
+    at_least,
+    at_most,
+    exp,
+    where_negative,
+)
 from tinymlaas.compiler.layers import DequantizeLayer, QuantizeLayer
 from tinymlaas.compiler.layers.float32 import ActivationF32Layer, BinaryF32Layer, Bounds
 from tinymlaas.compiler.layers.scales import RANGES
 from tinymlaas.workers.compilers.gpu.language.expressions import (
+    FLOAT,
     Expr,
     Operand,
     call,
     clamp,
     select,
+    spell,
     to_float,
     to_int,
 )
@@ -32,9 +41,24 @@ C_FUNCTIONS = {
     "round": "rintf",
 }
 """C's name for each function ``nn_NAME``."""
-# WGSL leaves open what an overflow gives, so arguments end where the results no longer change.
-_EXP_RANGE = (-87.0, 87.0)
-_TANH_RANGE = (-10.0, 10.0)
+PRINTER = Printer(
+    {
+        **ARITHMETIC,
+        **{name: f"nn_{name}({{0}})" for name in C_FUNCTIONS},
+        "at_least": "select({0}, {1}, {0} < {1})",
+        "at_most": "select({0}, {1}, {0} > {1})",
+        # Below zero, erfc keeps the digits that 1 + erf loses.
+        "gelu": lambda x: x * 0.5 * apply("erfc", x * -sqrt(0.5)),
+        # WGSL leaves open what an overflow gives, so arguments end where results no longer change.
+        "logistic": lambda x: where_negative(x + 87, 0, 1 / (exp(-at_least(x, -87)) + 1)),
+        "tanh": lambda x: apply("bare_tanh", at_most(at_least(x, -10), 10)),
+        "bare_tanh": "nn_tanh({0})",
+        "maximum": "select({1}, select({0}, {1}, {0} < {1}), {1} == {1})",
+        "minimum": "select({1}, select({0}, {1}, {0} > {1}), {1} == {1})",
+        "where_negative": "select({2}, {1}, {0} < 0.0f)",
+    }
+)
+"""Its text is valid both in CUDA and in WGSL."""
 
 
 def larger(a: Expr, b: Operand) -> Expr:
@@ -68,70 +92,24 @@ def round_half_to_even(k: GpuKernel, value: Expr) -> Expr:
     return k.let(to_int(call("nn_round", value)))
 
 
-def logistic(k: GpuKernel, x: Expr) -> Expr:
-    """Return 1 / (1 + exp(-x))."""
-    x = k.let(x)
-    lowest = _EXP_RANGE[0]
-    return k.let(select(x < lowest, 0.0, 1.0 / (call("nn_exp", -larger(x, lowest)) + 1.0)))
+def apply_function(k: GpuKernel, function: str, *operands: Expr | float) -> Expr:
+    """Return one of the element-wise float functions."""
 
+    def name_value(text: str) -> str:
+        return str(k.let(Expr(text, FLOAT)))
 
-def tanh(k: GpuKernel, x: Expr) -> Expr:
-    """Return the hyperbolic tangent."""
-    return k.let(call("nn_tanh", bound(k, x, _TANH_RANGE)))
-
-
-def _softplus(_: GpuKernel, x: Expr) -> Expr:
-    return larger(x, 0.0) + call("nn_log1p", call("nn_exp", -call("nn_abs", x)))
-
-
-def _gelu_tanh(k: GpuKernel, x: Expr) -> Expr:
-    # (1 + tanh(y)) / 2 is logistic(2y), which keeps its digits for a negative x.
-    return x * logistic(k, x * (x * x * 0.044715 + 1.0) * (2 * sqrt(2 / pi)))
-
-
-def _call_function(name: str, _: GpuKernel, x: Expr) -> Expr:
-    return call(f"nn_{name}", x)
-
-
-ACTIVATIONS: dict[str, Callable[..., Expr]] = {
-    **{name: partial(_call_function, name) for name in (*WGSL_FUNCTIONS, "erf")},
-    "affine": lambda _, x, factor, summand: x * factor + summand,
-    "clamp": lambda _, x: x,
-    "elu": lambda _, x, alpha, gamma: select(x < 0.0, call("nn_expm1", x) * alpha, x) * gamma,
-    "gelu": lambda _, x: x * 0.5 * call("nn_erfc", x * -sqrt(0.5)),
-    "gelu_tanh": _gelu_tanh,
-    "hard_swish": lambda k, x: x * bound(k, x + 3.0, (0, 6)) / 6.0,
-    "leaky_relu": lambda _, x, slope: select(x < 0.0, x * slope, x),
-    "logistic": logistic,
-    "mish": lambda k, x: x * tanh(k, _softplus(k, x)),
-    "neg": lambda _, x: -x,
-    "reciprocal": lambda _, x: 1.0 / x,
-    "rsqrt": lambda _, x: 1.0 / call("nn_sqrt", x),
-    "softplus": _softplus,
-    "softsign": lambda _, x: x / (call("nn_abs", x) + 1.0),
-    "square": lambda _, x: x * x,
-    "tanh": tanh,
-}
-_BINARY: dict[str, Callable[[Expr, Expr], Expr]] = {
-    "add": lambda a, b: a + b,
-    "sub": lambda a, b: a - b,
-    "mul": lambda a, b: a * b,
-    "div": lambda a, b: a / b,
-    "minimum": lambda a, b: select(b.equals(b), smaller(a, b), b),
-    "maximum": lambda a, b: select(b.equals(b), larger(a, b), b),
-    "prelu": lambda a, b: select(a < 0.0, a * b, a),
-    "squared_difference": lambda a, b: (a - b) * (a - b),
-}
+    texts = (str(k.let(x)) if isinstance(x, Expr) else spell(float(x)) for x in operands)
+    return k.let(Expr(PRINTER.print(apply(function, *texts), name_value), FLOAT))
 
 
 def combine(k: GpuKernel, layer: BinaryF32Layer, a: Expr, b: Expr) -> Expr:
     """Return an operation on two floats."""
-    return bound(k, _BINARY[layer.kind](a, b), layer.bounds)
+    return bound(k, apply_function(k, layer.kind, a, b), layer.bounds)
 
 
 def activate(k: GpuKernel, layer: ActivationF32Layer, x: Expr) -> Expr:
     """Return a function of one float."""
-    return bound(k, ACTIVATIONS[layer.kind](k, x, *map(float, layer.parameters)), layer.bounds)
+    return bound(k, apply_function(k, layer.kind, x, *layer.parameters), layer.bounds)
 
 
 def quantise(k: GpuKernel, layer: QuantizeLayer, x: Expr) -> Expr:

@@ -22,7 +22,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.gpu.kernels.channels import multiply_add
 from tinymlaas.workers.compilers.gpu.kernels.epilogue import Epilogue
 from tinymlaas.workers.compilers.gpu.kernels.fixed_point import rescale
-from tinymlaas.workers.compilers.gpu.kernels.float_elements import bound, logistic, tanh
+from tinymlaas.workers.compilers.gpu.kernels.float_elements import apply_function, bound
 from tinymlaas.workers.compilers.gpu.kernels.integer_elements import squash
 from tinymlaas.workers.compilers.gpu.language.expressions import (
     VECTOR_WORDS,
@@ -233,16 +233,18 @@ def _advance_lstm(
         if layer.peepholes is not None:
             peephole = constant(k, layer.peepholes)[unit.index + gate * sequence.size]
             total += peephole * unit.states[1]
-        return logistic(k, _limit(k, total, layer.gate_clip))
+        return apply_function(k, "logistic", _limit(k, total, layer.gate_clip))
 
     for unit, unit_products, unit_sums in zip(sequence.units, products, sums, strict=True):
         hidden, cell = unit.states
         input_sum, output_sum, forget_sum, cell_sum = (
             product + total for product, total in zip(unit_products, unit_sums, strict=True)
         )
-        update = open_gate(0, input_sum, unit) * tanh(k, _limit(k, cell_sum, layer.gate_clip))
+        update = open_gate(0, input_sum, unit) * apply_function(
+            k, "tanh", _limit(k, cell_sum, layer.gate_clip)
+        )
         k.assign(cell, _limit(k, open_gate(2, forget_sum, unit) * cell + update, layer.clip))
-        k.assign(hidden, open_gate(1, output_sum, unit) * tanh(k, cell))
+        k.assign(hidden, open_gate(1, output_sum, unit) * apply_function(k, "tanh", cell))
 
 
 def _advance_gru(
@@ -255,7 +257,9 @@ def _advance_gru(
     sums = sequence.multiply(weights[:early_rows], biases[:early_rows])
     updates, resets = (
         [
-            logistic(k, _limit(k, unit_products[gate] + unit_sums[gate], layer.gate_clip))
+            apply_function(
+                k, "logistic", _limit(k, unit_products[gate] + unit_sums[gate], layer.gate_clip)
+            )
             for unit_products, unit_sums in zip(products, sums, strict=True)
         ]
         for gate in (0, 1)
@@ -274,7 +278,7 @@ def _advance_gru(
         sequence.units, products, updates, memories, strict=True
     ):
         (hidden,) = unit.states
-        candidate = tanh(k, _limit(k, unit_products[2] + memory, layer.gate_clip))
+        candidate = apply_function(k, "tanh", _limit(k, unit_products[2] + memory, layer.gate_clip))
         k.assign(hidden, (1.0 - update) * candidate + update * hidden)
 
 
