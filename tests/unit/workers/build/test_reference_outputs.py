@@ -220,7 +220,7 @@ def test_oversized_summary_is_refused_before_allocation(
     vast = job.task.summary.model_copy(
         update={"inputs": (first.model_copy(update={"shape": (2**36,)}),)}
     )
-    with pytest.raises(CompilerCrashed, match="inputs and outputs take more than"):
+    with pytest.raises(CompilerCrashed, match="an impossible summary"):
         make_reference(ModelFiles(vast, b""))
 
 
