@@ -27,7 +27,7 @@ from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.data.evaluate.box_decoder import BoxLimits
 from tinymlaas.data.evaluate.box_scenes import make_scene
-from tinymlaas.module.toolchain.c_interface import generate_header
+from tinymlaas.module.toolchain.c_interface import HeaderFacts, generate_header
 from tinymlaas.module.verify.box_check import BoxCase, BoxProbe
 from tinymlaas.targets import catalog
 from tinymlaas.targets.speed import estimate_cycles
@@ -95,7 +95,7 @@ def main() -> int:
             arena=ArenaPlan(size=size),
             weight_bytes=0,
         )
-        header = generate_header("yolo", compiled, box_layout=layout).encode()
+        header = generate_header("yolo", compiled, HeaderFacts(box_layout=layout)).encode()
         probe = BoxProbe.build("yolo", header, outputs, layout.outputs, target, _ROOM)
         sizes.append(_count_code_bytes(probe.library.library))
         for objects in (0, 10):

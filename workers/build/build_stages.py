@@ -273,8 +273,7 @@ class Stages:
             task.name,
             task.target,
             cache=self._cache,
-            classes=classes,
-            scored=scored,
+            header_facts=c_interface.HeaderFacts(classes=classes, scored=scored),
         )
         check_static_data(library, compiled)
         # Link the module, run it, and compare it with the reference.
@@ -294,9 +293,7 @@ class Stages:
             evidence = replace(evidence, footprint=footprint)
         open_split = self._job.open_split and decision is None
         # The header has facts on which the library does not depend, so it is written again.
-        header = c_interface.generate_header(
-            task.name,
-            compiled,
+        header_facts = c_interface.HeaderFacts(
             classes=classes,
             scored=scored,
             threshold=threshold,
@@ -313,6 +310,7 @@ class Stages:
             graph_scale=graph_scale,
             box_layout=boxes.layout,
         )
+        header = c_interface.generate_header(task.name, compiled, header_facts)
         library = replace(library, header=header.encode())
         notes = boxes.notes + self._verify_box_decoder(files, library, compiled, boxes.layout)
         if open_split and scored is not None:

@@ -12,7 +12,7 @@ from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.data.evaluate.box_decoder import BoxDecoder, BoxLimits
 from tinymlaas.data.evaluate.box_scenes import make_scene
-from tinymlaas.module.toolchain.c_interface import generate_header
+from tinymlaas.module.toolchain.c_interface import HeaderFacts, generate_header
 from tinymlaas.module.verify.box_check import BoxCase, check_decoder, list_test_cases
 from tinymlaas.module.verify.run import RunFailed
 from tinymlaas.targets import catalog
@@ -40,7 +40,7 @@ def write_header(layout, specs):
         arena=ArenaPlan(size=offsets[-1]),
         weight_bytes=0,
     )
-    header = generate_header("net", compiled, box_layout=layout).encode()
+    header = generate_header("net", compiled, HeaderFacts(box_layout=layout)).encode()
     return header, outputs, BoxDecoder(layout, specs)
 
 

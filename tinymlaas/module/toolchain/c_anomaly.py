@@ -69,7 +69,7 @@ _NO_ANSWER = """\
 _ONLY_LINKED = f"\n#ifndef {{upper}}_WEIGHTS /* it runs the linked weights */{_SCORE}#endif\n"
 
 
-def header_code(
+def anomaly_code(
     name: str,
     compiled: Compiled,
     threshold: AnomalyThreshold | None,

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 from math import e, log2
-from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract.models.box_layout import (
@@ -19,7 +18,7 @@ from tinymlaas.contract.models.box_layout import (
 )
 from tinymlaas.contract.models.head_description import unpack_anchors
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.module.toolchain.c_helpers import c_float_literal
+from tinymlaas.module.toolchain.c_templates import render_c
 
 BATCH = 32
 """The candidates that one pass over the output sorts. Each takes eight bytes of stack."""
@@ -31,25 +30,16 @@ def boxes_code(name: str, outputs: Sequence[TensorSpec], layout: BoxLayout | Non
     """Return the decoder for a module's C header; empty without a `layout`."""
     if layout is None:
         return ""
-    import jinja2
-
-    environment = jinja2.Environment(  # noqa: S701 - C, not HTML
-        loader=jinja2.FileSystemLoader(Path(__file__).parent),
-        trim_blocks=True,
-        keep_trailing_newline=True,
-        undefined=jinja2.StrictUndefined,
-    )
-    environment.filters["c_float"] = c_float_literal
-    environment.tests["float_output"] = lambda number: outputs[number].dtype is DType.FLOAT32
     # The names come from the model: they must not end the comment that contains them.
     safe_names = [re.sub(r"[^A-Za-z0-9_.:;,\-]", "_", output.name) for output in outputs]
     description = layout.describe(safe_names).replace("×", " x ")
-    return environment.get_template("c_boxes.h.j2").render(
-        name=name,
-        NAME=name.upper(),
+    return render_c(
+        "c_boxes.h.j2",
+        name,
         layout=layout,
         description=f"{description[0].upper()}{description[1:]}.",
         specs=outputs,
+        float_outputs=[index for index, spec in enumerate(outputs) if spec.dtype is DType.FLOAT32],
         batch=BATCH,
         stack_bytes=STACK_BYTES,
         max_class=MAX_CLASS_NUMBER,

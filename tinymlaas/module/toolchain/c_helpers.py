@@ -1,6 +1,6 @@
-"""Generates C helpers for a classifier's header: class names, best class, and quantisation.
+"""Generates small parts of a module's header: macros for names, literals, and quantisation.
 
-All are inline, so the library is the same, and firmware pays only for what it calls.
+All functions are inline, so the library is the same, and firmware pays only for what it calls.
 """
 
 from __future__ import annotations
@@ -13,129 +13,15 @@ from collections.abc import Mapping, Sequence
 
 from tinymlaas.contract.module.input_columns import UNKNOWN_CATEGORY, InputColumn
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.models.class_names import Decision
 from tinymlaas.models.column_names import split_name
-from tinymlaas.module.toolchain.c_weights import WeightsInUse
-from tinymlaas.module.weights_image import Threshold
 
 _MAX_WORD_CHARS = 80
-
-_NAMES = """
-/* The classes, by number. */
-#define {upper}_CLASSES {count}
-{macros}
-/* The name of class i in UTF-8, or "" if there is no such class. */
-static inline const char *{name}_class_name(int32_t i) {{
-  static const char *const names[] = {{
-{texts}  }};
-  return i >= 0 && i < {upper}_CLASSES ? {text} : "";
-}}
-"""
 
 _CATEGORIES = """
 /* The categories of element {index} of input 0. Store one as a float, or NAN if it is missing. */
 enum {tag} {{
 {members}
 }};
-"""
-
-_LABELS = """
-/* The model's output has its own number for each class, which is not that of the macros above.
- * This returns the class that such a label means, or -1. */
-static inline int32_t {name}_class_of_label(int64_t label) {{
-  static const int64_t labels[] = {{{labels}}};
-  for (int32_t i = 0; i < {upper}_CLASSES; i++) {{
-    if (labels[i] == label) {{
-      return i;
-    }}
-  }}
-  return -1;
-}}
-"""
-
-_BEST = """
-/* The class with the highest score, the first of equal ones. `output` is
- * {name}_output({upper}_SCORES_OUTPUT), or a row of it. */
-#define {upper}_SCORES_OUTPUT {number}u
-static inline int32_t {name}_best_class(const void *output) {{
-  const {macro}_TYPE *scores = (const {macro}_TYPE *)output;
-  int32_t best = 0;
-  for (int32_t i = 1; i < {upper}_CLASSES; i++) {{
-    if (scores[i] > scores[best]) {{
-      best = i;
-    }}
-  }}
-  return best;
-}}
-"""
-
-_SCORE = """
-/* The score of class i as a real number. */
-static inline float {name}_class_score(const void *output, int32_t i) {{
-  return {real}(((const {macro}_TYPE *)output)[i]);
-}}
-"""
-
-_SCORE_OF_TWO = """
-/* The score of class i as a real number. `output` is {name}_output({upper}_SCORES_OUTPUT): the
- * probability of class 1. */
-#define {upper}_SCORES_OUTPUT {number}u
-static inline float {name}_class_score(const void *output, int32_t i) {{
-  const float second = {real}(*(const {macro}_TYPE *)output);
-  return i == 1 ? second : 1.0f - second;
-}}
-"""
-
-_BEST_OF_TWO = """
-/* Class 1 from a probability of 0.5 on, else class 0. */
-static inline int32_t {name}_best_class(const void *output) {{
-  return {name}_class_score(output, 1) >= 0.5f;
-}}
-"""
-
-_LOGIT = """
-/* The logit of class i as a real number. `output` is {name}_output({upper}_SCORES_OUTPUT): the
- * logit of class 1, whose probability is 1 / (1 + exp(-logit)). */
-#define {upper}_SCORES_OUTPUT {number}u
-static inline float {name}_class_score(const void *output, int32_t i) {{
-  const float second = {real}(*(const {macro}_TYPE *)output);
-  return i == 1 ? second : -second;
-}}
-"""
-
-_OPEN_SPLIT = """
-/* The output whose one number rises with class 1. For a function that gives the class, compile
- * the model with --meaning logits (split at 0) or --meaning score (split at 0.5). */
-#define {upper}_SCORES_OUTPUT {number}u
-"""
-
-_BEST_BY_LOGIT = """
-/* Class 1 if its logit is above 0, else class 0. */
-static inline int32_t {name}_best_class(const void *output) {{
-  return {name}_class_score(output, 1) > 0.0f;
-}}
-"""
-
-_SCORES_OUTPUT = """
-/* The i for {name}_output(i) that has the score of each class. */
-#define {upper}_SCORES_OUTPUT {number}u
-"""
-
-_BEST_BY_THRESHOLD = """
-/* The class by the model's own threshold, as in its label. It need not have the highest score. */
-static inline int32_t {name}_best_class(const void *output) {{
-  const float score = {real}(((const {macro}_TYPE *)output)[{decision.class_index}]);
-  return score >= {threshold} ? {decision.class_index} : 1 - {decision.class_index};
-}}
-"""
-
-_BEST_BY_LABEL = """
-/* The class by the model's own threshold. It is read from the label beside the scores, so
- * `output` must point to them in the arena, and not to a copy. */
-static inline int32_t {name}_best_class(const void *output) {{
-  const void *label = (const uint8_t *)output - {macro}_OFFSET + {upper}_OUTPUT0_OFFSET;
-  return {to_index}(*(const {upper}_OUTPUT0_TYPE *)label);
-}}
 """
 
 _QUANTISE = """
@@ -181,72 +67,11 @@ def conversion_code(name: str, inputs: Sequence[TensorSpec], outputs: Sequence[T
     return text
 
 
-def class_code(
-    name: str,
-    outputs: Sequence[TensorSpec],
-    classes: Sequence[str],
-    scored: int | None,
-    *,
-    logit: bool = False,
-    open_split: bool = False,
-    decision: Decision | None = None,
-    labels: Sequence[int] = (),
-    in_use: WeightsInUse | None = None,
-) -> str:
-    """Return the class-name and best-class code for a module's C header; empty if no `classes`.
-
-    `scored` is the index of the output that holds the class scores, or else one `logit`. With
-    `open_split` nothing says where one number splits two classes, so there is no best class.
-    `labels` are the numbers by which output 0 tells the classes, if these are not their indices.
-    A `decision` says that the model picks one of two classes by a threshold of its own.
-    `in_use` writes the C for values that may change when the module's weights are replaced.
-    """
-    if not classes:
-        return ""
-    upper = name.upper()
-    in_use = in_use or WeightsInUse(name)
-    literals = [c_string_literal(class_name) for class_name in classes]
-    numbers = [in_use.choose("class", text, str(index)) for index, text in enumerate(literals)]
-    words = [_to_macro_suffix(class_name) for class_name in classes]
-    uses = Counter(words)
-    text = _NAMES.format(
-        name=name,
-        upper=upper,
-        count=len(classes),
-        macros="".join(
-            f"#define {upper}_CLASS_{word} {numbers[number]}\n"
-            for number, word in enumerate(words)
-            if word and uses[word] == 1
-        ),
-        texts="".join(f"      {literal},\n" for literal in literals),
-        text=in_use.choose("name", "i", "names[i]"),
-    )
-    if labels:
-        text += _LABELS.format(name=name, upper=upper, labels=", ".join(map(str, labels)))
-    if scored is None or outputs[scored].dtype == "float16":
-        return text
-    # The output has a score for each class, or else a single score for two classes.
-    if outputs[scored].size >= len(classes):
-        decision_code = (
-            _BEST_BY_LABEL if decision and decision.threshold is None else _BEST_BY_THRESHOLD
-        )
-        code = (_SCORES_OUTPUT + decision_code if decision else _BEST) + _SCORE
-    elif open_split:
-        code = _OPEN_SPLIT
-    else:
-        score, best = (_LOGIT, _BEST_BY_LOGIT) if logit else (_SCORE_OF_TWO, _BEST_OF_TWO)
-        code = score + (_BEST_BY_LABEL if decision else best)
-    threshold = (decision.threshold if decision else None) or 0.0
-    return text + code.format(
-        decision=decision,
-        threshold=in_use.choose_threshold(Threshold.DECISION, f"{threshold:.8e}f"),
-        to_index=f"{name}_class_of_label" if labels else "(int32_t)",
-        name=name,
-        upper=upper,
-        number=scored,
-        macro=f"{upper}_OUTPUT{scored}",
-        real=f"{name}_dequantise_output{scored}" if outputs[scored].quantization else "",
-    )
+def unique_macro_suffixes(names: Mapping[int, str]) -> dict[int, str]:
+    """Return the suffix of a C macro for each of `names` that gives one of its own."""
+    suffixes = {number: _to_macro_suffix(name) for number, name in names.items()}
+    uses = Counter(suffixes.values())
+    return {number: suffix for number, suffix in suffixes.items() if suffix and uses[suffix] == 1}
 
 
 def column_code(name: str, inputs: Sequence[TensorSpec]) -> str:
@@ -311,13 +136,12 @@ def user_name_code(
 
 def number_macros(prefix: str, names: Mapping[int, str]) -> str:
     """Return a macro for the number of each name, or a comment if it gives no unique macro."""
-    words = {number: _to_macro_suffix(name) for number, name in names.items()}
-    uses = Counter(words.values())
+    suffixes = unique_macro_suffixes(names)
     return "".join(
-        f"#define {prefix}_{word} {number}\n"
-        if word and uses[word] == 1
-        else f"/* {number}: {_to_comment(names[number])} */\n"
-        for number, word in words.items()
+        f"#define {prefix}_{suffixes[number]} {number}\n"
+        if number in suffixes
+        else f"/* {number}: {_to_comment(name)} */\n"
+        for number, name in names.items()
     )
 
 

@@ -71,8 +71,7 @@ def build_library(
     target: CapabilityClass,
     *,
     cache: Path | None = None,
-    classes: tuple[str, ...] = (),
-    scored: int | None = None,
+    header_facts: c_interface.HeaderFacts | None = None,
 ) -> Library:
     """Compile the files listed in `compiled`, with the interface for `name`, into ``lib<name>.a``.
 
@@ -86,9 +85,6 @@ def build_library(
     the module's name in front, so that several modules can share a folder. So do all external
     symbols, so that they can share a firmware.
 
-    `classes` are the class names for the header, and `scored` the index of the output with their
-    scores.
-
     Raises:
         CompilerCrashed: the output breaks the interface: missing files, forbidden flags, objects
             for another machine, or sources that do not compile.
@@ -97,8 +93,8 @@ def build_library(
     if runs_on_xtensa(target):
         # clang's back end for Xtensa is experimental. What it rejects is still checked on RV32.
         with suppress(CompilerCrashed):
-            return _build(files, compiled, name, target, cache, classes, scored)
-    return _build(files, compiled, name, rv32_stand_in_target(target), cache, classes, scored)
+            return _build(files, compiled, name, target, cache, header_facts)
+    return _build(files, compiled, name, rv32_stand_in_target(target), cache, header_facts)
 
 
 def _build(
@@ -107,8 +103,7 @@ def _build(
     name: str,
     target: CapabilityClass,
     cache: Path | None,
-    classes: tuple[str, ...],
-    scored: int | None,
+    header_facts: c_interface.HeaderFacts | None,
 ) -> Library:
     """Build the library for exactly this `target`; see `build_library`."""
     toolchain = archiver_for(target.core, objects=bool(compiled.objects))
@@ -116,7 +111,7 @@ def _build(
     flags = (*toolchain.cflags(target), *cflags.check_extra_flags(compiled.cflags))
     interface_source = f"{name}_module.c"
     sources = _select_module_files(files, compiled, interface_source)
-    header = c_interface.generate_header(name, compiled, classes, scored).encode()
+    header = c_interface.generate_header(name, compiled, header_facts).encode()
     sources[interface_source] = c_interface.generate_source(name, compiled).encode()
     units = _compilable_sources(compiled, interface_source, target)
     if target.custom_core:  # our own flags are for gcc, and not for a vendor's compiler

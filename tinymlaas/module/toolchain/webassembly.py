@@ -10,7 +10,6 @@ from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.module.manifest import ModuleManifest
-from tinymlaas.module.toolchain.c_interface import has_reset
 from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.module.toolchain.elf_image import ModuleBytes, Section
 from tinymlaas.module.toolchain.firmware import (
@@ -42,14 +41,13 @@ def link(module: LinkInputs, folder: Path) -> Path:
     toolchain = toolchain_for(module.target.core)
     name = module.name
     exported = [f"{name}_{suffix}" for suffix in ("init", "input", "invoke", "output")]
-    if has_reset(name, module.header):
-        exported.append(f"{name}_reset")
     exported += [ARENA_SYMBOL, "tinymlaas_module", "__global_base"]
     command = [
         *(toolchain.path("clang"), *toolchain.specs, "-nostdlib", "-o", f"{name}.wasm"),
         "-Wl,--no-entry,--strip-all,--threads=1,-Map=wasm.map",
         f"-Wl,--stack-first,-z,stack-size={_STACK_BYTES}",  # so an overflow traps
         *(f"-Wl,--export={symbol}" for symbol in exported),
+        f"-Wl,--export-if-defined={name}_reset",  # which only a module with state has
         # GNU ar writes no index of WebAssembly's symbols.
         *("module_table.o", f"-Wl,--whole-archive,lib/lib{name}.a,--no-whole-archive", "-lc"),
     ]

@@ -64,7 +64,8 @@ int main(void) {
 def printed(folder, dtype, samples, compiler=("gcc", "-std=c99")):
     ends = [tensor("t", (1, samples.shape[1]), dtype, 16, STEPS[dtype])]
     module = compiled(ends, ends, 16 + ends[0].spec.nbytes).model_copy(update={"stateful": True})
-    (folder / "m.h").write_text(c_interface.generate_header("m", module, threshold=THRESHOLD))
+    facts = c_interface.HeaderFacts(threshold=THRESHOLD)
+    (folder / "m.h").write_text(c_interface.generate_header("m", module, facts))
     (folder / "main.c").write_text(MAIN)
     strict = ("-O2", "-Wall", "-Wextra", "-Wconversion", "-pedantic", "-Werror")
     subprocess.run([*compiler, *strict, "main.c"], cwd=folder, check=True)

@@ -20,7 +20,7 @@ from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.models.readings import encode_readings, find_readings
 from tinymlaas.module import image
-from tinymlaas.module.toolchain.c_interface import generate_header
+from tinymlaas.module.toolchain.c_interface import HeaderFacts, generate_header
 from tinymlaas.module.weights_image import Weights, with_weights
 
 STEPS = (0.001, 0.001, 0.25)
@@ -57,7 +57,8 @@ def make_header(x, *, features=None, stream=None, trained=None, columns=None, **
         front_end=features,
         stream=stream,
     )
-    return generate_header("net", compiled, ("no", "yes"), 0, readings=readings, **more)
+    facts = HeaderFacts(classes=("no", "yes"), scored=0, readings=readings, **more)
+    return generate_header("net", compiled, facts)
 
 
 def build(folder: Path, header: str, body: str, *command: str) -> str:

@@ -15,7 +15,7 @@ from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.compiler import ArenaPlan, Compiled
 from tinymlaas.models.class_names import Decision
 from tinymlaas.module import image
-from tinymlaas.module.toolchain.c_interface import generate_header
+from tinymlaas.module.toolchain.c_interface import HeaderFacts, generate_header
 from tinymlaas.module.weights_image import Weights, with_weights
 
 MAIN = """
@@ -49,14 +49,15 @@ def write_header(folder: Path) -> None:
         stream=Stream(asked=StreamRequest(), inputs=(x.spec,), outputs=(y.spec,)),
     )
     rate = Interval(value=0, low=0, high=0)
-    header = generate_header(
-        *("net", compiled, ("no", "yes"), 0),
-        AnomalyThreshold(value=0.5, output=0, samples=1, false_alarms=rate),
+    facts = HeaderFacts(
+        classes=("no", "yes"),
+        scored=0,
+        threshold=AnomalyThreshold(value=0.5, output=0, samples=1, false_alarms=rate),
         detector=Detector(threshold=1, smooth=3, pause=4, ignore=("no",)),
         decision=Decision(1, 2.0),
         code_id=CODE_ID,
     )
-    (folder / "net.h").write_text(header)
+    (folder / "net.h").write_text(generate_header("net", compiled, facts))
     (folder / "main.c").write_text(MAIN)
 
 

@@ -22,8 +22,9 @@ def ran(tmp_path, scores, classes, body, compiler=("gcc", "-std=c99")):
         )
         for s, o in (((1, 4), 0), ((1, scores), 16))
     ]
+    facts = c_interface.HeaderFacts(classes=classes, scored=0)
     (tmp_path / "m.h").write_text(
-        c_interface.generate_header("m", compiled(ends[:1], ends[1:], 32), classes, 0)
+        c_interface.generate_header("m", compiled(ends[:1], ends[1:], 32), facts)
     )
     source = f'#include <math.h>\n#include <stdio.h>\n#include "m.h"\nint main(void) {{ {body} }}\n'
     strict = ("-Wall", "-Wextra", "-Wconversion", "-pedantic", "-Werror")

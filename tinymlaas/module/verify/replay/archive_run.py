@@ -42,7 +42,6 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path, library_path, simulator_library
 from tinymlaas.module.golden_vectors import Vectors, decode_golden, split_samples
 from tinymlaas.module.record import class_names_of, read_record
-from tinymlaas.module.toolchain.c_interface import calls_init
 from tinymlaas.module.updatable import CONSTANTS_PATH
 from tinymlaas.module.verify import harness_streams
 from tinymlaas.module.verify.board.links import open_link
@@ -56,6 +55,8 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 
 _TIMEOUT = 300.0  # seconds
+# How the interface in a stored module calls its compiler's init, of which no manifest tells.
+_INIT_CALL = b"  const int32_t status = "
 Runners = Callable[[str], object]
 """Returns the compiler of a name, or raises a UsageError."""
 BoardRun = Callable[[Archive, Sequence[Sample], Collection[int]], RunResult]
@@ -227,7 +228,7 @@ def may_keep_state(archive: Archive) -> bool:
     if manifest.compiler.name == "tflm":
         source = archive.members.get(f"src/{manifest.name}_model.cc", b"")
         return any(f".{method}()".encode() in source for method in STATEFUL_METHODS)
-    return calls_init(archive.members.get(f"src/{manifest.name}_module.c", b""))
+    return _INIT_CALL in archive.members.get(f"src/{manifest.name}_module.c", b"")
 
 
 @dataclass(frozen=True)

@@ -238,7 +238,7 @@ class CaseRunner:
         return [(batch[n], answer) for n, (answer,) in zip(turns, result.outputs, strict=True)]
 
     def _make_library(self, interface: Compiled, driver: str, batch: Sequence[_CompiledCase]):
-        header = c_interface.generate_header(_NAME, interface, (), None).encode()
+        header = c_interface.generate_header(_NAME, interface).encode()
         source = c_interface.generate_source(_NAME, interface) + driver
         recipe = Recipe(
             name=_NAME,
