@@ -11,8 +11,7 @@ The timing model adds the waits for memory to the cycles of the core's pipeline:
 *Work* is the record of a simulated run: its cycles without waits, and its cache misses. A *line* is
 the unit in which memory is read. The *arena* is the module's working RAM.
 
-The misses are counted for each cache size in `CACHE_BYTES`. Index 0 is no cache, so it counts all
-reads, and index -1 is the largest. Those of flash are interpolated linearly between these sizes.
+Misses are counted for each cache size in `CACHE_BYTES`, and those of flash interpolated linearly.
 """
 
 from __future__ import annotations
@@ -41,6 +40,10 @@ from tinymlaas.targets.memory_waits import leaves_out_memory
 from tinymlaas.targets.published_times import FLOATS, find_npu_time_error, find_time_error
 
 _NO_WAITING = Timing()
+# Indices of the counts of misses.
+_NO_CACHE = 0  # all reads miss
+_LARGEST_CACHE = -1  # its misses are taken for what is read at least once
+_NARROWEST_FLASH = 0  # in `LINE_BYTES`
 
 
 def with_estimated_time(
@@ -149,8 +152,8 @@ def _with_first_reads(later: Work, first: Work, total: Work) -> Work:
     """
     if not (later.flash and first.flash and total.flash):
         return later
-    # `lines[0][0]` is for the narrowest flash without a cache, so it counts all reads of constants.
-    load_ratio = later.flash.lines[0][0] / max(first.flash.lines[0][0], 1)
+    later_loads = later.flash.lines[_NARROWEST_FLASH][_NO_CACHE]
+    load_ratio = later_loads / max(first.flash.lines[_NARROWEST_FLASH][_NO_CACHE], 1)
     lines = tuple(
         tuple(
             min(round(load_ratio * first_misses), total_misses)
@@ -275,16 +278,13 @@ def wait_cycles(
     # The arena waits only if it does not stay in the data cache between inferences.
     arena = work.arena_lines
     whole_arena = inference_work.arena_lines
-    if (
-        arena
-        and whole_arena
-        and (cold or whole_arena[-1] * LINE_BYTES[-1] > timing.data_cache_bytes)
-    ):
+    used_bytes = whole_arena[_LARGEST_CACHE] * max(LINE_BYTES) if whole_arena else 0
+    if arena and whole_arena and (cold or used_bytes > timing.data_cache_bytes):
         waits += arena[_cache_size_index(timing.data_cache_bytes)] * timing.ram_wait_states
     if timing.wait_states:
         flash = _FlashWaits.of(timing, inference_work.cycles, inference_work.flash)
         sizes = _divide_caches(inference_work.flash, flash)
-        code, data = (CACHE_BYTES[-1] if cold and size is None else size for size in sizes)
+        code, data = (max(CACHE_BYTES) if cold and size is None else size for size in sizes)
         waits += flash.count(work.flash, code, data)
     return round(waits * timing.correction)
 
@@ -295,11 +295,11 @@ def scale_data_waits(work: Work, board: DeviceProfile, share: float) -> int:
     Smaller constants miss a cache as the present ones would miss a larger one.
     """
     timing = board.timing or _NO_WAITING
-    if work.flash is None or timing.data_cache_bytes >= share * CACHE_BYTES[-1]:
+    if work.flash is None or timing.data_cache_bytes >= share * max(CACHE_BYTES):
         return 0
     misses = _count_flash_data_reads(work.flash, timing)
     cache_bytes = round(timing.data_cache_bytes / share)
-    if misses[-1] * timing.line_bytes <= cache_bytes:
+    if misses[_LARGEST_CACHE] * timing.line_bytes <= cache_bytes:
         return 0
     shortest_wait = line_wait_cycles(timing, timing.wait_states)
     return round(share * _misses_at(misses, cache_bytes) * shortest_wait * timing.correction)
@@ -324,12 +324,11 @@ class _FlashWaits:
     @staticmethod
     def of(timing: Timing, cycles: int, reads: FlashReads) -> _FlashWaits:
         # Prefetching reads a line of code while the one before is executed.
-        cycles_per_code_byte = cycles / max(reads.code_bytes[0], 1)
+        cycles_per_code_byte = cycles / max(reads.code_bytes[_NO_CACHE], 1)
         hidden_cycles = timing.line_bytes * cycles_per_code_byte - 1 if timing.prefetch else 0
         # The misses of a cache of four lines estimate how many lines of constants are used.
-        data_lines = _count_flash_data_reads(reads, timing)[
-            _cache_size_index(4 * timing.line_bytes)
-        ]
+        four_lines = _cache_size_index(4 * timing.line_bytes)
+        data_lines = _count_flash_data_reads(reads, timing)[four_lines]
         data_line = line_wait_cycles(timing, cycles / max(data_lines, 1))
         return _FlashWaits(timing, max(timing.wait_states - hidden_cycles, 0), data_line)
 
@@ -352,9 +351,9 @@ def _divide_caches(
     """
     timing = flash.timing
     # A jump into a line fetches the part before its target too.
-    # The misses of the largest cache, at index -1, are taken for what is read at least once.
-    code = inference_reads.code_bytes[-1] + inference_reads.jumps[-1] * timing.line_bytes // 2
-    data = _count_flash_data_reads(inference_reads, timing)[-1] * timing.line_bytes
+    jump_bytes = inference_reads.jumps[_LARGEST_CACHE] * timing.line_bytes // 2
+    code = inference_reads.code_bytes[_LARGEST_CACHE] + jump_bytes
+    data = _count_flash_data_reads(inference_reads, timing)[_LARGEST_CACHE] * timing.line_bytes
     size = timing.data_cache_bytes
     if not timing.shared_cache:
         return _size_if_exceeded(timing.code_cache_bytes, code), _size_if_exceeded(size, data)
@@ -372,7 +371,8 @@ def _size_if_exceeded(size: int, needed: int) -> int | None:
 def _count_flash_data_reads(reads: FlashReads, timing: Timing) -> Sequence[int]:
     if timing.line_bytes in LINE_BYTES:
         return reads.lines[LINE_BYTES.index(timing.line_bytes)]
-    return [min(2 * misses, reads.lines[0][0]) for misses in reads.lines[0]]  # one word wide
+    narrowest = reads.lines[_NARROWEST_FLASH]
+    return [min(2 * misses, narrowest[_NO_CACHE]) for misses in narrowest]  # one word wide
 
 
 def _misses_at(misses: Sequence[int], size: int | None) -> float:

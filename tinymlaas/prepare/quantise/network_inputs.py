@@ -133,33 +133,33 @@ def _cut_raw_signals(
     None if the features depend on more than their window, as with an estimate of the noise.
     """
     front_end = module.front_end
-    x = loaded.inputs[0]
     if not isinstance(front_end, FrontEnd):
         return None
+
+    def signal_of(call: int) -> Array:
+        batch_of_one, *_ = calls[call]
+        return batch_of_one[0]
+
+    features, *_ = loaded.inputs
     # The network's input has `frames` frames of features, and one call gives `front_end.frames`.
-    # `calls[call][0][0]` below is the signal of a call: its first input, without the batch axis.
-    frames = x[0].size // front_end.features.definition.width
+    frames = features[0].size // front_end.features.definition.width
     if frames != front_end.frames and not front_end.continuous:
         return None
-    feeds = front_end.feeds.model_copy(update={"shape": x.shape[1:]})
+    feeds = front_end.feeds.model_copy(update={"shape": features.shape[1:]})
     length = front_end.samples * frames // front_end.frames
     hops = -(-frames // front_end.frames)
     # A window's signal is the last `length` samples of `hops` calls. Only every `step`-th one is
     # kept, to stay within `_MAX_RAW_BYTES`.
-    step = -(-len(ends) * hops * calls[0][0].nbytes // _MAX_RAW_BYTES)
+    step = -(-len(ends) * hops * signal_of(0).nbytes // _MAX_RAW_BYTES)
     signals = {
-        index: np.concatenate([calls[call][0][0] for call in range(end + 1 - hops, end + 1)])[
-            -length:
-        ]
-        for index, end in enumerate(ends.tolist())
-        if not index % step and end + 1 >= hops
+        row: np.concatenate([signal_of(call) for call in range(end + 1 - hops, end + 1)])[-length:]
+        for row, end in enumerate(ends.tolist())
+        if not row % step and end + 1 >= hops
     }
     raw = RawSignals(front_end.model_copy(update={"frames": frames, "feeds": feeds}), signals)
     # Check on a few signals that they alone reproduce the features of their windows.
-    errors = [
-        np.abs(raw.compute_features(signals[index]) - x[index]) for index in list(signals)[:8]
-    ]
-    return raw if errors and np.median(errors) <= _MAX_RAW_ERROR * x[:64].std() else None
+    errors = [abs(raw.compute_features(signals[row]) - features[row]) for row in list(signals)[:8]]
+    return raw if errors and np.median(errors) <= _MAX_RAW_ERROR * features[:64].std() else None
 
 
 def _network_inputs(

@@ -72,22 +72,23 @@ def unpack_logs(packed: Arrays, name: str) -> FileList:
         f"{name}: the packed folder is damaged: '{LOGS}' must be the bytes of files, with "
         f"'{SIZES}' and '{NAMES}' for each. Give the original folder instead"
     )
-    arrays = (LOGS, SIZES, NAMES if NAMES in packed.names else _NAMES_OF_CUT_LOGS, LABELS, GROUPS)
-    if not {*arrays[:3]} <= set(packed.names):
+    names_array = NAMES if NAMES in packed.names else _NAMES_OF_CUT_LOGS
+    kinds = {LOGS: "u", SIZES: "i", names_array: "U"}  # bytes, integers and strings
+    heads = {key: packed.head(key) for key in (*kinds, LABELS, GROUPS) if key in packed.names}
+    for key, kind in kinds.items():
+        if key not in heads or heads[key].dtype.kind != kind or len(heads[key].shape) != 1:
+            raise format_error
+    # All arrays but the bytes have one entry for each file.
+    (file_count,) = heads[SIZES].shape
+    if any(head.shape != (file_count,) for key, head in heads.items() if key != LOGS):
         raise format_error
-    heads = [packed.head(array_name) for array_name in arrays if array_name in packed.names]
-    # The first three are flat arrays of bytes, integers and strings. All but the first have one
-    # entry for each file.
-    kinds = [(head.dtype.kind, len(head.shape)) for head in heads[:3]]
-    if kinds != [("u", 1), ("i", 1), ("U", 1)] or len({head.shape for head in heads[1:]}) > 1:
+    if file_count > MAX_LOGS or max(head.bytes for head in heads.values()) > _MAX_NAME_BYTES:
         raise format_error
-    if heads[1].shape[0] > MAX_LOGS or max(head.bytes for head in heads) > _MAX_NAME_BYTES:
-        raise format_error
-    content, sizes, names = (np.asarray(packed.get(array_name)) for array_name in arrays[:3])
+    content, sizes, names = (np.asarray(packed.get(key)) for key in kinds)
     if not sizes.size or sizes.min() < 0 or sizes.sum() != content.nbytes:
         raise format_error
     content = ~content if _INVERTED in packed.names else content
-    labels, groups = map(packed.get, arrays[3:])
+    labels, groups = map(packed.get, (LABELS, GROUPS))
     periods = _read_periods(packed, len(names), name)
     is_exact, rows = _read_rows(packed, len(names), name)
     files = [
@@ -125,14 +126,9 @@ def pack_periods(periods: Sequence[Sequence[Period]]) -> dict[str, Array]:
 
     An end of 2.5 means halfway through the log with index 2.
     """
-    ends = np.array(
-        [
-            number + period.end
-            for number, log_periods in enumerate(periods)
-            for period in log_periods
-        ]
-    )
-    labels = to_labels([period.label for log_periods in periods for period in log_periods])
+    numbered = [(number, period) for number, log in enumerate(periods) for period in log]
+    ends = np.array([number + period.end for number, period in numbered])
+    labels = to_labels([period.label for _, period in numbered])
     return {_PERIODS: ends, _PERIOD_LABELS: labels} if periods else {}
 
 
@@ -140,19 +136,21 @@ def _read_periods(packed: Arrays, count: int, name: str) -> list[list[Period]]:
     """Return the periods of `count` logs; raise UsageError unless `pack_periods` wrote them."""
     if _PERIODS not in packed.names or _PERIOD_LABELS not in packed.names:
         return [[]] * count
-    heads = packed.head(_PERIODS), packed.head(_PERIOD_LABELS)
-    alike = heads[0].dtype.kind == "f" and heads[0].shape == heads[1].shape
-    if not alike or len(heads[0].shape) != 1 or max(x.bytes for x in heads) > _MAX_NAME_BYTES:
+    ends_head = packed.head(_PERIODS)
+    labels_head = packed.head(_PERIOD_LABELS)
+    is_flat = len(ends_head.shape) == 1 and ends_head.shape == labels_head.shape
+    is_small = max(ends_head.bytes, labels_head.bytes) <= _MAX_NAME_BYTES
+    if not (ends_head.dtype.kind == "f" and is_flat and is_small):
         raise UsageError(
             f"{name}: the packed folder is damaged: '{_PERIODS}' must have an end for each of "
             f"'{_PERIOD_LABELS}'. Give the original folder instead"
         )
     ends = np.asarray(packed.get(_PERIODS))
     labels = np.asarray(packed.get(_PERIOD_LABELS))
-    edges = enumerate(pairwise(np.searchsorted(ends, np.arange(count + 1), "right")))
-    # The periods of log `number` are those from `a` to `b`, with ends in (number, number + 1].
+    # The periods of log `number` are those with ends in (number, number + 1].
+    edges = np.searchsorted(ends, np.arange(count + 1), "right")
     # A period begins where the previous one ends, so the readers need no start.
     return [
-        [Period(0, ends[x] - number, str(labels[x])) for x in range(a, b)]
-        for number, (a, b) in edges
+        [Period(0, ends[index] - number, str(labels[index])) for index in range(first, end)]
+        for number, (first, end) in enumerate(pairwise(edges))
     ]
