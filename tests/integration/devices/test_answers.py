@@ -7,7 +7,7 @@ from collections import defaultdict
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import DEFAULT, Mock
+from unittest.mock import Mock
 
 import numpy as np
 import onnx
@@ -158,20 +158,6 @@ def test_expected_change_reaches_a_farm_over_http(good: Image, tmp_path: Path) -
     fleet = HttpClient(served(SimpleNamespace(fleet=StoredFleet(tmp_path).fleet)), ACME).fleet
     plan = RolloutPlan(expected=ExpectedChange(changed=0.5))
     assert fleet.start_images([images.signed(good, SIGNER)], plan).expected == plan.expected
-
-
-def test_farm_that_refuses_only_the_linked_ids_gets_the_rest_of_the_plan(
-    good: Image, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    fleet = HttpClient(served(SimpleNamespace(fleet=StoredFleet(tmp_path).fleet)), ACME).fleet
-    answers = [Rejection("plan.linked_ids: unknown field"), DEFAULT]
-    monkeypatch.setattr(
-        fleet, "_post_rollout", Mock(wraps=fleet._post_rollout, side_effect=answers)
-    )
-    plan = RolloutPlan(expected=ExpectedChange(changed=0.5), linked_ids=("0123456789abcdef",))
-    order = fleet.start_images([images.signed(good, SIGNER)], plan)
-    assert (order.expected, order.linked_ids) == (plan.expected, None)
-    assert any("too old to spare devices" in remark for remark in fleet.remarks)
 
 
 @pytest.mark.parametrize(

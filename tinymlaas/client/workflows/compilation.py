@@ -321,7 +321,7 @@ def compile_here(
     model: Source,
     board: str,
     directory: Path,
-    wish: Options,  # a name that released programs may use
+    options: Options,
     progress: Progress | None = None,
     settings: Settings | None = None,
     *,
@@ -334,12 +334,12 @@ def compile_here(
     """
     compilation = _Compilation(
         farm=None,
-        model=UserModel(model, wish),
+        model=UserModel(model, options),
         directory=directory,
         progress=progress,
         attached=attached,
     )
-    return _compile_locally(compilation, board, wish, settings)
+    return _compile_locally(compilation, board, options, settings)
 
 
 def _compile_locally(

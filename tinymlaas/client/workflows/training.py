@@ -104,7 +104,7 @@ class TrainingJob:
 
 @python_interface
 @sandbox_choice.takes_choice
-def train(  # type: ignore[misc]  # `Keywords` has `index` too, but 0.6.0 named it here
+def train(  # type: ignore[misc]  # `Keywords` has `index` too, but the manual names it here
     recordings: Any,
     board: str | Path | None = None,
     directory: Path | str = ".",

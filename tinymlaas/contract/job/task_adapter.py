@@ -1,8 +1,8 @@
 """Converts between the declared kinds of work and the messages that carry them.
 
-Messages have seven types of task for eleven kinds, and a field for each type of result. Workers of
-0.7 take these kinds in no other form. Any further kind travels as a `NamedTask`, with its result in
-`TaskEnd.result`, and needs no change here.
+Messages have seven types of task for eleven kinds, and a field for each type of result. The last
+release takes these kinds in no other form. Any other kind travels as a `NamedTask`, with its
+result in `TaskEnd.result`, and needs no change here.
 """
 
 from __future__ import annotations
@@ -136,8 +136,7 @@ def encode_result(kind: TaskKind[Any, Result], result: Result) -> dict[str, obje
 def refusal_fields(work: Work) -> dict[str, object]:
     """Return extra fields for the `TaskEnd` with which a worker refuses the task `work`.
 
-    A training task gets an empty ``training`` outcome, without which a scheduler of 0.7 would
-    blame the worker and not the recordings.
+    A training task gets an empty ``training`` outcome, by which `infer_label` knows it.
     """
     kind, _ = decode_task(work)
     return {"training": TrainingOutcome()} if kind is kinds.TRAIN else {}

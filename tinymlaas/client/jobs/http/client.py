@@ -171,23 +171,13 @@ class HttpClient(JobClient):
             # pipe.
             self._keyring()
         trace = traceparent or current_traceparent()
-
-        def post(sent_order: CompileOrder) -> bytes:
-            return self._requests.call(
-                "POST",
-                "/v1/jobs",
-                _encode(sent_order, contents, job_id, seconds),
-                errors={HTTPStatus.CONFLICT: Refused},
-                headers={"traceparent": trace} if trace else None,
-            )
-
-        try:
-            answer = post(order)
-        except UsageError as error:  # a farm of 0.7 does not know this field
-            if order.prepared is None or "prepared.user_files" not in str(error):
-                raise
-            prepared = order.prepared.model_copy(update={"user_files": {}})
-            answer = post(order.model_copy(update={"prepared": prepared}))
+        answer = self._requests.call(
+            "POST",
+            "/v1/jobs",
+            _encode(order, contents, job_id, seconds),
+            errors={HTTPStatus.CONFLICT: Refused},
+            headers={"traceparent": trace} if trace else None,
+        )
         self._tenant = self._requests.parse(answer, JobStatus).tenant
         return Job(job_id, self), order
 

@@ -201,23 +201,8 @@ class HttpFleet:
         return self._send(files, with_linked_ids(plan, modules))
 
     def _send(self, files: Sequence[bytes], plan: RolloutPlan) -> RolloutOrder:
-        """Start a rollout. If a farm of 0.7 refuses the plan's `linked_ids`, leave them out."""
-
-        def post(without: set[str]) -> RolloutOrder:
-            fields = {"plan": plan.model_dump_json(exclude=without)}
-            parts = (("images", "image.tmi", data) for data in files)
-            return self._post_rollout(multipart(fields, parts))
-
-        try:
-            return post(set())
-        except Rejection as refusal:
-            if "plan.linked_ids: " not in str(refusal):
-                raise
-        self.remarks.append(
-            "the farm is too old to spare devices that join later with newer weights: stop "
-            "this rollout when you release a new model"
-        )
-        return post({"linked_ids"})
+        parts = (("images", "image.tmi", data) for data in files)
+        return self._post_rollout(multipart({"plan": plan.model_dump_json()}, parts))
 
     def start_firmware(
         self,

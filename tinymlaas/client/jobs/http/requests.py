@@ -71,7 +71,7 @@ def multipart(fields: Mapping[str, str], files: Iterable[tuple[str, str, bytes]]
 
 
 class _RateLimited(FarmBusy, FarmUnavailable):
-    """HTTP status 429. It is also a `FarmUnavailable`, which existing programs catch."""
+    """HTTP status 429. As a `FarmUnavailable`, it makes `Requests.call` try again."""
 
 
 class _TokenRefused(UsageError):
