@@ -138,7 +138,7 @@ def _cut_raw_signals(
 
     def signal_of(call: int) -> Array:
         batch_of_one, *_ = calls[call]
-        return batch_of_one[0]
+        return np.asarray(batch_of_one[0])
 
     features, *_ = loaded.inputs
     # The network's input has `frames` frames of features, and one call gives `front_end.frames`.
