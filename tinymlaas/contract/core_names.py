@@ -35,6 +35,11 @@ class Core(StrEnum):
         return self in _HOSTED_CORES
 
     @property
+    def runs_linux(self) -> bool:
+        """Whether modules run in a process of Linux."""
+        return self.hosted and self not in _WEBASSEMBLY_CORES
+
+    @property
     def small(self) -> bool:
         """Whether its pointers have 16 bits."""
         return self in _SMALL_CORES
@@ -53,3 +58,4 @@ _SMALL_CORES = (
     Core.AVR,
     Core.MSP430,
 )
+_WEBASSEMBLY_CORES = (Core.WASM32,)

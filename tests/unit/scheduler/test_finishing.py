@@ -75,7 +75,9 @@ def test_the_facts_of_a_quantised_winner_lead_back_to_the_users_files() -> None:
         samples.digest,
     )
     assert (step.kind, step.result) == ("quantised", work.job.source_digest)
-    assert step.parameters == world.started[0][2].work.model_dump(mode="json")
+    # The board's limits do not change the result, so its record leaves them out.
+    task = world.started[0][2].work
+    assert step.parameters == task.model_dump(mode="json", exclude={"small_board"})
 
 
 @pytest.mark.parametrize("early", [{"first": True}, {"budget": 1.5}])

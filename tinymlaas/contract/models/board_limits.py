@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from tinymlaas.contract.accelerators import FPGA
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.core_names import Core
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.text import format_bytes, format_count
 
@@ -100,5 +99,4 @@ SMALL_BOARDS = BoardLimits(file_bytes=64 << 20, activation_bytes=64 << 20, macs=
 def find_board_limits(board: DeviceProfile) -> BoardLimits:
     """Return the limits of a model for `board`."""
     # The core of a GPU or an FPGA is the host, which drives it.
-    runs_linux = board.core.hosted and board.core is not Core.WASM32
-    return LARGE_BOARDS if runs_linux and board.accelerator != FPGA else SMALL_BOARDS
+    return LARGE_BOARDS if board.core.runs_linux and board.accelerator != FPGA else SMALL_BOARDS
