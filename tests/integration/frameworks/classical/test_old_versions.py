@@ -16,7 +16,7 @@ import pytest
 
 from tests.integration.frameworks.classical.judging import run_outputs
 from tinymlaas.contract.codes import Code, fields_of
-from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
+from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.prepare.frameworks.classical.convert import convert_model
 from tinymlaas.prepare.frameworks.classical.files import convert_file
 from tinymlaas.prepare.frameworks.classical.old_pickles import find_other_versions
@@ -121,6 +121,24 @@ def test_a_logistic_regression_keeps_its_link(option, labels):
     converted = convert_file(save_as("1.6.1", model), "old.pkl", NO_SAMPLES).model
     expected = weights / weights.sum(axis=1, keepdims=True)
     np.testing.assert_allclose(run_outputs(converted, FRESH)[1], expected, atol=1e-5)
+
+
+def test_a_search_of_todays_version_is_not_taken_for_an_old_one():
+    options = {"solver": "newton-cholesky", "cv": 3, "Cs": 2, "use_legacy_attributes": False}
+    model = linear_model.LogisticRegressionCV(**options).fit(X, THREE)
+    converted = convert_model(model, NO_SAMPLES).model
+    expected = model.predict_proba(FRESH)
+    np.testing.assert_allclose(run_outputs(converted, FRESH)[1], expected, atol=1e-4)
+
+
+def test_a_file_without_a_fitted_model_gets_no_advice_on_its_version():
+    for content, error in (
+        (linear_model.Ridge(), UsageError),
+        ([linear_model.Ridge()], InvalidModel),
+    ):
+        with pytest.raises(error) as refusal:
+            convert_file(save_as("1.3.2", content), "old.pkl", NO_SAMPLES)
+        assert len(refusal.value.reasons) == 1
 
 
 def test_pls_with_coefficients_for_standardised_inputs_keeps_its_predictions():

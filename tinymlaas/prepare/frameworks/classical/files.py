@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.errors import InvalidModel, Rejection
+from tinymlaas.contract.errors import InvalidModel, Rejection, UsageError
 from tinymlaas.models import classical_libraries
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.zip_formats import is_skops_file
@@ -39,14 +39,18 @@ def convert_file(data: bytes, name: str, samples: UserSamples) -> Conversion:
     from tinymlaas.prepare.frameworks.classical.convert import convert_model  # it imports NumPy
 
     origins = old_pickles.find_other_versions(data)
+    is_loaded = False
     try:
         # A library's warning of another version is replaced by the note below.
         with warnings.catch_warnings(action="ignore"), suppress_output():
             model = _load_file(data, origins)
+        is_loaded = True
         old_pickles.complete_estimators(model, origins)
         conversion = convert_model(model, samples)
     except Rejection as error:
-        reasons = (*error.reasons, *(origin.advise() for origin in origins))
+        # Another version cannot be why a file holds no model, or one that is not fitted.
+        suspects = origins if is_loaded and not isinstance(error, UsageError) else []
+        reasons = (*error.reasons, *(origin.advise() for origin in suspects))
         raise type(error)(*(f"{name}: {reason}" for reason in reasons)) from None
     notes = (Code.SAVED_BY_OTHER_VERSION(saved_by=x.title, installed=x.installed) for x in origins)
     return replace(
@@ -102,8 +106,8 @@ def _load_file(data: bytes, origins: list[old_pickles.OtherVersion]) -> Any:
     except Exception as error:  # a pickle can raise anything
         # Python adds the path of a module that lacks a class.
         cause = re.sub(r" from '.*'>", ">", first_line(error))
-        advice = "" if origins else f". {_UNKNOWN_CAUSE}"
-        raise InvalidModel(f"cannot be loaded ({cause}){advice}") from None
+        advice = (origin.advise() for origin in origins)
+        raise InvalidModel(f"cannot be loaded ({cause}). {_UNKNOWN_CAUSE}", *advice) from None
     if not classical_libraries.is_model(model):
         raise InvalidModel(
             f"holds a {type(model).__name__}, not a model: save the fitted estimator or pipeline "

@@ -72,6 +72,8 @@ def _has_other_link(model: Any) -> bool:
     """
     if not hasattr(model, "coef_") or "multi_class" in model._get_param_names():
         return False
+    if "use_legacy_attributes" in vars(model):  # since 1.8; its `n_iter_` may have a row per fold
+        return False
     option = vars(model).get("multi_class")
     if len(model.classes_) == 2:
         return bool(option == "multinomial")

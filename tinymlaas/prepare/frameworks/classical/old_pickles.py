@@ -62,6 +62,12 @@ class OtherVersion:
         """The version that is installed."""
         return str(importlib.import_module(self.library).__version__)
 
+    @property
+    def is_installed(self) -> bool:
+        """Whether this is the installed version, as far as the file names its numbers."""
+        numbers = tuple(map(int, re.findall(r"\d+", self.installed)))
+        return numbers[: len(self.version)] == self.version
+
     def advise(self) -> str:
         """Return how to get a file that can be read."""
         return (
@@ -89,7 +95,7 @@ def find_other_versions(data: bytes) -> list[OtherVersion]:
     if stamp := _UBJSON_STAMP.search(content):
         versions[XGBOOST] = tuple(b"".join(stamp.groups()))
     origins = (OtherVersion(x, versions[x]) for x in versions if importlib.util.find_spec(x))
-    return [x for x in origins if not x.installed.startswith(".".join(map(str, x.version)))]
+    return [origin for origin in origins if not origin.is_installed]
 
 
 @contextmanager
