@@ -47,7 +47,6 @@ _MOVING = (
 _KEEPING_NOISE_SMALL = (
     _MOVING
     | layers.QuantizeLayer
-    | f32.ConvolutionF32
     | f32.PoolF32Layer
     | f32.RecurrentF32Layer
     | f32.ReduceF32Layer
@@ -127,7 +126,7 @@ def _pass_back(
         in_body = _find_sensitivities(layer.body, of_results)
         return _join(in_body, layer.body.inputs) | of_results
     if isinstance(layer, f32.ConvolutionF32) and of_results:
-        return _before_bias(layer, of_results)
+        of_results = _before_bias(layer, of_results)
     return of_results | _rate_step(program, step, quotients)
 
 
@@ -137,8 +136,12 @@ def _rate_step(program: Program, step: Step, quotients: set[int]) -> Sensitivity
     constants = [data for n in step.inputs if (data := program.values[n].data) is not None]
     last_operand = program.values[step.inputs[-1]].data if step.inputs else None
     match layer:
-        case f32.ActivationF32Layer():
-            return _FUNCTIONS.get(layer.kind, Sensitivity.NONE)
+        case f32.ActivationF32Layer(kind=kind) if kind in _FUNCTIONS:
+            return _FUNCTIONS[kind]
+        case f32.ActivationF32Layer(parameters=parameters):
+            is_safe = all(abs(number) <= _MAX_HARMLESS_FACTOR for number in parameters)
+        case _ if isinstance(layer, f32.ConvolutionF32):  # which may hold a folded factor
+            is_safe = np.abs(layer.weights).max(initial=0) <= _MAX_HARMLESS_FACTOR
         case f32.BinaryF32Layer(kind="div"):
             is_safe = last_operand is not None and (
                 np.abs(last_operand).min() >= 1 / _MAX_HARMLESS_FACTOR

@@ -41,6 +41,12 @@ def standardise(n: OnnxGrower, y: str) -> str:
     return n("LayerNormalization", pixels, np.ones(CHANNELS), epsilon=1e-6)
 
 
+def magnify(n: OnnxGrower, y: str) -> str:
+    channels = n.shape(y)[1]
+    weights = 1e5 * np.eye(channels).reshape(channels, channels, 1, 1)
+    return n("Tanh", n("Conv", n("Relu", y), weights))
+
+
 def choose_classes(n: OnnxGrower, y: str) -> str:
     return n("ArgMax", y, axis=1)
 
@@ -82,8 +88,19 @@ def ignore_sensitivity(monkeypatch: pytest.MonkeyPatch) -> None:
         (standardise, 0, 1),
         (choose_classes, 0, 1),
         (lambda n, y: n("Sign", y), 1e-9, 1),
+        (lambda n, y: n("HardSigmoid", y, alpha=1e5, beta=0.0), 0, 1),
+        (magnify, 0, 1),
     ],
-    ids=["no bias", "small bias", "windows of padding", "epsilon", "classes", "tiny bias"],
+    ids=[
+        "no bias",
+        "small bias",
+        "windows of padding",
+        "epsilon",
+        "classes",
+        "tiny bias",
+        "slope",
+        "weights",
+    ],
 )
 def test_results_are_right_beside_empty_regions(end, bias, padding, monkeypatch):
     n, y = start_picture(bias=bias, padding=padding)
