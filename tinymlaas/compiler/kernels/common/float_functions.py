@@ -41,11 +41,23 @@ class Term:
     def __truediv__(self, other: Operand) -> Term:
         return apply("div", self, other)
 
+    def __radd__(self, other: Operand) -> Term:
+        return self + other
+
+    def __rsub__(self, other: Operand) -> Term:
+        return apply("sub", other, self)
+
+    def __rmul__(self, other: Operand) -> Term:
+        return self * other
+
     def __rtruediv__(self, other: Operand) -> Term:
         return apply("div", other, self)
 
     def __neg__(self) -> Term:
         return apply("neg", self)
+
+    def __abs__(self) -> Term:
+        return apply("abs", self)
 
 
 Operand: TypeAlias = Term | str | float
@@ -66,7 +78,6 @@ def _to_term(operand: Operand) -> Term:
     return Term(_NUMBER, text=float_literal(operand))
 
 
-absolute = partial(apply, "abs")
 at_least = partial(apply, "at_least")  # (x, low); NaN passes
 at_most = partial(apply, "at_most")  # (x, high); NaN passes
 erf = partial(apply, "erf")
@@ -107,8 +118,8 @@ FUNCTIONS: dict[str, Definition] = {
     "prelu": lambda x, slope: where_negative(x, x * slope, x),
     "reciprocal": lambda x: 1 / x,
     "rsqrt": lambda x: 1 / apply("sqrt", x),
-    "softplus": lambda x: at_least(x, 0) + log1p(exp(-absolute(x))),
-    "softsign": lambda x: x / (absolute(x) + 1),
+    "softplus": lambda x: at_least(x, 0) + log1p(exp(-abs(x))),
+    "softsign": lambda x: x / (1 + abs(x)),
     "square": lambda x: x * x,
     "squared_difference": lambda a, b: (a - b) * (a - b),
 }
