@@ -135,15 +135,24 @@ class PricedLayer:
     counts: LayerCounts
 
 
-def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing | None) -> int:
-    """Estimate the cycles of an inference; with a board's `timing`, also its waits for flash."""
+def estimate_cycles(
+    built: BuiltModule, target: CapabilityClass, timing: Timing | None, *, is_stated: bool = False
+) -> int:
+    """Estimate the cycles of an inference; with a board's `timing`, also its waits for flash.
+
+    Some compact kernels have no prices. An estimate that `is_stated` to a user errs on the slow
+    side there. A search keeps the guess, or it would prune more than its limit demands.
+    """
     cycles = waits = 0.0
     timing = timing or Timing()
     target = choose_kernel_target(target, built.switches)
     for priced in list_priced_layers(built):
         counts = priced.counts
         is_winograd = priced.tier is Tier.WINOGRAD
-        prices = _find_nearest_prices(target, priced)
+        if is_stated:
+            prices = _find_nearest_prices(target, priced)
+        else:
+            prices = find_prices(target, priced.kind, Tier.FAST if is_winograd else priced.tier)
         if isinstance(priced.layer, FrontEndLayer):
             cycles += estimate_front_end_cycles(priced.layer.front_end, target, built.switches)
             continue

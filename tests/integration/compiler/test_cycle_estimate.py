@@ -42,7 +42,8 @@ def test_estimated_cycles_of_small_convolutions_are_within_a_quarter(board, cach
     target = profile.capability_class()
     built, work = trace_model((DIGITS / "digits_int8.tflite").read_bytes(), target, {}, cache)
     traced = speed.estimate_cycles(work.total, profile)
-    assert estimate_cycles(built, target, profile.timing) == pytest.approx(traced, rel=0.25)
+    estimate = estimate_cycles(built, target, profile.timing, is_stated=True)
+    assert estimate == pytest.approx(traced, rel=0.25)
 
 
 @pytest.mark.parametrize(("window", "fft", "axes"), [(50, 16, 6), (300, 128, 2)])

@@ -160,7 +160,8 @@ def _plan_module(
     target = trial.target
     switches = parse(options)
     built = build(form.model, "model_run", target, switches, fmt=summary.format, summary=summary)
-    cycles = estimate_cycles(built, target, trial.timing) + estimate_ram_waits(built, trial.timing)
+    cycles = estimate_cycles(built, target, trial.timing, is_stated=True)
+    cycles += estimate_ram_waits(built, trial.timing)
     return _PlannedModule(built, sizes(built, target), cycles)
 
 
@@ -195,4 +196,5 @@ def _may_be_too_slow(
         return True
     # Instructions have no estimate of their own. The cycles without waits stand in for them.
     per_cycle = _DUAL_ISSUE_INSTRUCTIONS if record_of(trial.target.core).dual_issue else 1
-    return margin * per_cycle * estimate_cycles(built, trial.target, None) > task.max_instructions
+    cycles = estimate_cycles(built, trial.target, None, is_stated=True)
+    return margin * per_cycle * cycles > task.max_instructions
