@@ -9,8 +9,8 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.models.board_limits import SMALL_BOARDS
 from tinymlaas.contract.text import format_bytes
-from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
 from tinymlaas.models.tflite.model import constant_bytes, read_tflite
 from tinymlaas.models.tflite.sparsity import dense_positions
@@ -20,16 +20,17 @@ def densify_weights(data: bytes) -> bytes:
     """Return the checked model `data` without sparse constants; unchanged if it has none.
 
     Raises:
-        UnsupportedModel: with their zeros, the constants exceed the limit of a model file.
+        UnsupportedModel: with their zeros, the constants exceed a small board's limit on a file,
+            which bounds the work that a tiny file can cause.
     """
     graphs = read_tflite(data).graphs
     sparse = [x for graph in graphs for x in graph.tensors if x.sparse]
     if not sparse:
         return data
-    if (size := sum(x.nbytes or 0 for x in sparse)) > DEFAULT_LIMITS.file_bytes:
+    if (size := sum(x.nbytes or 0 for x in sparse)) > SMALL_BOARDS.file_bytes:
         raise UnsupportedModel(
             f"with their zeros, the sparse weights take {format_bytes(size)}; the limit is "
-            f"{format_bytes(DEFAULT_LIMITS.file_bytes)}. Use a smaller model"
+            f"{format_bytes(SMALL_BOARDS.file_bytes)}. Use a smaller model"
         )
     tree = unpack(data)
     buffers = constant_bytes(data)
