@@ -59,7 +59,7 @@ WITH_ABSOLUTE_ERROR = {"Gelu", "HardSigmoid", "HardSwish", "Acos", "Cos", "Log",
 def make_model(cases: Sequence[tuple] = CASES) -> bytes:
     net = Net(len(X))
     outputs = [net(name, "x", *inputs, **attributes) for name, inputs, attributes, _ in cases]
-    return net.model(*outputs, opset=20)
+    return net.model(*outputs, opset=24)
 
 
 def check(outputs: Sequence[np.ndarray], *, is_wgsl: bool = False) -> None:
@@ -75,8 +75,8 @@ def check(outputs: Sequence[np.ndarray], *, is_wgsl: bool = False) -> None:
         )
 
 
-def compile_for(target: CapabilityClass):
-    return build(make_model(), "m_run", target, parse({}), fmt=ModelFormat.ONNX)
+def compile_for(target: CapabilityClass, cases: Sequence[tuple] = CASES):
+    return build(make_model(cases), "m_run", target, parse({}), fmt=ModelFormat.ONNX)
 
 
 def test_every_function_in_plain_c(tmp_path: Path) -> None:
@@ -97,6 +97,16 @@ def test_every_function_in_cuda_and_wgsl(tmp_path: Path) -> None:
     module = GpuModule(make_model(), tmp_path)
     check(module.run_as_c([[X]])[0])
     check(module.run_by_webgpu([[X]])[0], is_wgsl=True)
+
+
+def test_nan_is_not_negative_with_helium(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setitem(
+        float_functions.FUNCTIONS, "softsign", lambda x: float_functions.where_negative(x, -1, 1)
+    )
+    board = catalog.get("corstone-300-u55-128")
+    built = compile_for(board.capability_class(), [("Softsign", (), {}, None)])
+    (run,) = Batches(board, tmp_path).run([(built, [X])])
+    np.testing.assert_array_equal(run.outputs[0], np.where(X < 0, -1, 1))
 
 
 def test_a_gpu_declines_a_function_whose_primitive_it_lacks(tmp_path: Path, monkeypatch) -> None:

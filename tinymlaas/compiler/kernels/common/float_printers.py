@@ -63,7 +63,8 @@ HELIUM_VECTORS = Printer(
         "multiply_add": "vfmaq_f32({2}, {0}, {1})",
         "multiply_add number": "vfmasq_n_f32({0}, {1}, {2})",
         "unless_nan": "vpselq_f32({0}, {1}, vcmpeqq_f32({0}, {0}))",
-        "where_negative": "vpselq_f32({1}, {2}, vcmpltq_n_f32({0}, 0.0f))",
+        # Helium's "less than" also holds for NaN.
+        "where_negative": "vpselq_f32({1}, {2}, vcmpgtq_f32(vdupq_n_f32(0.0f), {0}))",
     },
     number_form="vdupq_n_f32({0})",
 )
