@@ -32,6 +32,7 @@ _UNKNOWN_CAUSE = (
     "It is damaged, needs your own code, or is from another version of its library. Where it "
     "loads, pass the fitted object to tinymlaas.compile, or write a booster with save_model"
 )
+_OWN_CODE = "if it needs your own code, pass the fitted object to tinymlaas.compile where it loads"
 
 
 def convert_file(data: bytes, name: str, samples: UserSamples) -> Conversion:
@@ -106,8 +107,10 @@ def _load_file(data: bytes, origins: list[old_pickles.OtherVersion]) -> Any:
     except Exception as error:  # a pickle can raise anything
         # Python adds the path of a module that lacks a class.
         cause = re.sub(r" from '.*'>", ">", first_line(error))
+        if not origins:
+            raise InvalidModel(f"cannot be loaded ({cause}). {_UNKNOWN_CAUSE}") from None
         advice = (origin.advise() for origin in origins)
-        raise InvalidModel(f"cannot be loaded ({cause}). {_UNKNOWN_CAUSE}", *advice) from None
+        raise InvalidModel(f"cannot be loaded ({cause})", *advice, _OWN_CODE) from None
     if not classical_libraries.is_model(model):
         raise InvalidModel(
             f"holds a {type(model).__name__}, not a model: save the fitted estimator or pipeline "
