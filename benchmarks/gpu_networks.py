@@ -1,11 +1,13 @@
 """Networks that people run on a GPU, as PyTorch modules whose weights are the same everywhere.
 
-Batch normalisations are left out, as if they had been folded into the convolutions.
+The published ones come from timm and Ultralytics. The others are written here, without batch
+normalisations, as if those had been folded into the convolutions.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from itertools import pairwise
 
 import numpy as np
@@ -67,6 +69,26 @@ class SequenceClassifier(nn.Module):
     def forward(self, x: Tensor) -> Tensor:
         """Return the scores."""
         return self.head(self.lstm(x)[0][:, -1])
+
+
+class Yolo(nn.Module):
+    """One of Ultralytics's detectors. Like its export, it gives only the boxes and scores."""
+
+    def __init__(self, name: str) -> None:
+        from ultralytics.nn.tasks import DetectionModel
+
+        super().__init__()
+        self.detector = DetectionModel(f"{name}.yaml", verbose=False)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Return a column for each box."""
+        return self.detector(x)[0]
+
+
+def _from_timm(name: str) -> nn.Module:
+    import timm
+
+    return timm.create_model(name)
 
 
 def _conv(inputs: int, outputs: int, size: int, stride: int = 1, groups: int = 1) -> nn.Module:
@@ -141,7 +163,14 @@ def _encoder() -> nn.Module:
     return nn.TransformerEncoder(layer, num_layers=4, enable_nested_tensor=False)
 
 
-NETWORKS: dict[str, tuple[Callable[[], nn.Module], tuple[int, ...]]] = {
+PUBLISHED: dict[str, tuple[Callable[[], nn.Module], tuple[int, ...]]] = {
+    "resnet18": (partial(_from_timm, "resnet18"), (1, 3, 224, 224)),
+    "resnet50": (partial(_from_timm, "resnet50"), (1, 3, 224, 224)),
+    "mobilenetv2": (partial(_from_timm, "mobilenetv2_100"), (1, 3, 224, 224)),
+    "yolo11n": (partial(Yolo, "yolo11n"), (1, 3, 640, 640)),
+    "vit_small": (partial(_from_timm, "vit_small_patch16_224"), (1, 3, 224, 224)),
+}
+NETWORKS = PUBLISHED | {
     "autoencoder": (_autoencoder, (1, 640)),
     "ds_cnn_m": (_ds_cnn, (1, 1, 49, 10)),
     "resnet10": (_resnet10, (1, 3, 176, 176)),
@@ -162,4 +191,16 @@ def build_network(name: str) -> tuple[nn.Module, np.ndarray]:
         deviation = (1.5 / parameter[0].numel()) ** 0.5 if parameter.ndim > 1 else 0.3
         weights = np.resize(rng.normal(0, deviation, _DISTINCT_WEIGHTS), parameter.shape)
         parameter.copy_(torch.from_numpy(weights))
-    return network, rng.normal(size=input_shape).astype(np.float32)
+    sample = rng.normal(size=input_shape).astype(np.float32)
+    _fit_normalisations(network, torch.from_numpy(sample))
+    return network, sample
+
+
+def _fit_normalisations(network: nn.Module, sample: Tensor) -> None:
+    """Give batch normalisations the statistics of `sample`, or the signal would die out."""
+    for layer in network.modules():
+        if isinstance(layer, nn.BatchNorm2d):
+            layer.momentum = 1.0
+            layer.train()
+    network(sample)
+    network.eval()
