@@ -66,7 +66,9 @@ def test_a_model_that_is_quantised_already_takes_real_or_quantised_samples(cli):
     assert tested.status == 0, tested.err
     assert "quantise" not in [candidate["compiler"] for candidate in tested.json["candidates"]]
     np.savez(cli.home / "other.npz", x=others + 0.3)
-    assert cli(*order, "--limit", "false-alarms=10%").status == 2
+    alarming = cli(*order, "--limit", "false-alarms=10%")
+    assert alarming.status == 2
+    assert "false alarms" in " ".join(alarming.json["reasons"])
     np.savez(cli.home / "faults.npz", x=samples, labels=np.ones(len(samples), int))
     refused = cli("compile", "pump.tflite", *ORDER, "--calibration=faults.npz", "--anomaly-score")
     assert refused.status == 2

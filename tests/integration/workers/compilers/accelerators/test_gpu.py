@@ -142,6 +142,9 @@ def test_c_and_python_cuda_runners_work_on_a_mock(cli: Cli, tmp_path: Path, monk
     mock_nvcc(tmp_path, monkeypatch)
     module = runpy.run_path(str(cli.home / "src/gpu/run.py"))["Module"](cli.home, "cuda")
     assert_equal(module(IMAGE[0].tolist()), Oracle(MODEL).run([IMAGE], 1))
+    module.inputs[0][...] = ~IMAGE
+    module.run()
+    assert_equal(module.outputs, Oracle(MODEL).run([~IMAGE], 1))
     for wrong in (IMAGE / 7, IMAGE.transpose(0, 3, 1, 2)):
         with pytest.raises(ValueError, match=r"the input is int8\[1, 12, 10, 3\]"):
             module(wrong)
