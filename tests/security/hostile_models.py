@@ -103,7 +103,7 @@ HOSTILE: dict[str, tuple[str, Callable[[Path], bytes], str]] = {
     "a constant of a tebibyte": ("m.onnx", lambda _: filled(1 << 20, 1 << 18), "activations"),
     "a size that overflows": ("m.onnx", lambda _: filled(1 << 33, 1 << 33), "activations"),
     "a constant that doubles": ("m.onnx", lambda _: doubled(34), ""),
-    "large constants, again and again": ("m.onnx", lambda _: repeated(), "activations"),
+    "large constants, again and again": ("m.onnx", lambda _: repeated(), "multiply-accumulates"),
     "a TFLite whose root is outside": ("m.tflite", lambda _: tflite(root_outside), "outside"),
     "endless vectors": ("m.tflite", lambda _: tflite(vector_of_four_billion), "outside the file"),
     "tables without an end": ("m.tflite", lambda _: tflite(table_of_itself), "offset is zero"),
