@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.checks.gate.git_history import commit
+from tests.support.ci_gate.git_history import commit
 from tests.support.docs.pages import (
     SECONDS,
     blocks,

@@ -163,7 +163,7 @@ def test_processes_end_together_and_share_few_folders(
 
 def test_every_second_process_takes_the_folders_that_use_servers() -> None:
     broker = "tests/integration/broker/test_a.py"
-    toolchain = "tests/integration/toolchain/test_a.py"
+    toolchain = "tests/integration/module/toolchain/test_a.py"
     unit = "tests/unit/graph/test_a.py"
     schedule = Schedule(ROOT, {unit: 9, toolchain: 5, broker: 1}, processes=3)
     assert [schedule.take(process) for process in range(3)] == [broker, toolchain, unit]

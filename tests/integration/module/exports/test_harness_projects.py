@@ -18,7 +18,7 @@ from tests.integration.module.exports import builds
 from tests.integration.module.exports.arduino_board import MEGA, UNO, arduino, binary, build_sketch
 from tests.integration.module.exports.conftest import AVR, C3, M4, Modules
 from tests.integration.module.exports.harness_times import WAIT, assert_timed_as_modelled
-from tests.integration.verify.board.boards import on_tcp
+from tests.integration.module.verify.board.boards import on_tcp
 from tests.support.cli.runner import Cli
 from tests.support.compiler.stream.stateful_models import two_lstms
 from tests.support.project.project import DIGITS, ROOT

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from markdown_it import MarkdownIt
 
-from tests.support.checks.gate.git_history import commit, git
+from tests.support.ci_gate.git_history import commit, git
 from tinymlaas.client.ci_gate.config import AllowedRegressions, read_config
 from tinymlaas.client.ci_gate.history import Repository
 from tinymlaas.client.ci_gate.verdict import CheckReport, Figures, Row, markdown, regressions

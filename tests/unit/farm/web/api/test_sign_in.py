@@ -136,7 +136,7 @@ def test_a_rule_without_an_audience_must_name_its_clients(access: Any, claims: s
 def test_the_rule_for_kubernetes_reads_the_keys_with_the_schedulers_token(
     provider: IdentityProvider, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """tests/integration/web/test_service_accounts.py does the same with a real API server."""
+    """tests/integration/farm/web/test_service_accounts.py does the same with a real API server."""
     monkeypatch.setattr(own_cluster, "MOUNT", tmp_path)
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
     file = tmp_path / "access.toml"
