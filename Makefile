@@ -41,7 +41,7 @@ quick:  ## linters and unit tests, with the laptop's tools only and no servers
 ifdef AREA
 test: test-full
 else
-test:  ## does it work on this machine? Linters, cheap unit tests and whole jobs, in minutes
+test:  ## does it work on this machine? Ruff, cheap unit tests and whole jobs, in minutes
 	@NEEDS_SANDBOX=$(CI) scripts/setup.sh test
 	@$(if $(filter true,$(CI)),,$(ON_OWN_FILES)) scripts/test.sh --short
 endif
@@ -49,7 +49,7 @@ endif
 test-full:  ## did a change break anything? All checks and tests but the slow ones; AREA= for a part
 	@NEEDS_SANDBOX=true scripts/setup.sh && scripts/test.sh $(if $(AREA),--area=$(AREA))
 
-test-rest:  ## what test-full adds to test; CI runs test, and then this
+test-rest:  ## the tests that test-full adds to test; CI runs test, lint, and then this
 	@NEEDS_SANDBOX=true scripts/setup.sh && scripts/test.sh --rest
 
 test-all:  ## test-full with the slow tests, for which it installs PyTorch too; AREA= or SHARD= for a part
@@ -74,7 +74,7 @@ fuzz: setup  ## 3,000 random graphs and 100 Keras models, 200 and 10 for each ot
 simulate: setup  ## 2,000 simulated farms with random faults; SEEDS=, SEED= for others
 	@$(PYTHON_IN_VENV) -m tests.unit.scheduler.simulation --seeds $(or $(SEEDS),2000) --seed $(or $(SEED),0)
 
-lint: setup  ## everything `make test-full` does before pytest
+lint: setup  ## ruff, mypy, import layers, variables' names, and whether generated files are current
 	@scripts/test.sh --lint
 
 tested-versions: setup  ## record and test the versions that the README's line installs today

@@ -2,7 +2,7 @@
 # Everything a change must pass, cheapest first.
 # The slow tests are in test-all.sh.
 #   --lint   without pytest      --unit   only the unit tests      --all   the same as test-all.sh
-#   --short  the tier of `make test`              --rest  what that tier leaves out
+#   --short  ruff and the tier of `make test`     --rest  the tests that this tier leaves out
 #   --area=WORD   only the test files of this area or with this word in their path, and no linter
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -32,31 +32,25 @@ step() {
   "$@"
 }
 
-[ "$part" != area ] || exec scripts/pytest-parallel.sh "${tests[@]}"
+case $part in area | rest) exec scripts/pytest-parallel.sh "${tests[@]}" ;; esac
 
-if [ "$part" != rest ]; then
-  step .venv/bin/ruff check .
-  step .venv/bin/ruff format --check .
-  step .venv/bin/lint-imports --no-logo
-  step .venv/bin/lint-imports --no-logo --config tests/.importlinter
-  step .venv/bin/python -m scripts.variable_names
-fi
+step .venv/bin/ruff check .
+step .venv/bin/ruff format --check .
+[ "$part" != short ] || exec scripts/pytest-parallel.sh "${tests[@]}" --durations=5
+
 # The type checker takes longer than all the others: it runs beside them, and beside the first tests.
-mypy=(.venv/bin/mypy)
-[ "$part" != short ] || mypy+=(--package tinymlaas) # the scripts import more than is installed
-echo "== ${mypy[*]}"
-"${mypy[@]}" &
+echo "== .venv/bin/mypy"
+.venv/bin/mypy &
 checker=$!
 trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
-if [ "$part" = short ]; then
-  tests+=(--durations=5)
-else
-  step .venv/bin/python scripts/schemas.py --check
-  step .venv/bin/python scripts/dashboards.py --check
-  if [ "$part" != unit ]; then # the reference pages describe all compilers
-    step .venv/bin/python -m scripts.reference --check
-    step scripts/docs_site.sh
-  fi
+step .venv/bin/lint-imports --no-logo
+step .venv/bin/lint-imports --no-logo --config tests/.importlinter
+step .venv/bin/python -m scripts.variable_names
+step .venv/bin/python scripts/schemas.py --check
+step .venv/bin/python scripts/dashboards.py --check
+if [ "$part" != unit ]; then # the reference pages describe all compilers
+  step .venv/bin/python -m scripts.reference --check
+  step scripts/docs_site.sh
 fi
 if [ "$part" = lint ]; then
   step .venv/bin/python -m deploy.check # else a test runs it

@@ -11,8 +11,7 @@ from __future__ import annotations
 import re
 
 # The files of each folder of tests/unit, without `test_` and `.py`, that take over three seconds
-# or need the full set-up. Most of those of the farm, signing, the sandbox, the quantiser and
-# the agent stay in the short tier even so: a fault costs most there. So do the seeded searches.
+# or need the full set-up.
 COSTLY_UNIT_FILES = {
     "cli": "cache_folder imports keys_commands",
     "client/audit": "new_signatures",
@@ -41,17 +40,20 @@ COSTLY_UNIT_FILES = {
     "contract": "asyncapi costly_texts",
     "data/evaluate": "box_layouts dependence detection evaluation task_metrics",
     "data/samples": (
-        "array_layout copies logs one_reader resampling role_rules several_sensors tables "
-        "whole_data_set"
+        "array_layout copies generated_data_sets logs one_reader resampling role_rules "
+        "several_sensors tables whole_data_set"
     ),
     "data/user_files": "excerpts",
     "deploy": "*",
     "devices": (
-        "agent_weights delta firmware_overlap idle_server released_agent rollout_answers "
+        "agent agent_comparison agent_flash agent_keys agent_layers agent_trial agent_weights "
+        "crypto delta firmware_overlap idle_server released_agent rollout_answers "
         "rollout_evaluation"
     ),
     "docs": "*",
+    "farm": "task_imports web",
     "farm/web": "reverse_proxy",
+    "farm/web/api": "requests sign_in",
     "farm/web/status": "pages reproduction",
     "models": "file_check integer_interpreter mlperf_tiny summary",
     "models/features": "diagnosis libraries motion_axes variants",
@@ -63,6 +65,7 @@ COSTLY_UNIT_FILES = {
     "models/onnx": "ml resampling upgrade",
     "models/tflite": "checks tensor_lists",
     "module": "archive_layout",
+    "module/signing": "forgeries signer",
     "module/toolchain": "anomaly c_readings elf_image image_math kernel_objects",
     "module/toolchain/naming": "names",
     "module/verify": "clocks float64 plugins rare_classes search_limits tree_leaves",
@@ -70,11 +73,18 @@ COSTLY_UNIT_FILES = {
     "module/verify/cycles": "xtensa_instructions",
     "module/verify/probe": "*",
     "prepare/compression": "*",
+    "prepare/quantise": "fitted_weights input_units",
     "prepare/training": (
         "capacity former_model near_copies packing previews search tables time_order verdict "
         "whole_takes"
     ),
     "project": "browser_lookup docs extras layers packages parallel_runs setup skips test_run",
+    "scheduler": (
+        "backlog core cost farm_properties job_retries lanes outages pools service stuck_jobs "
+        "unrelated_worker_deaths waiting_samples"
+    ),
+    "scheduler/simulation": "cases search",
+    "storage": "aws",
     "system": "routes tls",
     "system/observability": "logs tracing",
     "system/observability/metrics": "*",
@@ -89,45 +99,30 @@ COSTLY_UNIT_FILES = {
     "workers/compilers/tflm": "arm_faults element_types",
     "workers/compilers/tvm": "supported_operators without_torch",
     "workers/compilers/tvm/schedule": "numerics structure",
+    "workers/tasks": "pool_worker",
 }
 
 WHOLE_FILE = ()
 # By file below tests/, the test functions that run.
 SHORT_INTEGRATION_TESTS: dict[str, tuple[str, ...]] = {
-    # A laptop: float and int8 under QEMU, and an export
+    # A laptop: a compile under QEMU, its export, and a quantisation
     "integration/cli/test_compile.py": ("test_verify_and_rerun_from_the_archive_alone",),
-    "integration/module/exports/test_command.py": WHOLE_FILE,
     "integration/module/exports/test_systems.py": ("test_cmake_export_builds_and_runs",),
-    "integration/prepare/quantise/test_demo.py": WHOLE_FILE,
     "integration/prepare/quantise/test_every_function.py": WHOLE_FILE,
-    "integration/prepare/quantise/test_onnx_translation.py": WHOLE_FILE,
     "integration/prepare/quantise/test_quantise.py": WHOLE_FILE,
-    "integration/prepare/quantise/test_rare_operators.py": WHOLE_FILE,
-    "integration/scheduler/test_race.py": ("test_candidate_with_wrong_outputs_never_wins",),
-    # A farm, on real RabbitMQ and S3: its promises, HTTP, TVM's pool and a training
-    "integration/broker/test_links.py": WHOLE_FILE,
-    "integration/broker/test_refusals.py": WHOLE_FILE,
-    "integration/farm/rights/test_broker.py": WHOLE_FILE,
-    "integration/farm/rights/test_bucket.py": WHOLE_FILE,
-    "integration/farm/rights/test_isolation.py": WHOLE_FILE,
-    "integration/scheduler/test_farm_promises.py": WHOLE_FILE,
-    "integration/storage/port/test_object_store.py": WHOLE_FILE,
-    "integration/storage/s3/test_s3.py": WHOLE_FILE,
-    "integration/farm/web/test_readme_farm.py": WHOLE_FILE,
-    "integration/farm/web/test_with_http.py": WHOLE_FILE,
+    # A farm, on real RabbitMQ and S3
+    "integration/scheduler/test_farm_promises.py": (
+        "test_each_job_has_one_result_when_every_process_is_killed",
+    ),
+    # A device's update
+    "integration/devices/test_resume.py": WHOLE_FILE,
     # The sandbox and signatures
-    "integration/sandbox/test_sandbox.py": WHOLE_FILE,
-    "integration/sandbox/test_supervisor.py": WHOLE_FILE,
-    "security/forged/test_archives.py": WHOLE_FILE,
+    "integration/sandbox/test_sandbox.py": (
+        "test_sandbox_job_sees_only_its_own_resources",
+        "test_sandbox_enforces_the_memory_limit",
+    ),
     "security/forged/test_envelopes.py": WHOLE_FILE,
     "security/forged/test_trust.py": WHOLE_FILE,
-    # A device's update
-    "integration/devices/test_long_run.py": WHOLE_FILE,
-    "integration/devices/test_over_http.py": WHOLE_FILE,
-    "integration/devices/test_resume.py": WHOLE_FILE,
-    # What is released
-    "integration/project/surface/test_surface.py": WHOLE_FILE,
-    "integration/stored_modules/test_stored_modules.py": WHOLE_FILE,
 }
 
 # Folders of tests/unit and tests/integration, or of tests; or single files, without `.py`.

@@ -33,6 +33,7 @@ jobs:
       - name: Make room # a runner is promised 14 GB of disk, and all tools take 12
         run: sudo rm -rf /usr/share/dotnet /usr/local/lib/android
       - run: make test
+      - run: make lint
       - run: make test-rest
 
   module:

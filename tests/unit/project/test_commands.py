@@ -15,7 +15,8 @@ MAKEFILE = (ROOT / "Makefile").read_text()
 
 def test_ci_runs_the_readme_command() -> None:
     for script in (".ci/run", ".github/workflows/test.yml"):
-        assert re.findall(r"make (test\S*)\n", (ROOT / script).read_text()) == ["test", "test-rest"]
+        targets = re.findall(r"make (test\S*|lint)\n", (ROOT / script).read_text())
+        assert targets == ["test", "lint", "test-rest"]
     assert "make test" in (ROOT / "README.md").read_text()
     assert "make demo" in (ROOT / "README.md").read_text()
 

@@ -1,4 +1,4 @@
-"""The tiers and areas of tests/tiers.py leave out no test, and stay within their time."""
+"""The tiers and areas of tests/tiers.py leave out no test."""
 
 from __future__ import annotations
 
@@ -12,17 +12,11 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from tests import tiers
-from tests.support.parallel import durations
+from tests.support.parallel import budgets
 from tests.support.project.project import ROOT
 from tests.unit.project.nested_runs import run_pytest
 
 FILES = [path.relative_to(ROOT).as_posix() for path in (ROOT / "tests").rglob("test_*.py")]
-# On two cores four processes run at once, and get through about so many recorded seconds a minute.
-RECORDED_SECONDS_PER_MINUTE = 192
-
-
-def count_minutes(files: list[str], marks: str) -> float:
-    return sum(durations.estimate(ROOT, files, marks).values()) / RECORDED_SECONDS_PER_MINUTE
 
 
 def test_every_file_is_in_one_area() -> None:
@@ -45,15 +39,23 @@ def test_every_declared_file_and_test_exists() -> None:
         assert set(functions) <= set(defined), file
 
 
-def test_the_short_tier_stays_within_its_recorded_time() -> None:
-    files = [file for file in FILES if tiers.find_short_tests(file) == tiers.WHOLE_FILE]
-    assert count_minutes(files, "not slow") <= 9, "add files to COSTLY_UNIT_FILES"
+def test_every_area_has_files() -> None:
+    assert {area for file in FILES for area in tiers.find_areas(file)} == set(tiers.AREAS)
 
 
-@pytest.mark.parametrize("area", tiers.AREAS)
-def test_an_area_stays_within_its_recorded_time(area: str) -> None:
-    files = [file for file in FILES if tiers.is_in_area(file, area)]
-    assert 0 < count_minutes(files, "slow") <= 45, "thin its sweeps, or divide the area"
+@pytest.mark.parametrize(
+    ("kind", "file", "exceeded"),
+    [
+        ("quick", "tests/unit/broker/test_new.py", ["make test", "farm"]),
+        ("slow", "tests/unit/broker/test_new.py", ["farm"]),
+        ("quick", "tests/integration/devices/test_new.py", ["devices"]),
+    ],
+)
+def test_a_file_that_takes_hours_exceeds_the_budgets_that_it_counts_in(
+    kind: str, file: str, exceeded: list[str]
+) -> None:
+    seconds = {"quick": {}, "slow": {}} | {kind: {file: 4 * 3600.0}}
+    assert [budget.name for budget in budgets.add_up(seconds) if budget.is_exceeded] == exceeded
 
 
 def test_each_test_is_either_in_the_short_tier_or_in_the_rest(tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""The pools of the README's farm compile and train, with no more than `make test` installs."""
+"""The pools of the README's farm compile and train."""
 
 from __future__ import annotations
 
