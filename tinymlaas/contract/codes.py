@@ -778,6 +778,7 @@ class Code(Enum):
     # A job's progress; see `progress_codes` before you reword these
     CANDIDATE_FAILED = "{candidate}: failed: {why}"
     INPUTS_DONE = "{done:,} of {total:,} inputs done"
+    NOT_YET_VERIFIED = "not yet verified: {figures}"
     # What a job or a rollout waits for
     NEEDS_OPERATOR = "the farm's operator: in {part}, {why}"
     NOT_ENOUGH_EVIDENCE = "not enough evidence: {why}"

@@ -5,15 +5,22 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
+
+if TYPE_CHECKING:  # sandbox jobs import this file, and need no pydantic
+    from tinymlaas.contract.results.report import CandidateReport
 
 FAILED_BECAUSE = "failed: "
 """Begins the last stage of a candidate that has failed; its reason follows."""
 NPU = "NPU"
 RULED_OUT = "ruled out: "
 """Begins the end of the step `NPU` once the board's NPU cannot be used; the reason follows."""
+SO_FAR = "so far"
+"""The step that shows the figures of a long build before it is verified."""
 InputListener = Callable[[int, int], None]
 _input_listener: ContextVar[InputListener] = ContextVar("inputs", default=lambda *_: None)
+FiguresListener = Callable[["CandidateReport"], None]
+_figures_listener: ContextVar[FiguresListener] = ContextVar("figures", default=lambda _: None)
 
 
 @contextmanager
@@ -29,6 +36,21 @@ def report_inputs_to(listener: InputListener) -> Iterator[None]:
 def get_input_listener() -> InputListener:
     """Return the listener of `report_inputs_to`; outside its context, one that does nothing."""
     return _input_listener.get()
+
+
+@contextmanager
+def report_figures_to(listener: FiguresListener) -> Iterator[None]:
+    """Within the context, tell `listener` what a long build knows before it is verified."""
+    token = _figures_listener.set(listener)
+    try:
+        yield
+    finally:
+        _figures_listener.reset(token)
+
+
+def report_figures(report: CandidateReport) -> None:
+    """Pass a build's figures so far to the listener of `report_figures_to`, if there is one."""
+    _figures_listener.get()(report)
 
 
 class Progress(Protocol):

@@ -73,6 +73,7 @@ from tinymlaas.module.verify.chip_run import VendorRunner, run_on_chip
 from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.module.verify.run import run_module
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system.side_work import run_beside
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.workers.build.compiling.format_conversion import (
@@ -102,7 +103,6 @@ from tinymlaas.workers.build.compiling.wrapped_network import (
 )
 from tinymlaas.workers.build.inspection.model_inspection import read_graph_scales
 from tinymlaas.workers.build.model_facts import ModelFacts, read_model_facts
-from tinymlaas.workers.build.side_work import RunIfIdle, run_beside
 from tinymlaas.workers.build.verification.detector_boxes import (
     describe_detector,
     list_real_outputs,
@@ -212,9 +212,7 @@ class Stages:
         self.estimate: Estimate | None = None
         self.variants: tuple[VariantEstimate, ...] = ()
 
-    def prepare_reference(
-        self, files: ModelFiles, run_if_idle: RunIfIdle | None
-    ) -> AbstractContextManager[None]:
+    def prepare_reference(self, files: ModelFiles) -> AbstractContextManager[None]:
         """Return a context for `run`, in which an idle processor already runs the reference.
 
         It does not if the module is unlikely to be run. Nor without the sandbox, where a second
@@ -223,14 +221,9 @@ class Stages:
         target = self._task.target
         summary = self._task.summary
         may_fit = has_room(target.memory, flash=summary.weight_bytes)
-        if (
-            not run_if_idle
-            or not may_fit
-            or why_cannot_link(target.core)
-            or sandbox.settings().plain
-        ):
+        if not may_fit or why_cannot_link(target.core) or sandbox.settings().plain:
             return nullcontext()
-        return run_beside(lambda: self._verification.load_reference(files), run_if_idle)
+        return run_beside(lambda: self._verification.load_reference(files))
 
     def run(
         self, files: ModelFiles, normal: UserFile | None = None, calibration: UserFile | None = None

@@ -15,7 +15,6 @@ from tinymlaas.module.signing.provenance import (
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers.build.sample_answers import SampleAnswers
-from tinymlaas.workers.build.side_work import RunIfIdle
 from tinymlaas.workers.compilers.registry import CompilerRegistry
 
 
@@ -32,7 +31,6 @@ class BuildTools:
             A laptop has only one.
         given: Files that are on the user's machine and not in the store, by digest.
         sample_answers: What the reference has recently computed for users' samples.
-        run_if_idle: Lends an idle processor to a build. A farm's worker has none to lend.
     """
 
     compilers: CompilerRegistry
@@ -45,4 +43,3 @@ class BuildTools:
     sign_first: bool = False
     given: Mapping[str, UserFile] = field(default_factory=dict)
     sample_answers: SampleAnswers = field(default_factory=SampleAnswers)
-    run_if_idle: RunIfIdle | None = None

@@ -159,7 +159,7 @@ def _run_build(
         with (
             share_steps(tools.store, tools.pool, job.static_digest, job.task.target),
             share_kernel_objects(tools.store, tools.pool, compiler),
-            stages.prepare_reference(files, tools.run_if_idle),
+            stages.prepare_reference(files),
         ):
             product = stages.run(files, _anomaly_threshold_samples(job, tools), calibration)
     except OverLimit as error:

@@ -29,7 +29,9 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import MachineFault
 from tinymlaas.contract.exit_status import is_killed_from_outside
 from tinymlaas.contract.job.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
-from tinymlaas.contract.progress import Silent, report_inputs_to
+from tinymlaas.contract.progress import Silent, report_figures_to, report_inputs_to
+from tinymlaas.contract.results.early_figures import describe_figures
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.module.toolchain import kernel_objects
 from tinymlaas.system import fork_server, guardian, tool_versions
 from tinymlaas.system.fork_server import last_log_line, launch
@@ -106,7 +108,7 @@ def _task_process_main(
     tool_versions.add_known(versions)
     reporter = _Reporter(pipe)
     tools = replace(instrument_context(opener.open(), reporter.send_to_parent), progress=reporter)
-    with report_inputs_to(_log_inputs_done):
+    with report_inputs_to(_log_inputs_done), report_figures_to(_log_figures):
         end = execute_task(PoolTask.model_validate_json(task), worker, tools, is_store_distant=True)
     # The parent hands these versions to later tasks, which need not ask the tools again.
     pipe.send(tool_versions.export_known())
@@ -116,6 +118,11 @@ def _task_process_main(
 def _log_inputs_done(done: int, total: int) -> None:
     """Write a long run's progress to the task's log, whose last line is in the job's status."""
     print(Code.INPUTS_DONE(done=done, total=total), file=sys.stderr, flush=True)
+
+
+def _log_figures(report: CandidateReport) -> None:
+    """Write a long build's sizes to the log. A worker does not know the board, and so no time."""
+    print(Code.NOT_YET_VERIFIED(figures=describe_figures(report)), file=sys.stderr, flush=True)
 
 
 def _log_kernel_objects() -> None:

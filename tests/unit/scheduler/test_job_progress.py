@@ -9,7 +9,7 @@ import pytest
 from tests.support.scheduler.world import World, request
 from tests.unit.scheduler.calibrated_jobs import calibrated
 from tinymlaas.client.workflows.compilation import _follow_farm_job
-from tinymlaas.contract.codes import Message
+from tinymlaas.contract.codes import Code, Message
 from tinymlaas.contract.job.client_messages import (
     JobChanged,
     JobEnded,
@@ -20,6 +20,7 @@ from tinymlaas.contract.job.client_messages import (
 from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
 from tinymlaas.contract.job.order import Payload
+from tinymlaas.contract.progress import SO_FAR
 from tinymlaas.contract.wire import parse
 from tinymlaas.farm.webhooks.events import to_webhook_event
 
@@ -65,8 +66,8 @@ def test_stored_candidate_counts_as_done_in_progress() -> None:
     assert candidates(world)[-1] == ("dd", 1, 2)
 
 
-def status_during_a_race(stage: str) -> JobStatus:
-    """Return a job's status after `cc` has failed, while `dd` has logged a count in `stage`."""
+def status_during_a_race(stage: str, line: str = "3 of 1,200 inputs done") -> JobStatus:
+    """Return a job's status after `cc` has failed, while `dd` has logged `line` in `stage`."""
     world = World(
         pools={"cc": 1, "dd": 1},
         seconds_of=lambda task: 1e9 * (task.pool == "dd") + 1,
@@ -77,7 +78,7 @@ def status_during_a_race(stage: str) -> JobStatus:
     world.run(until=2000)
     (job,) = world.core.unfinished.planned_jobs()
     for action, standing in job.plan.progress.items():
-        changes = {"stage": stage, "line": "3 of 1,200 inputs done"}
+        changes = {"stage": stage, "line": line}
         job.plan.progress[action] = standing.model_copy(update=changes)
     world.core.answer_status_query(JobName(tenant="a", job_id="1"), Reply("reply.me"))
     world.settle()
@@ -111,6 +112,12 @@ def test_client_shows_a_failure_and_the_inputs_done_while_the_race_goes_on(
     status = status_during_a_race(stage)
     failure = status.reasons[0].removeprefix("cc: ")
     assert follow(status) == [("cc", failure), ("dd", stage + count)]
+
+
+def test_client_shows_the_figures_that_a_worker_has_logged() -> None:
+    line = str(Code.NOT_YET_VERIFIED(figures="fits with 3 MiB of flash"))
+    status = status_during_a_race("running the reference", line)
+    assert follow(status)[1:] == [("dd", "running the reference"), (SO_FAR, line)]
 
 
 def test_client_follows_the_codes_of_a_farm_that_words_its_progress_differently() -> None:

@@ -40,7 +40,7 @@ from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.models.board_limits import find_board_limits
 from tinymlaas.contract.names import module_name, symbol_prefix, to_identifier
-from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, RULED_OUT, Progress, Silent
+from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, RULED_OUT, SO_FAR, Progress, Silent
 from tinymlaas.contract.python_interface import python_interface, warn, with_cli_flags
 from tinymlaas.contract.requests.option_parsers import parse_compiler_options
 from tinymlaas.contract.requests.option_warnings import farm_only_option_warnings
@@ -482,10 +482,10 @@ def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobSt
                 if note not in failures:
                     failures.add(note)
                     progress.end(NPU, f"{RULED_OUT}{fields_of(note).get('why', note)}")
-            step_name, stage_text = _describe_stage(status, farm.url)
-            if last_stages.get(step_name) != stage_text:
-                progress.stage(step_name, stage_text)
-                last_stages[step_name] = stage_text
+            for step_name, stage_text in _list_stages(status, farm.url):
+                if last_stages.get(step_name) != stage_text:
+                    progress.stage(step_name, stage_text)
+                    last_stages[step_name] = stage_text
     except BaseException as error:
         if not isinstance(error, Exception):
             _cancel_farm_job(farm, job_id)
@@ -495,8 +495,18 @@ def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobSt
         progress.end(
             name_of(report), f"{report.label}, in the store" if report.cached else report.label
         )
+    if SO_FAR in last_stages:
+        progress.end(SO_FAR, str(status.status))
     progress.end(_FARM, str(status.status))
     return status
+
+
+def _list_stages(status: JobStatus, url: str) -> list[tuple[str, str]]:
+    """Return each step that an unfinished job of a farm shows, with its text."""
+    stages = [_describe_stage(status, url)]
+    if status.line is not None and Code.NOT_YET_VERIFIED.matches(status.line):
+        stages.append((SO_FAR, status.line))
+    return stages
 
 
 def _describe_stage(status: JobStatus, url: str) -> tuple[str, str]:

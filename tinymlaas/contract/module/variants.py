@@ -53,9 +53,12 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
 
 def is_slow_to_simulate(task: CompileTask) -> bool:
     """Return whether simulating inferences takes most of the time of this build."""
-    summary = task.summary
-    macs = summary.stream.macs if summary.stream else summary.macs
-    return macs >= _MANY_MACS and not task.target.core.hosted
+    return has_many_macs(task.summary) and not task.target.core.hosted
+
+
+def has_many_macs(summary: ModelSummary) -> bool:
+    """Return whether one call of the module does so much work that its build is a long one."""
+    return (summary.stream.macs if summary.stream else summary.macs) >= _MANY_MACS
 
 
 def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:

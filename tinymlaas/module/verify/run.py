@@ -10,8 +10,9 @@ An *order* is a command to the harness for one sample, such as a reset, and the 
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from itertools import islice
 from pathlib import Path
 from typing import Protocol
@@ -50,6 +51,7 @@ from tinymlaas.module.verify.run_job import (
 )
 from tinymlaas.module.verify.run_progress import make_input_counter
 from tinymlaas.module.verify.simulators import bare_metal, host, mspdebug, simavr
+from tinymlaas.module.verify.split_run import run_in_parts
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.shared_calls import call_shared
 from tinymlaas.targets.core_record import CoreFamily
@@ -106,6 +108,7 @@ def run_module(
     arena_samples: Collection[int] = (),
     skip_repeats: bool = False,
     bound_stack: bool = False,
+    on_first_sample: Callable[[JobResult], None] = lambda _: None,
 ) -> RunResult:
     """Run ``lib<name>.a`` on `samples`, each with one array per input, on the core of `target`.
 
@@ -123,6 +126,7 @@ def run_module(
     A `thorough` run also guards the arena and repeats a few samples (see `repeats`). Its
     `instructions` and `stack_bytes` are those of the first five samples.
     With `skip_repeats`, only a module with state repeats any; the caller must check all outputs.
+    Any other then runs in parts, and `on_first_sample` gets the result of the first one early.
     The result has the arena after each sample whose index is in `arena_samples`; see
     `can_show_arena`. With `bound_stack`, the result's `stack` has a bound where the code gives one.
 
@@ -156,7 +160,8 @@ def run_module(
     stateful = boundary.stateful
     planned_repeats: tuple[repeats.Repeat, ...] = ()
     fills = [0] * len(samples)
-    if thorough and skip_repeats and not stateful:
+    has_independent_samples = thorough and skip_repeats and not stateful and bool(samples)
+    if has_independent_samples:
         fills = repeats.plan_fills(len(samples))
     elif thorough:
         is_slow_simulator = (
@@ -192,14 +197,8 @@ def run_module(
         # An accelerator's driver is only a stand-in here.
         bounds_stack=bound_stack and can_bound_stack(target.core) and not target.accelerator,
     )
-    job_result = call_shared(
-        link_and_run,
-        job,
-        tools=_tool_versions(job),
-        step=WorkKind.SIMULATE,
-        what="running the module",
-        hears=make_input_counter(_list_output_ends(job, boundary.arena.size)),
-    )
+    run = partial(_run_in_sandbox, arena_bytes=boundary.arena.size)
+    job_result = run_in_parts(job, run, on_first_sample) if has_independent_samples else run(job)
     # Decode and check the harness's output.
     saved_arena = b""
     if arena is not None:
@@ -214,6 +213,17 @@ def run_module(
     repeats.check_repeats(result.outputs, planned_repeats, boundary.outputs, result.machine)
     return replace(
         result, outputs=result.outputs[: len(samples)], costs=result.costs[: len(samples)]
+    )
+
+
+def _run_in_sandbox(job: RunJob, arena_bytes: int) -> JobResult:
+    return call_shared(
+        link_and_run,
+        job,
+        tools=_tool_versions(job),
+        step=WorkKind.SIMULATE,
+        what="running the module",
+        hears=make_input_counter(_list_output_ends(job, arena_bytes)),
     )
 
 

@@ -16,7 +16,6 @@ from tinymlaas.contract.errors import Failure, Rejection
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import SampleWork
-from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.data.samples import load_module_samples, read_samples
 from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models.arrays import Array
@@ -26,7 +25,7 @@ from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
 from tinymlaas.module.verify.cycles.sample_work import measure_sample_work
 from tinymlaas.module.verify.harness_streams import Sample
-from tinymlaas.module.verify.reference.budget import MAX_USER_SAMPLES
+from tinymlaas.module.verify.reference.budget import MAX_USER_SAMPLES, runs_each_input_once
 from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.module.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.storage import keys
@@ -129,7 +128,7 @@ def compare_on_samples(
         sequence=model.summary.stateful,
         arena_samples=view.samples_to_show(reference.inner, job.task.target),
         thorough=True,
-        skip_repeats=is_slow_to_simulate(job.task),
+        skip_repeats=runs_each_input_once(job.task),
         runners=tools.compilers.get,
     )
     exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)

@@ -25,11 +25,14 @@ from tinymlaas.contract.module.manifest import Footprint, Level, Verification
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.module.stand_in import ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.contract.module.timing import InputCosts, ModuleWork, SampleWork
-from tinymlaas.contract.module.variants import is_slow_to_simulate
+from tinymlaas.contract.module.variants import has_many_macs
+from tinymlaas.contract.progress import report_figures
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive_layout import header_path, simulator_library
+from tinymlaas.module.figures import footprint_fields
 from tinymlaas.module.golden_vectors import Vectors
 from tinymlaas.module.source_list import SOURCE_LIST_PATH
 from tinymlaas.module.toolchain.board_fit import link, object_footprint
@@ -44,6 +47,7 @@ from tinymlaas.module.verify.reference import budget
 from tinymlaas.module.verify.reference.mixed_models import choose_reference_type
 from tinymlaas.module.verify.reference.runners import ModelFiles
 from tinymlaas.module.verify.run import RunResult, run_module
+from tinymlaas.module.verify.run_job import JobResult
 from tinymlaas.module.verify.simulators import mspdebug
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage.port import ObjectStore
@@ -234,7 +238,23 @@ class VerificationStages:
             fast_region=fast,
         )
         check_footprint_within(self._limits, footprint)
+        self._report_figures(footprint)
         return footprint
+
+    def _report_figures(
+        self, footprint: Footprint, work: ModuleWork | None = None, instructions: int | None = None
+    ) -> None:
+        """Tell the user what is known of the module so far, if verifying it will take a while."""
+        if has_many_macs(self._task.summary):
+            report = CandidateReport(
+                compiler=self._job.compiler,
+                kernels=self._task.kernels,
+                status=CandidateStatus.BUILT,
+                action_digest=self._job.action_digest,
+                work=work.total if work else None,
+                instructions=instructions,
+            )
+            report_figures(report.model_copy(update=footprint_fields(footprint)))
 
     def _verify_in_vendor_simulator(
         self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint | None
@@ -330,7 +350,7 @@ class VerificationStages:
                 )
             view = self._make_arena_view(compiled)
             dumped_samples = view.samples_to_show(reference.inner, target)
-            simulation = self._simulate(compiled, library, reference, dumped_samples)
+            simulation = self._simulate(compiled, library, footprint, reference, dumped_samples)
         except CannotSimulate as error:
             if compiled.accelerator is not None:
                 raise UnsupportedModel(
@@ -405,6 +425,7 @@ class VerificationStages:
         self,
         compiled: Compiled,
         library: Library,
+        footprint: Footprint,
         reference: Reference,
         dumped_samples: Sequence[int],
     ) -> RunResult:
@@ -413,6 +434,11 @@ class VerificationStages:
             mspdebug.check_duration(self._task.summary)
         self._announce("running in the simulator")
         renamed = library.renamed
+
+        def report_time(first_sample: JobResult) -> None:
+            work = add_accelerator_cycles(first_sample.work, compiled.accelerator)
+            self._report_figures(footprint, work, max(first_sample.instructions, default=None))
+
         return run_module(
             library,
             self._task.name,
@@ -426,7 +452,8 @@ class VerificationStages:
             ),
             thorough=True,
             bound_stack=True,
-            skip_repeats=is_slow_to_simulate(self._task),
+            skip_repeats=budget.runs_each_input_once(self._task),
+            on_first_sample=report_time,
             arena_samples=dumped_samples,
             slow_arena=FAST_REGION in self._task.options,
         )

@@ -8,12 +8,15 @@ digest, also called its action, identifies it.
 from __future__ import annotations
 
 import itertools
+import threading
 from collections.abc import Callable
 
 from tinymlaas.contract.codes import Code, fields_of
+from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
-from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, RULED_OUT, Progress, Silent
+from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, RULED_OUT, SO_FAR, Progress, Silent
+from tinymlaas.contract.results.early_figures import describe_figures
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
@@ -25,6 +28,7 @@ from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs.job import FarmJob, plan_of
 from tinymlaas.scheduler.rules.missed_candidates import why_npu_is_ruled_out
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
+from tinymlaas.targets.speed import with_estimated_time
 
 
 class BuildProgressReporter(NullJobObserver):
@@ -38,6 +42,9 @@ class BuildProgressReporter(NullJobObserver):
         self._positions: dict[str, int] = {}  # by action; see `request_position`
         self._count = itertools.count()
         self._without_npu: set[JobKey] = set()  # the jobs whose NPU was reported as ruled out
+        self._boards: dict[str, DeviceProfile | None] = {}  # by a build's action digest
+        self._shown: str | None = None  # the candidate whose figures the step `SO_FAR` shows
+        self._shown_lock = threading.Lock()  # builds report their figures from several threads
 
     def request_position(self, action: str) -> int:
         """Return the position in which the scheduler requested a task; the lowest runs first."""
@@ -46,6 +53,16 @@ class BuildProgressReporter(NullJobObserver):
     def task_progress(self, action: str, on_stage: Callable[[str], None]) -> _TaskStageReporter:
         """Return the `Progress` for a task's worker; `on_stage` also gets each stage."""
         return _TaskStageReporter(self.progress, self._names.get(action), on_stage)
+
+    def show_figures(self, action: str, report: CandidateReport) -> None:
+        """Show what a build knows before it is verified, unless another's figures are shown."""
+        name = self._names.get(action)
+        if board := self._boards.get(action):
+            report = with_estimated_time(report, board)
+        with self._shown_lock:
+            if name in self._open and self._shown in (None, name):
+                self._shown = name
+                self.progress.stage(SO_FAR, Code.NOT_YET_VERIFIED(figures=describe_figures(report)))
 
     def on_job_planned(self, job: FarmJob) -> None:
         """Announce the candidate builds of a job; see `JobObserver.on_job_planned`."""
@@ -68,6 +85,7 @@ class BuildProgressReporter(NullJobObserver):
             compression=row.compression,
         )
         self._open.add(name)
+        self._boards[item.digest] = row.board
         return name
 
     def on_stored_result_found(self, job: FarmJob, item: WorkItem, report: CandidateReport) -> None:
@@ -118,7 +136,11 @@ class BuildProgressReporter(NullJobObserver):
 
     def _report_candidate_end(self, name: str, report: CandidateReport) -> None:
         if name in self._open:
-            self._open.discard(name)
+            with self._shown_lock:
+                self._open.discard(name)
+                if self._shown == name:
+                    self._shown = None
+                    self.progress.end(SO_FAR, report.label)
             self.progress.end(name, report.label + (", in the store" if report.cached else ""))
 
 

@@ -39,7 +39,7 @@ from tinymlaas.contract.job.pool_messages import (
 )
 from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.models.evaluation import Criteria
-from tinymlaas.contract.progress import Progress, Silent, report_inputs_to
+from tinymlaas.contract.progress import Progress, Silent, report_figures_to, report_inputs_to
 from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.module.signing.result_keys import open_local_results
 from tinymlaas.module.signing.signer_process import UserSigner
@@ -57,6 +57,7 @@ from tinymlaas.system import guardian
 from tinymlaas.system.broken_imports import explain_broken_import, find_broken_import
 from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.system.settings import Settings
+from tinymlaas.system.side_work import lend_processors
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
@@ -295,7 +296,6 @@ class InProcessFarm:
             cache,
             Silent(),
             given=self.files,
-            run_if_idle=self._workers.run_if_idle,
         )
 
     def _stored_result(self, task: PoolTask) -> TaskEnd | None:
@@ -350,7 +350,11 @@ class InProcessFarm:
             # Only a task that times modules on a real board names one.
             if kind.board(work) and self._board is not None:
                 return self._measure_on_board(task, self._board, tools.progress)
-            with report_inputs_to(progress.count_inputs):
+            with (
+                report_inputs_to(progress.count_inputs),
+                report_figures_to(functools.partial(self._display.show_figures, task.action)),
+                lend_processors(self._workers.run_if_idle),
+            ):
                 return run_task(
                     task, lambda: execute_task(task, task.pool, tools), logs, self._remark
                 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 import threading
 from collections.abc import Callable
 
@@ -22,8 +23,16 @@ from tinymlaas.workers.tasks.task_end import make_end
 
 SOURCE = "tinymlaas/client/embedded"
 _THREADS = 2
+# Side work may use further processors. Each of its jobs holds a copy of the module in memory.
+_MAX_PROCESSORS = 4
 # The pause between two kills of a task, which may start another subprocess after the first.
 _KILL_SECONDS = 0.2
+
+
+def _count_processors() -> int:
+    if hasattr(os, "sched_getaffinity"):  # only Linux has it
+        return len(os.sched_getaffinity(0))
+    return os.cpu_count() or 1
 
 
 class Workers:
@@ -64,6 +73,7 @@ class Workers:
         self._count = itertools.count()
         self._threads = 0
         self._side_threads = 0  # those of `run_if_idle`
+        self._processors = max(_THREADS, min(_count_processors(), _MAX_PROCESSORS))
         self._answered_from_store = False
         self._closed = False
 
@@ -100,13 +110,10 @@ class Workers:
             self._condition.notify_all()
 
     def run_if_idle(self, step: Callable[[], None]) -> None:
-        """Start a `step` of a running task in a thread of its own, unless all workers are needed.
-
-        It takes a worker's place, so there are never more jobs in memory than without it.
-        """
+        """Start a `step` of a running task in a thread of its own, if a processor is idle."""
         with self._condition:
             tasks = len(self._sent) + len(self._waiting) + len(self._running)
-            if self._closed or tasks + self._side_threads >= _THREADS:
+            if self._closed or min(tasks, _THREADS) + self._side_threads >= self._processors:
                 return
             self._side_threads += 1
         threading.Thread(target=self._run_step, args=(step,), name="step", daemon=True).start()
@@ -195,7 +202,7 @@ class Workers:
             return None
 
     def _can_start_task(self) -> bool:
-        return bool(self._waiting) and len(self._running) + self._side_threads < _THREADS
+        return bool(self._waiting) and len(self._running) + self._side_threads < self._processors
 
     def _report_task_end(self, end: TaskEnd) -> None:
         self._tell(TaskEnded(id=f"{end.task_id}-end", source=SOURCE, data=end).to_json())

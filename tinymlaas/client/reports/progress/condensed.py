@@ -12,11 +12,11 @@ from collections import defaultdict
 from collections.abc import Iterable
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, Progress
+from tinymlaas.contract.progress import FAILED_BECAUSE, NPU, SO_FAR, Progress
 
 # The steps of a job that report progress under a name of their own. All other names are candidates.
 _JOB_STEPS = frozenset(
-    {"model", "quantise", "compress", "train", "original", "samples", "farm", "board", NPU}
+    {"model", "quantise", "compress", "train", "original", "samples", "farm", "board", NPU, SO_FAR}
 )
 # A stage that ends in `Code.INPUTS_DONE`.
 _COUNTED_STAGE = re.compile(r"(.*), ([\d,]+) of ([\d,]+) inputs done")

@@ -14,6 +14,7 @@ from tinymlaas.contract.device import CapabilityClass, Fpu
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.contract.tensors import DType
 from tinymlaas.module.verify.reference.decisions import SOFTMAX, guess_scores_output
 from tinymlaas.targets.cores import record_of
@@ -54,6 +55,7 @@ _MAX_STREAM_HOPS = 1000
 _STREAM_WINDOWS = 3
 _MAX_STREAM_FACTOR = 5
 _GOLDEN_HOPS = 32
+_MANY_LINUX_MACS = 250_000_000  # qemu-user takes about two seconds for these, in floats
 _GOLDEN_BYTES = 128 << 10
 
 
@@ -65,6 +67,13 @@ def count_ops(summary: ModelSummary) -> int:
         macs += _MACS_PER_BRANCH * summary.trees.count * summary.trees.depth
     # Each operator is charged for a pass over an eighth of the model's RAM, and a fixed overhead.
     return macs + operators * (summary.estimated_ram_bytes // 8 + 16) + _io_bytes(summary)
+
+
+def runs_each_input_once(task: CompileTask) -> bool:
+    """Return whether inferences take so long to simulate that no input is repeated."""
+    runner = record_of(task.target.core).runner or ""
+    is_slow_on_linux = runner.startswith("qemu") and task.summary.macs >= _MANY_LINUX_MACS
+    return is_slow_on_linux or is_slow_to_simulate(task)
 
 
 def golden_input_count(summary: ModelSummary) -> int:

@@ -105,7 +105,11 @@ def test_most_promising_task_of_a_batch_runs_first(room: Room) -> None:
     assert set(room.ends.values()) == {"done"}
 
 
-def test_a_side_step_takes_an_idle_workers_place_and_no_other(room: Room) -> None:
+def test_on_two_processors_a_side_step_takes_an_idle_workers_place_and_no_other(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("tinymlaas.client.jobs.embedded.workers._count_processors", lambda: 2)
+    room = Room()
     steps: list[str] = []
     step_may_end = threading.Event()
 
@@ -128,6 +132,24 @@ def test_a_side_step_takes_an_idle_workers_place_and_no_other(room: Room) -> Non
     room.released.set()
     room.workers.close(wait=True)
     assert (steps, room.begun) == (["first"], ["a", "end of first", "b"])
+
+
+@pytest.mark.parametrize(("processors", "side_steps"), [(1, 0), (3, 1), (64, 2)])
+def test_side_steps_use_the_processors_that_two_tasks_leave(
+    processors: int, side_steps: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    count_processors = "tinymlaas.client.jobs.embedded.workers._count_processors"
+    monkeypatch.setattr(count_processors, lambda: processors)
+    room = Room()
+    room.send("a", "b", "c")
+    room.workers.start_queued_tasks()
+    room.until(lambda: len(room.begun) == 2)
+    steps: list[bool] = []
+    for _ in range(5):
+        room.workers.run_if_idle(lambda: steps.append(room.released.wait(SECONDS)))
+    room.released.set()
+    room.workers.close(wait=True)
+    assert steps == [True] * side_steps
 
 
 def test_cached_tasks_are_answered_before_any_task_starts(room: Room) -> None:
