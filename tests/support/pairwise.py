@@ -6,6 +6,7 @@ in one of them. In a matrix of only two parameters that would be all cases, so t
 kept. `@pytest.mark.exhaustive` leaves out a long test or case of which a smaller version runs, and
 `exhaustive(every=N)` keeps every Nth case of a test that is repeated with many seeds.
 `pytest --every-combination`, or naming a case with its parameters, runs what is left out.
+That option also gives a seeded search its long form: see `choose_count`.
 """
 
 from __future__ import annotations
@@ -16,6 +17,19 @@ from collections.abc import Generator, Hashable, Sequence
 from typing import Any
 
 import pytest
+
+_options: dict[str, bool] = {}
+
+
+def choose_count(usual: int, *, long: int) -> int:
+    """Return how many seeds or cases a search tries: `long` with --every-combination."""
+    return long if _options.get("every_combination") else usual
+
+
+def list_seeds(*, quick: int, usual: int, long: int) -> list[Any]:
+    """Return the seeds of a search as a test's parameters. All but the first `quick` are slow."""
+    seeds = range(choose_count(usual, long=long))
+    return [pytest.param(seed, marks=[pytest.mark.slow] * (seed >= quick)) for seed in seeds]
 
 
 def covering(cases: Sequence[tuple[Hashable, ...]], given: set[int], each: int = 0) -> set[int]:
@@ -43,6 +57,10 @@ def covering(cases: Sequence[tuple[Hashable, ...]], given: set[int], each: int =
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--every-combination", action="store_true", help="do not thin out matrices")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    _options["every_combination"] = config.getoption("every_combination")
 
 
 def _values(items: Sequence[Any]) -> list[tuple[int, ...]]:

@@ -72,11 +72,11 @@ _ASSEMBLY = re.compile(r'__asm( volatile)?\((?!"" ?:)|nn_vfp\.h|nn_xtensa_fpu\.h
 
 
 class Extent(StrEnum):
-    """Which rows get all their cases. The others get a sample, which differs from core to core."""
+    """How many cases a row gets. If it does not get all, they differ from core to core."""
 
-    SAMPLE = auto()
+    ONE = auto()
     ASSEMBLY = auto()
-    """Those whose kernels have assembly or intrinsics."""
+    """A sample of the sizes for kernels with assembly or intrinsics, and one case for others."""
     ALL = auto()
 
 
@@ -151,19 +151,22 @@ class RowCases:
     def list_cases(self, extent: Extent) -> Iterator[SweepCase]:
         """Yield a case of each series, of each size and at each limit; or a sample of these."""
         all_first_cases = self.list_first_cases()
-        count = _SAMPLED_SERIES if extent is Extent.SAMPLE else None
+        count = {Extent.ONE: 1, Extent.ASSEMBLY: _SAMPLED_SERIES, Extent.ALL: None}[extent]
         if not (first_cases := list(islice(all_first_cases, count))):
             return
         has_vectors = any(map(_has_vectors, first_cases))
         has_assembly = has_vectors or any(map(_has_assembly, first_cases))
-        sampled = extent is Extent.SAMPLE or (extent is Extent.ASSEMBLY and not has_assembly)
-        yield from first_cases[: _SAMPLED_SERIES if sampled else None]
+        sampled = extent is Extent.ASSEMBLY
+        if extent is Extent.ONE or (sampled and not has_assembly):
+            yield first_cases[0]
+            return
+        yield from first_cases
         all_series = [case.series for case in first_cases]
         sizes = self._list_sizes(first_cases[0], has_vectors=has_vectors)
         for size in self._shuffle(sizes)[:: _SAMPLED_EVERY if sampled else 1]:
             if case := self._find_case(self._shuffle(all_series), self._list_shapes(size)):
                 yield case
-        if not self._is_small_core and (has_assembly or not sampled):
+        if not self._is_small_core:
             yield from self._list_cases_at_limits(all_series, sampled=sampled)
 
     def _shuffle(self, sequence: Sequence) -> list:
