@@ -49,7 +49,10 @@ def read_known_recordings(model: bytes) -> KnownRecordings | None:
         ) from None
 
 
-def without_known_recordings(tflite_model: bytes) -> bytes:
-    """Return a TFLite file without the mark, which would only take a device's flash."""
-    mark = _MARKED.search(tflite_model, max(len(tflite_model) - MARK_TAIL_BYTES, 0))
-    return tflite_model[: mark.start()] + tflite_model[mark.end() :] if mark else tflite_model
+def without_known_recordings(model: bytes) -> bytes:
+    """Return a model's file without the mark, which must not reach an export or a device."""
+    if (mark := _MARKED.search(model, max(len(model) - MARK_TAIL_BYTES, 0))) is None:
+        return model
+    # A TFLite file has the mark behind its end. In an ONNX file it is a text of a stated length.
+    filling = b"" if model[4:8] == b"TFL3" else b" " * len(mark[0])
+    return model[: mark.start()] + filling + model[mark.end() :]

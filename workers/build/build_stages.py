@@ -50,6 +50,7 @@ from tinymlaas.data.evaluate.module_layout import may_be_detector
 from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models import class_names, missing_values
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.known_recordings import without_known_recordings
 from tinymlaas.models.onnx.quantised import STATIC_ROUNDING
 from tinymlaas.module.archive_layout import (
     library_path,
@@ -622,6 +623,7 @@ class Stages:
     ) -> CompilerOutput:
         """Compile `task`, passing the calibration samples if the compiler has asked for any."""
         compiler = self._compiler
+        data = without_known_recordings(data)  # a compiler may copy the whole file into its code
         if not calibration:
             return compiler.compile(task, data)
         if not isinstance(compiler, CalibratingCompiler):

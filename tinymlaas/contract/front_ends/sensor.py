@@ -53,6 +53,8 @@ class KnownRows(Model):
         run_rows: The number of successive rows that one hash covers; a repeated row is skipped.
         hashes: Four bytes for each such run, in the table's order, as base64.
         tail_rows: The number of rows after the last run, which are too few for a hash.
+        table_rows: The number of all rows, also of repeated ones.
+        table_hash: One hash of all these rows in any order, as base64. Modules of 0.9.0 have none.
     """
 
     MIN_RUN_ROWS: ClassVar[int] = 16
@@ -62,6 +64,8 @@ class KnownRows(Model):
     run_rows: Annotated[int, Field(ge=16, le=1 << 16)]
     hashes: Annotated[str, Field(pattern=BASE64, max_length=4096)]
     tail_rows: Annotated[int, Field(ge=0, le=1 << 16)] = omittable(0)
+    table_rows: Annotated[int, Field(ge=0, le=1 << 30)] = omittable(0)
+    table_hash: Annotated[str, Field(pattern=BASE64, max_length=8)] = omittable("")
 
 
 class KnownRecordings(Model):

@@ -2,7 +2,8 @@
 
 A fingerprint is 24 bits of a hash of a recording's readings, which cannot be recovered from it. A
 single row of a table gets none: it may be a person, and is short enough to be guessed. Only runs of
-different rows are hashed, and no two overlap. So rows in another order are not found.
+different rows are hashed, of which no two overlap, and the whole table. So rows in another order
+are found only if all of them are there, and no new rows are scattered among them.
 """
 
 from __future__ import annotations
@@ -28,6 +29,11 @@ _FINGERPRINT_BYTES = 3
 _HASHED_READINGS = 256
 # A run is looked for at every row, so it needs a longer hash than a recording.
 _RUN_HASH_BYTES = 4
+_TABLE_HASH_BYTES = 6
+# A hash gives away a row to whoever has all the other rows that it covers.
+_RUN_ROWS = 64
+_MIN_TABLE_ROWS = 10  # different ones; fewer could be guessed together
+_MAX_REMOVED_ROWS = 16  # a table that lacks fewer is about as long as the former one
 _MAX_KNOWN_SHARE = 0.1
 
 
@@ -36,11 +42,11 @@ class RowMatch:
     """Which rows of a table have trained a model.
 
     Attributes:
-        is_known: Marks the rows of the runs that were found, without their repeats.
+        is_known: Marks the rows of the table or the runs that were found, without their repeats.
         is_new: Marks the other rows, except repeats of those and what may remain of a changed run.
-        may_hide_known: Whether rows may be known although they seem new. That is so if runs are
-            missing between those that were found, or if none is found in a table that could hold
-            them all.
+        may_hide_known: Whether rows may be known although they seem new. Unless the whole table was
+            found, that is so if runs are missing between those that were found, or if none is found
+            in a table that could hold them all.
     """
 
     is_known: Array
@@ -146,30 +152,74 @@ def _fingerprint(recording: Recording) -> bytes:
 
 
 def encode_rows(data: DataSet) -> KnownRows | None:
-    """Return the hashes of a table's rows outside the test split; None if they fill no run."""
+    """Return the hashes of a table's rows outside the test split; None if too few differ."""
     if not data.is_table:
         return None
-    digests = _digest_rows([row for row in data.recordings if not row.is_for_testing])
+    all_digests = _digest_rows([row for row in data.recordings if not row.is_for_testing])
     # In a run that repeats a common row, the few others could be guessed.
-    digests = digests[_find_first_occurrences(digests)]
-    length = max(KnownRows.MIN_RUN_ROWS, -(-len(digests) // KnownRows.MAX_RUNS))
-    run_count, tail_rows = divmod(len(digests), length)
-    if not run_count:
+    digests = all_digests[_find_first_occurrences(all_digests)]
+    if len(digests) < _MIN_TABLE_ROWS:
         return None
+    length = max(
+        KnownRows.MIN_RUN_ROWS,
+        min(_RUN_ROWS, len(digests)),
+        -(-len(digests) // KnownRows.MAX_RUNS),
+    )
+    run_count, tail_rows = divmod(len(digests), length)
     hashes = b"".join(map(_hash_run, digests[: run_count * length].reshape(run_count, length)))
-    return KnownRows(run_rows=length, hashes=base64.b64encode(hashes).decode(), tail_rows=tail_rows)
+    return KnownRows(
+        run_rows=length,
+        hashes=base64.b64encode(hashes).decode(),
+        tail_rows=tail_rows,
+        table_rows=len(all_digests),
+        # Repeats count: two samples of a few switches' states have the same different rows.
+        table_hash=base64.b64encode(_hash_sum(all_digests.sum())).decode(),
+    )
 
 
 def match_rows(data: DataSet, training_data: KnownRows) -> RowMatch:
-    """Find the runs of the `training_data` in a table, wherever they begin."""
-    length = training_data.run_rows
-    hashes = _decode(training_data.hashes, _RUN_HASH_BYTES)
-    stored = set(hashes)
+    """Find the whole table of the `training_data` in `data`, and its runs wherever they begin."""
     digests = _digest_rows(data.recordings)
     is_test = np.array([row.is_for_testing for row in data.recordings])
     # The training has either skipped the rows of a test split, or ignored the split.
     orders = [np.flatnonzero(~is_test)]
     orders += [np.flatnonzero(is_test), np.arange(len(is_test))] if is_test.any() else []
+    runs = _match_runs(digests, orders, training_data)
+    is_in_table = np.zeros(len(digests), bool)
+    for order in orders:
+        table = order[_find_table(digests[order], training_data)]
+        is_in_table[table[_find_first_occurrences(digests[table])]] = True
+    if not is_in_table.any():
+        return runs
+    return RowMatch(
+        is_known=is_in_table | runs.is_known,
+        is_new=~np.isin(digests, digests[is_in_table]),
+        may_hide_known=False,
+    )
+
+
+def _find_table(digests: Array, training_data: KnownRows) -> Array:
+    """Return the ascending positions of the training's rows, if all are there; otherwise none.
+
+    They may be in any order, with new rows before and after them, or in one place among them. So
+    they are a window that may wrap around the table's end. Its sum is a difference of prefix sums.
+    """
+    length = training_data.table_rows
+    table_hash = base64.b64decode(training_data.table_hash)
+    if 0 < length <= len(digests):
+        prefix_sums = np.concatenate([np.zeros(1, np.uint64), digests, digests]).cumsum()
+        window_sums = (prefix_sums[length:] - prefix_sums[:-length])[: len(digests)]
+        for start, window_sum in enumerate(window_sums):
+            if _hash_sum(window_sum) == table_hash:
+                return np.sort(np.arange(start, start + length) % len(digests))
+    return np.zeros(0, int)
+
+
+def _match_runs(digests: Array, orders: Sequence[Array], training_data: KnownRows) -> RowMatch:
+    """Look for the runs in each of the `orders`, which are positions in the rows' `digests`."""
+    length = training_data.run_rows
+    hashes = _decode(training_data.hashes, _RUN_HASH_BYTES)
+    stored = set(hashes)
     places = []
     for order in (rows[_find_first_occurrences(digests[rows])] for rows in orders):
         ordered_digests = digests[order]
@@ -181,15 +231,16 @@ def match_rows(data: DataSet, training_data: KnownRows) -> RowMatch:
     rows_before = {later: length for earlier, later in pairwise(hashes) if earlier in missing}
     rows_after = {earlier: length for earlier, later in pairwise(hashes) if later in missing}
     rows_after |= dict.fromkeys(hashes[-1:], training_data.tail_rows)
-    is_known = np.zeros(len(is_test), bool)
-    may_be_old = np.zeros(len(is_test), bool)
+    is_known = np.zeros(len(digests), bool)
+    may_be_old = np.zeros(len(digests), bool)
     for run_hash, order, start in places:
         is_known[order[start : start + length]] = True
         first = max(start - rows_before.get(run_hash, 0), 0)
         may_be_old[order[first : start + length + rows_after.get(run_hash, 0)]] = True
     numbers = [number for number, run_hash in enumerate(hashes) if run_hash not in missing]
     has_holes = bool((np.diff(numbers) > 1).any())
-    may_have_grown = not numbers and len(digests) >= len(hashes) * length
+    former_rows = len(hashes) * length + training_data.tail_rows
+    may_have_grown = not numbers and len(digests) > former_rows - _MAX_REMOVED_ROWS
     return RowMatch(
         is_known=is_known,
         is_new=~np.isin(digests, digests[may_be_old]),
@@ -210,6 +261,11 @@ def _digest_rows(rows: Sequence[Recording]) -> Array:
 
 def _hash_run(row_digests: Array) -> bytes:
     return hashlib.sha256(row_digests.tobytes()).digest()[:_RUN_HASH_BYTES]
+
+
+def _hash_sum(digest_sum: np.uint64) -> bytes:
+    """Hash a sum of rows' digests, modulo 2**64. From the sum itself, rows could be subtracted."""
+    return hashlib.sha256(int(digest_sum).to_bytes(8, "little")).digest()[:_TABLE_HASH_BYTES]
 
 
 def _decode(encoded: str, size: int) -> list[bytes]:

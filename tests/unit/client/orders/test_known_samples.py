@@ -85,7 +85,7 @@ def test_flat_windows_in_memory_are_known() -> None:
 
 
 @pytest.mark.parametrize("settings", [{}, {"regression": "salt"}])
-def test_a_table_is_known_whole_grown_or_in_part_but_not_shuffled(tmp_path, settings) -> None:
+def test_a_table_is_known_whole_grown_shuffled_or_in_part(tmp_path, settings) -> None:
     old, new = make_table(300, 0), make_table(100, 1)
     old.to_csv(tmp_path / "old.csv", index=False)
     record = make_record(tmp_path / "old.csv", table=True, **settings)
@@ -94,10 +94,10 @@ def test_a_table_is_known_whole_grown_or_in_part_but_not_shuffled(tmp_path, sett
         table.to_csv(tmp_path / "test.csv", index=False)
         return has_trained_on(record, Options(data=tmp_path / "test.csv"))
 
-    for table in (old, pd.concat([new, old]), old[37:90], old[old.columns[::-1]]):
+    for table in (old, pd.concat([new, old]), old[37:140], old[old.columns[::-1]]):
         assert is_known(table)
     assert not is_known(new)
-    assert not is_known(old.sample(frac=1, random_state=0))
+    assert is_known(old.sample(frac=1, random_state=0))
     assert has_trained_on(record, Options(data=(old[["ph", "fat", "salt"]], old["label"])))
 
 
@@ -126,7 +126,7 @@ def test_a_models_file_drops_its_recordings_or_has_a_worker_look(tmp_path, paddi
     upload = Options(data=UserFile.of(b"PK", "takes.zip"))
     sent = leave_out_known_data(model, upload)[0].prepared.training_data
     assert (sent.fingerprints, sent.drops_data) == (known.fingerprints, True)
-    assert without_known_recordings(marked) == plain
+    assert without_known_recordings(marked) == plain.ljust(len(marked))
 
 
 def test_a_table_is_known_without_its_headings_and_an_unreadable_one_is_unchecked(tmp_path) -> None:

@@ -19,7 +19,7 @@ from tinymlaas.prepare.training.fingerprints import (
     match_rows,
 )
 
-ROWS = np.random.default_rng(0).normal(size=(400, 4)).astype("f4")
+ROWS = np.random.default_rng(0).normal(size=(1600, 4)).astype("f4")
 
 
 def make_table(*parts: np.ndarray) -> DataSet:
@@ -48,42 +48,43 @@ def test_the_lowest_fingerprints_call_no_known_recording_new():
 
 def test_no_hash_stands_for_a_single_row():
     assert encode_fingerprints(make_table(ROWS)) == ""
-    assert encode_rows(make_table(ROWS[:15])) is None
+    assert encode_rows(make_table(ROWS[:9])) is None
     assert encode_rows(make_table(ROWS[:1].repeat(64, axis=0))) is None
     known = encode_rows(make_table(ROWS))
-    assert (known.run_rows, len(base64.b64decode(known.hashes))) == (16, 4 * 25)
-    assert not match_rows(make_table(ROWS[:15], ROWS[17:32]), known).is_known.any()
+    assert (known.run_rows, len(base64.b64decode(known.hashes))) == (64, 4 * 25)
+    assert not match_rows(make_table(ROWS[:63], ROWS[65:128]), known).is_known.any()
 
 
 def test_a_large_table_gets_longer_runs():
-    rows = np.random.default_rng(1).normal(size=(13_000, 2))
+    rows = np.random.default_rng(1).normal(size=(49_200, 2))
     known = encode_rows(make_table(rows))
-    assert known.run_rows == 17
-    assert match_rows(make_table(rows[-200:]), known).is_known.mean() > 0.9
+    assert known.run_rows == 65
+    assert match_rows(make_table(rows[-2000:]), known).is_known.mean() > 0.9
 
 
 @pytest.mark.parametrize("seed", range(20))
 def test_rows_that_were_added_in_one_place_are_told_from_the_old_ones(seed):
     random = np.random.default_rng(seed)
-    old, added = ROWS[: random.integers(100, 300)], ROWS[300:]
-    start, place = sorted(random.integers(0, len(old) - 40, 2))
+    old, added = ROWS[: random.integers(400, 1200)], ROWS[1200:]
+    start, place = sorted(random.integers(0, len(old) - 160, 2))
     if seed % 2:
         start, place = 0, len(old)
     match = match_rows(
         make_table(old[start:place], added, old[place:]), encode_rows(make_table(old))
     )
-    is_added = np.isin(np.arange(len(match.is_new)), place - start + np.arange(100))
+    is_added = np.isin(np.arange(len(match.is_new)), place - start + np.arange(400))
     assert not (match.is_known & is_added).any()
-    if place - start > 32:  # a shorter piece may hold no whole run
+    if place - start > 128:  # a shorter piece may hold no whole run
         assert not (match.is_new & ~is_added).any()
-    assert match.is_new[is_added].sum() >= (100 if seed % 2 else 68)
+    assert match.is_new[is_added].sum() >= (400 if seed % 2 else 272)
 
 
 def test_rows_that_were_added_all_over_leave_holes():
-    known = encode_rows(make_table(ROWS[:300]))
-    scattered = np.insert(ROWS[:300], np.random.default_rng(0).integers(0, 300, 15), ROWS[-15:], 0)
+    known = encode_rows(make_table(ROWS[:1200]))
+    places = np.random.default_rng(0).integers(0, 1200, 15)
+    scattered = np.insert(ROWS[:1200], places, ROWS[-15:], 0)
     assert match_rows(make_table(scattered), known).may_hide_known
-    assert not match_rows(make_table(ROWS[50:]), known).may_hide_known
+    assert not match_rows(make_table(ROWS[200:]), known).may_hide_known
 
 
 def hash_rows(rows: np.ndarray) -> bytes:
@@ -91,18 +92,18 @@ def hash_rows(rows: np.ndarray) -> bytes:
     return hashlib.sha256(b"".join(digests)).digest()[:4]
 
 
-def test_each_hash_covers_16_different_rows_that_no_other_covers():
+def test_each_hash_covers_64_different_rows_that_no_other_covers():
     common = np.zeros((15, 4), "f4")
-    table = make_table(common, ROWS[:1], common, ROWS[1:32], ROWS[:5])
+    table = make_table(common, ROWS[:1], common, ROWS[1:128], ROWS[:5])
     known = encode_rows(table)
-    runs = (np.concatenate([common[:1], ROWS[:15]]), ROWS[15:31])
+    runs = (np.concatenate([common[:1], ROWS[:63]]), ROWS[63:127])
     assert (base64.b64decode(known.hashes), known.tail_rows) == (b"".join(map(hash_rows, runs)), 1)
-    assert encode_rows(make_table(ROWS[:15].repeat(9, axis=0))) is None
-    grown = make_table(common, ROWS[:1], common, ROWS[1:32], ROWS[:5], ROWS[100:110])
-    assert match_rows(grown, known).is_new.tolist() == [False] * 67 + [True] * 10
+    assert encode_rows(make_table(ROWS[:9].repeat(9, axis=0))) is None
+    grown = make_table(common, ROWS[:1], common, ROWS[1:128], ROWS[:5], ROWS[200:210])
+    assert match_rows(grown, known).is_new.tolist() == [False] * 163 + [True] * 10
 
 
 def test_a_table_without_a_known_run_may_hide_known_rows_only_if_it_could_have_grown():
     known = encode_rows(make_table(ROWS[:300][np.arange(300) % 10 > 0]))
     assert match_rows(make_table(ROWS[:300]), known).may_hide_known
-    assert not match_rows(make_table(ROWS[300:]), known).may_hide_known
+    assert not match_rows(make_table(ROWS[300:400]), known).may_hide_known
