@@ -18,6 +18,7 @@ from tinymlaas.contract.job.queue_messages import (
     QueueAsked,
     QueueStatusReply,
     TenantQueue,
+    name_model_file,
 )
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.core import Core
@@ -121,9 +122,9 @@ def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Ite
     possible_matches = (
         j for j in jobs if j.state in states and all(map(j.order.__contains__, encoded_texts))
     )
-    if job_filter.search and not job_filter.titled_boards:
-        # Neither the name nor the board can match a search without words.
-        words = split_into_words(job_filter.searched_names[0])
+    if job_filter.search and job_filter.search.isascii() and not job_filter.board_terms:
+        # No name can match a search without words.
+        words = split_into_words(" ".join(job_filter.terms))
         word = max(words, key=len, default=job_filter.search)
         encoded_word = word.encode(errors="replace")
         possible_matches = (
@@ -131,11 +132,7 @@ def _matching_jobs(jobs: Iterator[FarmJob], job_filter: JobFilter | None) -> Ite
             for job in possible_matches
             if word in job.job_id.lower() or encoded_word in job.order.lower()
         )
-    return (
-        job
-        for job in possible_matches
-        if job_filter.matches(job.job_id, job.state, *_name_board_and_labels(job))
-    )
+    return (job for job in possible_matches if job_filter.matches(_describe_order(job)))
 
 
 def _job_sort_key(running: set[JobKey], job: FarmJob) -> tuple[bool, bool, float]:
@@ -144,25 +141,15 @@ def _job_sort_key(running: set[JobKey], job: FarmJob) -> tuple[bool, bool, float
 
 
 def _job_summary_line(core: Core, job: FarmJob) -> JobLine:
-    name, board, labels = _name_board_and_labels(job)
     progress = progress_of(job)
     progress_fields = ("candidate", "stage", "percent", "candidates_done", "candidates_total")
-    return JobLine(
-        tenant=job.tenant,
-        job_id=job.job_id,
-        state=job.state,
-        name=name,
-        board=board,
-        labels=labels,
-        is_training=_is_training(job),
-        seconds=max(0.0, core.unfinished.clock_seconds() - job.times.received_at),
-        waits_for=short_wait_reason(job, core.actions),
-        **{
-            field_name: progress[field_name]
-            for field_name in progress_fields
-            if field_name in progress
-        },
-    )
+    standing = {
+        "is_training": _is_training(job),
+        "seconds": max(0.0, core.unfinished.clock_seconds() - job.times.received_at),
+        "waits_for": short_wait_reason(job, core.actions),
+        **{name: progress[name] for name in progress_fields if name in progress},
+    }
+    return _describe_order(job).model_copy(update=standing)
 
 
 def _read_order_fields(job: FarmJob) -> dict[str, Any]:
@@ -176,15 +163,28 @@ def _is_training(job: FarmJob) -> bool:
     return "training" in _read_order_fields(job)
 
 
-def _name_board_and_labels(job: FarmJob) -> tuple[str, str | None, dict[str, str]]:
-    """Return the module name, the board and the labels from a job's order."""
+def _describe_order(job: FarmJob) -> JobLine:
+    """Return a job's line with only what a filter reads, which comes from its order."""
     if job.plan is not None:
         order = job.plan.order
+        name, filename, labels = order.name, order.model.filename, order.labels
         board = order.board or (order.device.name if order.device else None)
-        return order.name, board, order.labels or {}
-    order_fields = _read_order_fields(job)
-    board = order_fields.get("board") or order_fields.get("device", {}).get("name")
-    return order_fields.get("name", "model"), board, order_fields.get("labels") or {}
+    else:
+        order_fields = _read_order_fields(job)
+        name = order_fields.get("name", "model")
+        filename = order_fields.get("model", {}).get("filename", name)
+        labels = order_fields.get("labels")
+        board = order_fields.get("board") or order_fields.get("device", {}).get("name")
+    return JobLine(
+        tenant=job.tenant,
+        job_id=job.job_id,
+        state=job.state,
+        name=name,
+        board=board,
+        labels=labels or {},
+        model_file=name_model_file(filename, name),
+        seconds=0,
+    )
 
 
 def answer_query(core: Core, query: QueueAsked, tenant: str | None = None, name: str = "") -> bytes:

@@ -240,9 +240,7 @@ class _PageCollector:
         job_filter = self._wanted
         lines_by_position = dict(self._lines)
         for line in lines:
-            if job_filter.has_time(line.time) and job_filter.matches(
-                line.job_id, line.state, line.name, line.board, line.labels
-            ):
+            if job_filter.has_time(line.time) and job_filter.matches(line):
                 position = Position.from_summary(line)
                 if self._before is None or position < self._before:
                     lines_by_position[position] = line

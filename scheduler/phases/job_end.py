@@ -468,9 +468,5 @@ class FinishedJobs:
         """Yield up to `max_jobs` finished jobs, the latest first. `of` selects one tenant."""
         lines = (line for line in reversed(self._ended.values()) if of in {None, line.tenant})
         if job_filter is not None:
-            lines = (
-                line
-                for line in lines
-                if job_filter.matches(line.job_id, line.state, line.name, line.board, line.labels)
-            )
+            lines = (line for line in lines if job_filter.matches(line))
         return islice(lines, max_jobs)

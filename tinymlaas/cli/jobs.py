@@ -272,7 +272,7 @@ def jobs(
     search: Annotated[
         str | None,
         typer.Option(
-            metavar="TEXT", help="The start of an id, or a part of a module's or board's name."
+            metavar="TEXT", help="The start of an id, or words of a job's model or board."
         ),
     ] = None,
     cursor: Annotated[

@@ -19,6 +19,7 @@ from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.queue_messages import (
     FarmView,
+    JobLine,
     QueueAsked,
     QueueQuestion,
     QueueStatusReply,
@@ -209,7 +210,8 @@ def test_running_jobs_are_counted_beyond_those_that_are_listed() -> None:
     [
         ("Door-Bell", ["j5"]),
         ("J4", ["j4"]),
-        ("bell door", []),
+        ("bell door", ["j5"]),
+        ("bell-door", []),
         ("-", []),
         ("模型", []),
         ("door_bell.onnx", ["j5"]),
@@ -228,6 +230,11 @@ def test_a_search_finds_waiting_jobs_even_if_the_scheduler_skips_it(search, ids)
     assert [line.job_id for line in job_list.jobs] == ids
 
 
+def make_line(job_id: str, name: str, board: str, model_file: str = "") -> JobLine:
+    fields = {"job_id": job_id, "name": name, "board": board, "model_file": model_file}
+    return JobLine(tenant="a", state=JobState.QUEUED, seconds=0, **fields)
+
+
 @pytest.mark.parametrize(
     ("search", "ids"),
     [
@@ -238,6 +245,13 @@ def test_a_search_finds_waiting_jobs_even_if_the_scheduler_skips_it(search, ids)
         ("数字.onnx on pico", "c"),
         ("switch on", "d"),
         ("on", "d"),
+        ("digits teensy", "b"),
+        ("pico digits", "a"),
+        ("RP2040", "ac"),
+        ("digits rp2040", "a"),
+        ("digits uno", ""),
+        ("lamp.tflite", "d"),
+        ("灯", "d"),
     ],
 )
 def test_a_search_takes_a_jobs_title_its_file_and_its_boards_title(search: str, ids: str) -> None:
@@ -245,13 +259,13 @@ def test_a_search_takes_a_jobs_title_its_file_and_its_boards_title(search: str, 
         "a": ("digits", "rpi-pico"),
         "b": ("digits", "teensy41"),
         "c": ("u6570_u5b57", "rpi-pico"),
-        "d": ("switch_on", "teensy41"),
+        "d": ("switch_on", "teensy41", "灯 lamp.tflite"),
     }
-    titles = {"rpi-pico": "Raspberry Pi Pico", "teensy41": "Teensy 4.1"}
+    titles = {"rpi-pico": "Raspberry Pi Pico RP2040", "teensy41": "Teensy 4.1"}
     job_filter = JobFilter(search=search).with_titles(titles)
-    assert "".join(x for x in jobs if job_filter.matches(x, JobState.DONE, *jobs[x], {})) == ids
+    assert "".join(x for x in jobs if job_filter.matches(make_line(x, *jobs[x]))) == ids
 
 
 @pytest.mark.parametrize("search", ["my_board", "My Board", "my-board.v2"])
 def test_a_search_ignores_the_signs_in_a_boards_name(search: str) -> None:
-    assert JobFilter(search=search).matches("1", JobState.DONE, "kws", "My_Board-v2", {})
+    assert JobFilter(search=search).matches(make_line("1", "kws", "My_Board-v2"))

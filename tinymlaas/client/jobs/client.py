@@ -415,8 +415,8 @@ class Client(JobClient):
 
         Only those are listed that are in a `state`, for `board`, have all `labels`, and ended from
         `since` to before `until`: a time with its zone, a day, or an age such as ``"12h"``.
-        `search` is the beginning of an id, or a part of a module's name or of a board's name or
-        title, or both, as in ``"digits on Raspberry Pi Pico"``.
+        `search` is the beginning of an id, or words from the names of the module, the model's file,
+        the board and its chip, as in ``"digits Raspberry Pi Pico"``.
         For earlier jobs, call it again with the answer's `next` as `cursor`.
 
         Raises:
@@ -427,7 +427,8 @@ class Client(JobClient):
         if job_filter.search:
             from tinymlaas.targets.known_boards import all_boards
 
-            job_filter = job_filter.with_titles({x.name: x.title for x in all_boards()})
+            titles = {x.name: f"{x.title} {x.mcu}" for x in all_boards()}
+            job_filter = job_filter.with_titles(titles)
 
         def view(count: int, only: JobFilter) -> FarmView:
             farm_view = self._query_farm_view(timeout, jobs=count, job_filter=only)

@@ -63,9 +63,11 @@ def _list_page(
 ) -> JobList:
     """Return one page of jobs. Only the first page, without a `cursor`, has unfinished jobs."""
     before = job_history.Position.from_cursor(cursor) if cursor else None
+    now = datetime.now(UTC)
     lists_unfinished = before is None and job_filter.can_match_unfinished
+    lists_unfinished &= job_filter.has_time(now)
     from_scheduler = FarmView()
-    if before is None or before.end_time > datetime.now(UTC) - _RECENT:
+    if before is None or before.end_time > now - _RECENT:
         try:
             from_scheduler = view(
                 # The scheduler does not know the cursor, so a later page needs all that it has.
@@ -91,11 +93,7 @@ def _list_page(
             page = job_history.Page(from_scheduler.ended[:max_jobs], None)
             notes = (f"only the jobs that the scheduler remembers are listed: {error}",)
     # During an upgrade, the scheduler may have skipped a condition that it does not know.
-    unfinished = tuple(
-        line
-        for line in from_scheduler.jobs
-        if job_filter.matches(line.job_id, line.state, line.name, line.board, line.labels)
-    )
+    unfinished = tuple(filter(job_filter.matches, from_scheduler.jobs))
     return JobList(
         tenant=farm.tenant,
         jobs=unfinished[:max_jobs] if lists_unfinished else (),

@@ -13,6 +13,7 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import Labels
+from tinymlaas.contract.job.queue_messages import EndLine, JobLine
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.quantities import parse, parse_age
 from tinymlaas.contract.requests.option_parsers import read_labels
@@ -25,8 +26,7 @@ _YEARS = range(1970, 3000)
 
 MAX_SEARCH_CHARS = 64
 # A list calls a job "digits on rpi-pico" or "Test of digits on rpi-pico", after its "digits.onnx".
-_ON = re.compile(" on ", re.IGNORECASE)
-_TEST_OF = re.compile("^test of ", re.IGNORECASE)
+_FILLER = re.compile("^test of | on ", re.IGNORECASE)
 _FILE_SUFFIX = re.compile(r"(?<=.)\.[a-z][a-z0-9]{0,5}$", re.IGNORECASE)
 
 
@@ -34,9 +34,9 @@ class JobFilter(Model):
     """A filter for listing jobs by `states`, `board`, `labels` and the time when they ended.
 
     A job must have all `labels`, and have ended from `since` to before `until`. `search` is the
-    beginning of its id, a part of its module's or board's name, or both as in "digits on pico", in
-    any case. It also finds the `titled_boards`, whose titles have its words. A field that is not
-    given excludes no job.
+    beginning of its id, or terms from the names of its module, its model's file and its board, as
+    in "digits pico", in any case. `board_terms` has those terms that only a board's title or chip
+    has, by the board's name. A field that is not given excludes no job.
     """
 
     states: tuple[JobState, ...] = ()
@@ -45,41 +45,39 @@ class JobFilter(Model):
     since: AwareDatetime | None = None
     until: AwareDatetime | None = None
     search: Annotated[str, Field(max_length=MAX_SEARCH_CHARS)] = omittable("")
-    titled_boards: tuple[str, ...] = omittable(())
+    board_terms: dict[str, str] = omittable({})
 
-    def matches(
-        self, job_id: str, state: JobState, name: str, board: str | None, labels: Mapping[str, str]
-    ) -> bool:
-        """Return whether a job passes the filter, time aside. `name` is that of its module."""
-        return (not self.search or self._is_found(job_id, name, board or "")) and (
-            (not self.states or state in self.states)
-            and (self.board is None or self.board.lower() == (board or "").lower())
-            and self.labels.items() <= labels.items()
+    def matches(self, job: JobLine | EndLine) -> bool:
+        """Return whether a job passes the filter, time aside."""
+        return (
+            (not self.search or self._is_found(job))
+            and (not self.states or job.state in self.states)
+            and (self.board is None or self.board.lower() == (job.board or "").lower())
+            and self.labels.items() <= job.labels.items()
         )
 
-    def _is_found(self, job_id: str, name: str, board: str) -> bool:
-        name_text, board_text = self.searched_names
-        has_name = _has_words(name, name_text)
-        has_board = board in self.titled_boards or _has_words(board, board_text)
-        is_found = has_name and has_board if _ON.search(self.search) else has_name or has_board
-        is_named_so = _has_words(name, self.search)  # as in "switch on"
-        return is_found or is_named_so or job_id.lower().startswith(self.search.lower())
+    def _is_found(self, job: JobLine | EndLine) -> bool:
+        board = job.board or ""
+        names = (job.name, job.model_file, board, self.board_terms.get(board, ""))
+        has_terms = all(any(_has_term(name, term) for name in names) for term in self.terms)
+        return has_terms or job.job_id.lower().startswith(self.search.lower())
 
     @property
-    def searched_names(self) -> tuple[str, str]:
-        """What the search says of a module's name and of a board; without "on", all of it."""
-        parts = _ON.split(_TEST_OF.sub("", self.search))
-        stem = _FILE_SUFFIX.sub("", " on ".join(parts[:-1]) or parts[0])
-        has_other_letters = not stem.isascii() and not re.search("[A-Za-z]", stem)
-        # A name must begin with a letter, so `module_name` may put a word before it.
-        return module_name(stem).removeprefix("m_") if has_other_letters else stem, parts[-1]
+    def terms(self) -> list[str]:
+        """The parts of the search between spaces, each of which a job must have."""
+        terms = _FILLER.sub(" ", self.search).split()
+        # Signs that stand alone are no term, as in "Teensy - 4.1".
+        words = [_FILE_SUFFIX.sub("", term) for term in terms if any(map(str.isalnum, term))]
+        return words or [self.search]
 
     def with_titles(self, titles: Mapping[str, str]) -> JobFilter:
         """Return a filter whose search also finds boards by their `titles`, given by name."""
-        _, text = self.searched_names
-        names = (x for x, title in titles.items() if _has_words(title, text))
-        boards = tuple(name for name in names if not _has_words(name, text))
-        return self.model_copy(update={"titled_boards": boards})
+        board_terms = {
+            name: " ".join(terms)
+            for name, title in titles.items()
+            if (terms := [x for x in self.terms if _has_term(title, x) and not _has_term(name, x)])
+        }
+        return self.model_copy(update={"board_terms": board_terms})
 
     def has_time(self, time: datetime) -> bool:
         """Return whether a job that ended at `time` is within the filter's time range."""
@@ -96,9 +94,12 @@ def split_into_words(text: str) -> list[str]:
     return re.findall("[a-z0-9]+", text.lower())
 
 
-def _has_words(name: str, text: str) -> bool:
+def _has_term(name: str, term: str) -> bool:
+    if not term.isascii() and not re.search("[A-Za-z]", term):
+        # A module's name has such letters as code points, and may have a word before them.
+        return term.casefold() in name.casefold() or module_name(term).removeprefix("m_") in name
     # Signs between words do not count: a module's name has underscores for those of its file.
-    words = " ".join(split_into_words(text))
+    words = " ".join(split_into_words(term))
     return bool(words) and words in " ".join(split_into_words(name))
 
 

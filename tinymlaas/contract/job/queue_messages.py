@@ -127,6 +127,8 @@ class JobLine(Model):
     labels: dict[str, str] = omittable({})
     # Whether the job trains its model.
     is_training: bool = omittable(False)
+    # The name of the model's file, if the module is not named after it.
+    model_file: str = omittable("")
 
 
 class ModuleFigures(Model):
@@ -171,6 +173,8 @@ class EndLine(Model):
     labels: dict[str, str] = omittable({})
     # The winner's time, memory and accuracy.
     figures: ModuleFigures | None = omittable(None)
+    # The name of the model's file, if the module is not named after it.
+    model_file: str = omittable("")
 
 
 def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
@@ -191,7 +195,13 @@ def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
         reason=reasons[0][:_MAX_REASON_CHARS] if reasons else "",
         labels=end.labels,
         figures=_collect_figures(winner, result.training) if result and winner else None,
+        model_file=name_model_file(end.order.model.filename, end.order.name) if end.order else "",
     )
+
+
+def name_model_file(filename: str, name: str) -> str:
+    """Return a line's `model_file`: the `filename`, unless it adds nothing to the module's name."""
+    return "" if filename.rsplit(".", 1)[0] in (name, "model") else filename
 
 
 def _collect_figures(winner: CandidateReport, training: TrainingReport | None) -> ModuleFigures:

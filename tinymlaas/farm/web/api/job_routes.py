@@ -164,7 +164,7 @@ class _Listing(Model):
         str,
         Field(
             max_length=MAX_SEARCH_CHARS,
-            description="Only jobs whose id begins with this, or whose module or board has it.",
+            description="The start of an id, or words of the module, model file, board or chip.",
         ),
     ] = ""
     cursor: Annotated[_Cursor, Field(description="The `next` of the page before.")] = ""
