@@ -18,6 +18,7 @@ def describe_outcome(winner: CandidateReport, *, is_trained: bool, has_reasons: 
         return f"{model} is not accurate enough."
     code_sentences = (
         f"{_describe_verification(winner)} The compiler was {describe_compiler(winner)}."
+        f"{_describe_quantisation(winner)}"
     )
     # A computer with an operating system has no memory map, so nothing was shown to fit.
     if not winner.regions or any(region.free < 0 for region in winner.regions):
@@ -41,3 +42,11 @@ def _describe_verification(winner: CandidateReport) -> str:
     if not winner.equal:
         return f"{verified}: the outputs are close, but not equal."
     return f"{verified}."
+
+
+def _describe_quantisation(winner: CandidateReport) -> str:
+    if winner.int8_weights:
+        return " The job has quantised its weights to int8."
+    if winner.mixed:
+        return " The job has quantised it, and kept some layers in a wider type."
+    return " The job has quantised it to int8." if winner.quantised else ""

@@ -155,13 +155,14 @@ def _compression_changes(result: CompileResult) -> dict[str, Any] | None:
 
 def _make_row(result: CompileResult, index: int) -> FormattedCandidate:
     report = result.candidates[index]
+    lacks_stack = report.ram_bytes is not None and report.stack_bytes is None  # it was not run
     return FormattedCandidate(
         name_of(report),
         report.label,
         index == result.chosen,
         report.pareto,
         report_text.number(report.flash_bytes),
-        report_text.number(report.ram_bytes),
+        report_text.number(report.ram_bytes) + (" + stack" if lacks_stack else ""),
         report_text.format_in_millions(report.instructions),
         report_text.format_in_millions(report.cycles),
         report_text.format_3_digits(report.milliseconds),

@@ -137,7 +137,7 @@ def test_web_app_shows_race_progress_and_can_cancel(page, client: Client):
     until(lambda: "running" in page.find_element(By.ID, "candidates").text)
     assert shown(page, "job-title") == f"long on {FAST}"
     # The page reads the job and then its candidates, so the count may come one poll later.
-    until(lambda: "0 of 1 candidates are finished" in text(page))
+    until(lambda: "0 of 1 builds are finished" in text(page))
     tab_to(page, "button Cancel this job")
     press(page, Keys.ENTER)
     until(lambda: "cancelled" in page.find_element(By.ID, "standing").text)
@@ -347,8 +347,12 @@ def test_a_hint_links_to_the_field_that_it_names(page):
 
 
 HINTS = {
-    "add --max-loss 1% --calibration SAMPLES.npz --data OTHERS.npz": (
-        "add Accuracy loss limit 1%, Calibration samples, Test samples"
+    "compressed it may fit: add --max-loss 1% --calibration SAMPLES.npz --data OTHERS.npz": (
+        "the model may fit if it is compressed. To try that, set Accuracy loss limit to “1%”, and "
+        "give Calibration samples and Test samples"
+    ),
+    "see docs/reference/data-sets.md#several-sensors": (
+        "see “Several sensors” on the manual's page “Data sets”"
     ),
     "--max-error or --min-accuracy keep": "Error limit or Minimum accuracy keep",
     "fix it with --shape x=D,D,…": "fix it with Input shape x=D,D,…",

@@ -36,6 +36,9 @@ def test_a_verified_module_that_was_linked_for_its_board() -> None:
         ({"size_level": Level.ESTIMATED}, "going by estimated sizes", "board."),
         ({"status": "built"}, "is not verified", "was verified"),
         ({"bit_exact": False, "max_rel_error": 0.01}, "close, but not equal", "model."),
+        ({"quantised": True}, "quantised it to int8", "weights"),
+        ({"quantised": True, "int8_weights": True}, "its weights to int8", "it to int8"),
+        ({"quantised": True, "mixed": True}, "wider type", "int8"),
         ({"coverage": WEAK}, "only weakly verified", "was verified"),
         (
             {"status": "built", "own_arithmetic": OwnArithmetic(reference="LiteRT")},

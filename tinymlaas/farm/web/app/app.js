@@ -91,15 +91,14 @@ function showNewJobs(accepted, earlier, rolesOf = undefined) {
   listLatestJobs();
 }
 
+const isUnknownJob = (error) => [400, 404].includes(error.status); // 400: its id is malformed
 // Returns undefined for a job that the farm no longer has.
-const findJob = (id) => get(jobPath(id)).catch((error) => ([400, 404].includes(error.status) ? undefined : Promise.reject(error)));
+const findJob = (id) => get(jobPath(id)).catch((error) => (isUnknownJob(error) ? undefined : Promise.reject(error)));
 
 // Returns what the page shows of a trained module's test, or undefined for any other job.
-async function loadTest({ job_id: id, labels }, race) {
-  if (!labels?.tests || !race.name) return undefined;
-  const { files } = await readForm(id);
-  if (files.model !== TESTED_MODEL) return undefined;
-  return { trainingId: labels.tests, trained: await findJob(labels.tests), fileName: files.data };
+async function loadTest({ labels }, form) {
+  if (!labels?.tests || form?.files.model !== TESTED_MODEL) return undefined;
+  return { trainingId: labels.tests, trained: await findJob(labels.tests), fileName: form.files.data };
 }
 
 // If changed roles have left a training without data, the earlier table lets the user choose again.
@@ -108,13 +107,13 @@ async function loadRolesJob(job) {
   return rolesOf && changedIn === job.job_id && job.status === "rejected" && !job.data_set ? findJob(rolesOf) : undefined;
 }
 
-async function loadView(id, known, withForm) {
+async function loadView(id, known) {
   if (known && isFinal(known.job)) return known;
   const job = await get(jobPath(id)).catch((error) => Promise.reject(Object.assign(error, { jobId: id })));
   const race = await get(`${jobPath(id)}/candidates`);
   job.notes = [...(warnings.get(id) ?? []), ...(job.notes ?? [])];
-  const form = known?.form ?? (withForm && race.name ? await readForm(id) : undefined);
-  return { job, race, form, test: known?.test ?? (await loadTest(job, race)), rolesJob: await loadRolesJob(job) };
+  const form = known?.form ?? (race.name ? await readForm(id) : undefined);
+  return { job, race, form, test: known?.test ?? (await loadTest(job, form)), rolesJob: await loadRolesJob(job) };
 }
 
 // A job whose report is gone is shown without charts.
@@ -149,7 +148,7 @@ async function follow() {
   let hasResult = false;
   while (ids.length) {
     try {
-      views = await Promise.all(ids.map((id, index) => loadView(id, views[index], ids.length > 1)));
+      views = await Promise.all(ids.map((id, index) => loadView(id, views[index])));
       if (mine !== turn) return;
       if (interrupted) say(""); // any other message is about the form, and stays
       interrupted = false;
@@ -172,7 +171,7 @@ async function follow() {
       if (views.every((each) => isFinal(each.job))) return await listJobs();
     } catch (error) {
       if (mine !== turn) return;
-      if (error.status === 404 && error.jobId && ids.length > 1) { // `store gc` may have removed it
+      if (isUnknownJob(error) && error.jobId && ids.length > 1) { // `store gc` may have removed it
         const others = ids.filter((id) => id !== error.jobId);
         history.replaceState(null, "", addressOf(others, others.includes(selected) ? selected : others[0]));
         say(`The farm does not have job ${error.jobId}, so the comparison leaves it out.`);

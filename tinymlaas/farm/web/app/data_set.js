@@ -5,6 +5,7 @@ import { hint } from "./hints.js";
 
 const SVG = "http://www.w3.org/2000/svg";
 const SKETCH_WIDTH = 600;
+const DRAWN_AXES = 3; // as in tinymlaas/prepare/training/previews.py
 const CHOICES = ["input", "label", "group", "unused"];
 let shown; // the job's id and its columns
 
@@ -64,9 +65,10 @@ export function drawDataSet({ job_id: id, data_set: data, training }, isEarlier)
   if (!data || shown?.id === id) return; // drawing again would undo the user's choices
   shown = { id, columns: data.columns ?? [] };
   const isTable = data.lengths[2] === 1;
-  const legend = isTable ? [] : data.axes.slice(0, 3);
+  const legend = isTable ? [] : data.axes.slice(0, DRAWN_AXES);
+  const leftOut = !isTable && data.axes.length > DRAWN_AXES ? `Only the first ${DRAWN_AXES} of the ${data.axes.length} inputs are drawn.` : "";
   fill($("data-set-facts"), describe(data));
-  fill($("data-set-legend"), ...legend.map((name, axis) => element("b", `axis${axis}`, "— ", text(name), " ")));
+  fill($("data-set-legend"), ...legend.map((name, axis) => element("b", `axis${axis}`, "— ", text(name), " ")), leftOut);
   fill($("data-set-classes"), ...data.preview.classes.map((each) => drawClass(each, isTable ? "row" : "take")));
   fill($("data-set-notes"), ...data.notes.map((line) => element("li", "", hint(line))));
   $("column-roles").replaceChildren(...shown.columns.map(drawColumn));

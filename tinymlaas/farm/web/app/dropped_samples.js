@@ -1,8 +1,10 @@
 // Sorts the files that arrive for the model: samples among them, or after them, are not the model.
+// Another model takes nothing over from the former one.
 
+import { findBelongings, isSameChoice, putAside } from "./belongings.js";
 import { $, element, text } from "./dom.js";
 import { labelOf } from "./hints.js";
-import { currentTask, putFormAside } from "./order.js";
+import { currentTask, forgetExample, putFormAside } from "./order.js";
 import { choiceOf, choose, makeChoice, setChoice, sortChoices } from "./pickers.js";
 
 const SAMPLE_SUFFIXES = $("order").dataset.sampleSuffixes.split(" ");
@@ -46,8 +48,11 @@ function take(samples, field, line) {
   line.replaceChildren(text(samples.name), ` is now in ${labelOf($(field))}.`);
 }
 
-function offer(samples) {
+// With `areOwn`, the `samples` have come with the model, and replace others.
+function offer(samples, areOwn = false) {
   const sets = divide(samples);
+  const isOnlySet = (field) => field && sets.filter((each) => findField(each) === field).length === 1;
+  if (areOwn) putAside(FIELDS.filter((field) => isOnlySet(field) && choiceOf(field)).map($), $("put-aside"));
   $("dropped").replaceChildren(...sets.map((set) => {
     const buttons = FIELDS.map((field) => Object.assign(element("button", "plain field", labelOf($(field))), {
       type: "button",
@@ -58,8 +63,7 @@ function offer(samples) {
     }));
     const line = element("p", "", text(set.name), " is no model, and is not used yet. Take it as ", buttons[0], " or as ", buttons[1], ".");
     const field = findField(set);
-    const isFree = field && (!choiceOf(field) || choiceOf(field).isExample);
-    if (isFree && sets.filter((each) => findField(each) === field).length === 1) take(set, field, line);
+    if (isOnlySet(field) && (!choiceOf(field) || choiceOf(field).isExample)) take(set, field, line);
     return line;
   }));
 }
@@ -68,10 +72,17 @@ sortChoices("model", (choice, isAimed) => {
   const former = choiceOf("model");
   const isCompiling = currentTask() === "compile";
   const hasModel = former && !(isCompiling && hasOnlySamples(former));
-  if (isCompiling && hasModel && hasOnlySamples(choice)) return offer(choice.entries);
-  if (hasModel && !isAimed) putFormAside();
+  if (choice && isCompiling && hasModel && hasOnlySamples(choice)) return offer(choice.entries);
+  if (hasModel && !isSameChoice(choice, former, !isCompiling)) {
+    if (!isAimed) putFormAside();
+    forgetExample();
+    putAside(findBelongings($("order")), $("put-aside"), former.name);
+  }
   choose("model", choice);
   const earlierSamples = former && !hasModel ? former.entries : [];
-  offer(isCompiling && !hasOnlySamples(choice) ? [...earlierSamples, ...choice.entries.filter(isSample)] : []);
+  offer(choice && isCompiling && !hasOnlySamples(choice) ? [...earlierSamples, ...choice.entries.filter(isSample)] : [], true);
 });
-$("order").addEventListener("reset", () => $("dropped").replaceChildren());
+$("order").addEventListener("reset", () => {
+  $("dropped").replaceChildren();
+  $("put-aside").replaceChildren();
+});

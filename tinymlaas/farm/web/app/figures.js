@@ -46,7 +46,10 @@ export function costCells(report, board, all = []) {
   const memoryCell = (column, kind) => {
     const key = `${kind}_bytes`;
     const part = shareOfBoard(report, board, kind);
-    return costCell(column, key, bytes(report?.[key]), part != null && percent(part), part > 1);
+    // Only a run measures the stack. The figures in a list of jobs have no `status`.
+    const lacksStack = kind === "ram" && report?.status && report.ram_bytes != null && report.stack_bytes == null;
+    const remarks = [part != null && percent(part), lacksStack && "without the stack"];
+    return costCell(column, key, bytes(report?.[key]), remarks.filter(Boolean).join(", "), part > 1);
   };
   const level = report?.cycle_level !== "modelled" && report?.cycle_level;
   return [costCell("time", "milliseconds", time(report?.milliseconds), level), memoryCell("flash", "flash"), memoryCell("RAM", "ram")];

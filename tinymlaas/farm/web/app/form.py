@@ -50,6 +50,14 @@ _HELP = {
     "file_pattern": "How a file's path names its group and class. For anna/walk_1.csv, "
     "write {group}/{label}_* and, to join the files of two sensors, *_{sensor:acc,gyr}.csv",
 }
+# The fields that describe one model or its data, by name. Another file puts their values aside.
+_OF_MODEL = {
+    *(x for x, option in OPTIONS.items() if option.group in (options.SAMPLE_FILES, options.STREAM)),
+    *("calibration", "data", "student", "sequence", "shapes", "signature", "features", "heads"),
+    *("classes", "classes_encoding", "meanings", "anomaly_score", "box_layout"),
+    *(f"training.{key}" for key in ("axes", "table", "normal", "background", "regression")),
+    *("training.ignore_split", "training.untested"),
+}
 _REPEATABLE = re.compile(r"[;.] [Rr]epeatable")
 _FLAG = re.compile(r"--[a-z][a-z0-9-]*")
 _MAX_BOARD_VALUE_LENGTH = 64  # as `GET /v1/boards` takes
@@ -177,6 +185,7 @@ def render_page() -> bytes:
     template = Environment(autoescape=True, trim_blocks=True).from_string(source)
     return template.render(
         sections=sections,
+        of_model=sorted(_OF_MODEL),
         max_file_bytes=MAX_FILE_BYTES,
         zip_limits=FARM_LIMITS,
         sample_suffixes=SAMPLE_SUFFIXES,

@@ -22,9 +22,14 @@ const SENTENCE_WORD = /^(?:a|an|and|are|as|at|by|can|cannot|does|for|from|has|if
 // An example shows only how to write a value. A made-up size of memory would give a wrong "fits".
 const EXAMPLE = /\b(?:as in|such as|for example,?) $/i;
 const AGAINST = /\b(?:[Ll]eave out|[Ww]ithout|[Rr]emove) $/;
+const COMPRESSING = /^compressed it may fit: add --max-loss (\S+)(.*)/;
+// A browser cannot open the manual's files.
+const MANUAL_PAGE = /\bdocs\/[a-z]+\/([a-z-]+)\.md(?:#([a-z0-9-]+))?/g;
 // Advice that would not read as a sentence with a field in it, or that names a command.
 const REWORDINGS = [
   [COMPILERS, (_, verb, names) => adviseCompilers(verb, names.split(" or "))],
+  [COMPRESSING, (_, loss, samples) => adviseCompressing(loss, samples.match(/--[a-z]+/g))],
+  [MANUAL_PAGE, (_, page, section) => `${section ? `“${toTitle(section)}” on ` : ""}the manual's page “${toTitle(page)}”`],
   [/use --meaning (\w+) or --meaning (\w+)/, "set --meaning to “$1” or “$2”"],
   [/\b[Ss]et (TINYMLAAS_\w+)/g, "ask this farm's operator to set $1"],
   // Stored jobs of earlier versions have the next three.
@@ -35,6 +40,11 @@ const REWORDINGS = [
 ];
 
 export const labelOf = (field) => (field.labels?.[0] ?? field.querySelector("legend")).textContent.trim();
+
+const toTitle = (slug) => slug[0].toUpperCase() + slug.slice(1).replaceAll("-", " ");
+
+const adviseCompressing = (loss, flags) =>
+  `the model may fit if it is compressed. To try that, set --max-loss to “${loss}”${flags ? `, and give ${flags.join(" and ")}` : ""}`;
 
 // Names only the compilers in the form's list, which are those of this farm.
 function adviseCompilers(verb, names) {
@@ -79,7 +89,7 @@ function link(field, value, group) {
 
 // Returns a message about `form` as an element. With `isRefusal` it is the API's answer to that form.
 // With `isOneStep`, all its flags belong together; otherwise only those in a row do.
-export function hint(original, { form = $("order"), isRefusal = false, isOneStep = false } = {}) {
+export function hint(original, { form = $("order"), isRefusal = false, isOneStep = COMPRESSING.test(original) } = {}) {
   const message = REWORDINGS.reduce((words, [pattern, better]) => words.replace(pattern, better), original);
   const patterns = isRefusal ? [FLAG, NAME, SUBJECT] : [FLAG, NAME];
   const parts = [];

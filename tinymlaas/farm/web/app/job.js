@@ -5,7 +5,7 @@ import { boardNamed, factsOf } from "./boards.js";
 import { drawDataSet } from "./data_set.js";
 import { $, badge, cell, element, fill, text } from "./dom.js";
 import { bytes, costCells, gapLines, leftOutLines, percent, shareOfBoard, time } from "./figures.js";
-import { hint } from "./hints.js";
+import { hint, labelOf } from "./hints.js";
 import { title } from "./names.js";
 import { describeTest, isAnomalyDetector } from "./test_result.js";
 
@@ -15,6 +15,8 @@ const WORKING = "to finish a step of this job";
 const LEVELS = { modelled: "modelled and not measured", linked: "as linked for this board", simulated: "in a simulator" };
 const DETECTOR = "This is an anomaly detector, which has learnt from one class only what is normal. ";
 const TOO_LARGE = ["misses-board", "too-large"];
+// A farm shares its work among tenants, so its messages call samples by their field, and not by their name.
+const ABOUT_SAMPLES = /^(data|calibration): /;
 const NOT_APPLICABLE = ["other-format", "needs-int8"];
 
 export const isFinal = (job) => !["queued", "planning", "compiling"].includes(job.status);
@@ -114,7 +116,7 @@ function progress(job, race) {
   const causes = job.waits_for.filter((each) => !each.endsWith(WORKING));
   const parts = causes.map((each) => `waiting for ${each}`);
   if (job.position) parts.push(`${job.position} before it`);
-  if (job.candidates_total) parts.push(`${job.candidates_done} of ${job.candidates_total} candidates are finished`);
+  if (job.candidates_total) parts.push(`${job.candidates_done} of ${job.candidates_total} builds are finished`);
   else if (job.stage) parts.push(job.line?.endsWith(job.stage) ? job.line : job.stage);
   return parts.join("; ");
 }
@@ -132,16 +134,31 @@ function drawTest(job, race, { trainingId, trained, fileName }) {
   $("race").hidden = $("downloads").hidden = $("verify").hidden = true;
 }
 
-function drawModule(job, race) {
+// Returns the parts of a reason. One about samples gets the name of their file, from the job's `files`.
+function describeReason(line, files) {
+  const [subject, field] = ABOUT_SAMPLES.exec(line) ?? [];
+  if (!files[field]) return [hint(line)];
+  const problem = line.slice(subject.length).replace(/\.$/, "");
+  return [text(files[field]), ": ", hint(`${problem}. If the file is for another model, replace it under --${field}.`)];
+}
+
+function drawFiles(files, isTraining) {
+  const labelOfFile = (field) => (field === "model" ? (isTraining ? "Recordings" : "Model") : labelOf($(field)));
+  const parts = Object.entries(files).flatMap(([field, name], index) => [index ? " · " : "", `${labelOfFile(field)}: `, text(name)]);
+  fill($("job-files"), ...parts);
+}
+
+function drawModule(job, race, files) {
   const chosen = job.candidates[job.chosen];
   const board = boardOf(race);
   const standings = race.candidates;
   fill($("standing"), badge(stateOf(job.status, race.is_training)), " ", text(progress(job, race)));
   const doubts = race.doubts ?? [race.doubt ?? job.training?.doubt].filter(Boolean);
   fill($("figures"), ...(chosen ? figures(chosen, board, job.training, doubts) : []));
-  // It is not too late to cancel a training that gives another kind of model than was meant.
-  const warnings = isFinal(job) ? [] : textsOf(job.data_set, "one-class");
-  fill($("reasons"), ...[...warnings, ...reasonsOf(job)].map((line) => element("p", "", hint(line))));
+  // It is not too late to cancel a training that gives another kind of model than was meant. And these may be why it has failed.
+  const hasFailed = job.status === "rejected";
+  const warnings = isFinal(job) && !hasFailed ? [] : textsOf(job.data_set, "one-class");
+  fill($("reasons"), ...[...warnings, ...reasonsOf(job)].map((line) => element("p", "", ...describeReason(line, files))));
   fill($("ways"), ...(job.ways ?? []).map((way) => element("li", "", hint(describeWay(way), { isOneStep: true }))));
   const [skipped] = textsOf(job, "did-not-race");
   const notes = job.notes.filter((line) => (line !== skipped || !chosen) && !job.data_set?.notes.includes(line));
@@ -159,15 +176,17 @@ function drawModule(job, race) {
 
 // `race` is the answer of /candidates. `test` is set if the job tests a trained module.
 // `rolesJob` is the training whose roles of columns were changed for this one.
-export function draw({ job, race, test, rolesJob }) {
+export function draw({ job, race, form, test, rolesJob }) {
   Object.assign($("job").dataset, { job: test?.trainingId ?? job.job_id, test: test ? job.job_id : "" });
   fill($("job-title"), ...(race.name ? title(race.name, race.board, Boolean(test)) : ["Job"]));
   document.title = `${$("job-title").textContent}: ${stateOf(job.status, race.is_training)} · tinymlaas`;
   fill($("job-id"), job.job_id);
   fill($("job-board"), race.device ? `, for ${factsOf(race.device)}` : "");
   $("job-training").hidden = !test?.trained;
+  const files = form?.files ?? {};
+  drawFiles(test ? {} : files, race.is_training); // a test's figure names its file
   if (test) drawTest(job, race, test);
-  else drawModule(job, race);
+  else drawModule(job, race, files);
   drawDataSet(rolesJob ?? job, Boolean(rolesJob));
   $("standing").classList.toggle("headline", isFinal(job));
   $("progress").hidden = $("cancel").hidden = isFinal(job);

@@ -50,6 +50,8 @@ function row(job) {
     const reason = element("small", "over", hint(job.reason));
     reason.dataset.job = job.job_id;
     head.append(reason);
+  } else if (job.reason && job.reason !== job.state) {
+    head.append(element("small", "", text(hint(job.reason).textContent))); // it may be cut off, so its advice is no link
   }
   head.scope = "row";
   const time = job.time && new Date(job.time).toLocaleString(undefined, { dateStyle: "short", timeStyle: "short" });

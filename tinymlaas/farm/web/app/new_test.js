@@ -2,12 +2,13 @@
 
 import { addressOf } from "./address.js";
 import { get, jobPath } from "./api.js";
+import { findBelongings, isSameChoice, putAside } from "./belongings.js";
 import { $, element, fill, text } from "./dom.js";
 import { hint } from "./hints.js";
 import { isFinal, reasonsOf } from "./job.js";
 import { listLatestJobs } from "./job_list.js";
 import { asFile, readForm } from "./order.js";
-import { choiceOf, packChoice, setChoice } from "./pickers.js";
+import { awaitFiles, choiceOf, packChoice, setChoice, sortChoices } from "./pickers.js";
 import { guarded, keepTrying, pause } from "./problems.js";
 import { makeSender } from "./sender.js";
 import { describeTest, isAnomalyDetector, normalClassOf } from "./test_result.js";
@@ -100,6 +101,7 @@ export async function fillInTest(trainingId, testId) {
     });
   }
   if (heldTest === testId) return;
+  fill($("test-put-aside"));
   const { files, fields, values } = await readForm(testId);
   for (const control of controls()) {
     if (control.type === "checkbox") control.checked = control.name in values;
@@ -127,6 +129,7 @@ async function collectRequest() {
 }
 
 form.onsubmit = guarded(async () => {
+  await awaitFiles();
   if (sender.isBusy()) return;
   const mine = forgetTest();
   let accepted;
@@ -139,8 +142,13 @@ form.onsubmit = guarded(async () => {
     if (mine === turn) show({ standing: "There is no figure.", lines: [error.message] });
   }
 });
-$("test-data").addEventListener("choice", () => {
-  if (choiceOf("test-index")?.job) setChoice("test-index"); // it describes the former recordings
+form.onreset = () => fill($("test-put-aside"));
+sortChoices("test-data", (choice) => {
+  const former = choiceOf("test-data");
+  // The farm can keep a test's index only together with its recordings.
+  if (choiceOf("test-index")?.job) setChoice("test-index");
+  if (former && !isSameChoice(choice, former, true)) putAside(findBelongings(form), $("test-put-aside"), former.name);
+  setChoice("test-data", choice);
   heldTest = undefined;
   forgetTest();
 });

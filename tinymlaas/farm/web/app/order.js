@@ -3,7 +3,7 @@
 import { get, jobPath } from "./api.js";
 import { addBoard, awaitBoard, BOARD_FIELDS, chooseBoard, chooseDevice, chosenBoards, clearBoards, findOverrides, restoreBoards, saveBoards } from "./boards.js";
 import { $, fill, setFile, text } from "./dom.js";
-import { choiceOf, packChoice, setChoice, singleFile } from "./pickers.js";
+import { awaitFiles, choiceOf, packChoice, setChoice, singleFile } from "./pickers.js";
 import { makeSender } from "./sender.js";
 
 const TRAINING = "training.";
@@ -109,7 +109,7 @@ export async function fillInExample({ task: newTask, files, boards, values = {} 
 }
 
 // The example's samples, settings and boards would not fit the user's own files.
-function forgetExample() {
+export function forgetExample() {
   if (!example) return;
   for (const { name } of pickers) if (choiceOf(name)?.isExample) setChoice(name);
   for (const each of controls()) if (each.value === example.values[each.name]) each.value = "";
@@ -197,6 +197,7 @@ function checkForm() {
 // Sends a job for each board. `show` gets those that were accepted, even if a later one was not,
 // and the id of the job that they repeat.
 export async function send(show) {
+  await awaitFiles();
   await awaitBoard();
   if (isSending() || !checkForm()) return;
   $("send").textContent = "Sending…";

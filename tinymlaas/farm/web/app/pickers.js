@@ -14,6 +14,9 @@ const choices = new Map();
 // By the field's name, a function that takes the user's choice in place of `choose`.
 const sorters = new Map();
 
+let reading; // of dropped files, while it lasts
+export const awaitFiles = () => reading;
+
 const pickers = [...document.querySelectorAll(".picker")];
 export const choiceOf = (field) => choices.get(field);
 
@@ -58,11 +61,12 @@ export function choose(field, choice) {
   $(field).dispatchEvent(new Event("choice", { bubbles: true }));
 }
 
-// `sort` gets each choice for `field`, and whether the user has aimed at that field.
+// `sort` gets each choice for `field`, or none if the user removes it, and whether the user has aimed at that field.
 export const sortChoices = (field, sort) => sorters.set(field, sort);
 
+// Without `found` files, the field is emptied.
 function receive(field, found, isAimed = true) {
-  const choice = makeChoice(field, found);
+  const choice = found && makeChoice(field, found);
   if (sorters.has(field)) sorters.get(field)(choice, isAimed);
   else choose(field, choice);
 }
@@ -132,8 +136,7 @@ for (const { name } of pickers) {
     });
   }
   $(`${name}-remove`).onclick = () => {
-    setChoice(name);
-    $(name).dispatchEvent(new Event("input", { bubbles: true }));
+    receive(name);
     $(`${name}-choose-files`).focus();
   };
 }
@@ -162,6 +165,10 @@ addEventListener("drop", guarded(async (event) => {
     target.open = true;
     throw new Error(`Drop the files on one of the fields under “${target.firstElementChild.textContent}”.`);
   }
-  receive(target.name, await readDropped(event.dataTransfer), target.contains(event.target));
+  // A large folder takes a while, and must not replace one that was dropped after it.
+  const own = Promise.all([readDropped(event.dataTransfer), reading?.catch(() => {})])
+    .then(([found]) => receive(target.name, found, target.contains(event.target)))
+    .finally(() => (reading = reading === own ? undefined : reading));
+  await (reading = own);
   if (target === $("model")) $("board-search").focus();
 }));

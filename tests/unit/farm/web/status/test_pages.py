@@ -107,7 +107,7 @@ def test_unfinished_job_page_shows_progress() -> None:
     farm = ready()
     told = " ".join(text_of(farm.page("/jobs/acme/job-0")).split())
     for said in (
-        "1 of 3 candidates finished",
+        "1 of 3 builds finished",
         "Waits for pool tvm, whose worker is busy. Jobs ahead of it: 3.",
         "About 4 min left",
         "tvm flash ◐ running",
