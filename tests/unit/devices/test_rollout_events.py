@@ -13,11 +13,11 @@ from scipy import stats
 from tests.support.devices.counting_fleet import Counting, evidence
 from tests.support.devices.rollout_world import World, held
 from tests.support.devices.rollouts import labelled_rollouts
-from tests.support.devices.rollouts.labelled_world import BETTER
+from tests.support.devices.rollouts.labelled_world import BETTER, HIDDEN
 from tests.support.project.project import ROOT
 from tests.unit.devices.compared_answers import CLASSIFIER, DAY, of_values
 from tinymlaas.contract.fleets.devices import DeviceFacts, Registration
-from tinymlaas.contract.fleets.field import Counters, FieldReport, Signal
+from tinymlaas.contract.fleets.field import Counters, FieldReport, Signal, Verdict
 from tinymlaas.contract.fleets.rollout_status import RolloutStatus
 from tinymlaas.devices import differences, tally
 
@@ -212,23 +212,27 @@ def test_module_at_its_limit_is_blamed_at_most_at_the_stated_rate(
     assert proven == [False, True]
 
 
-# About one worse model in fifteen stays (benchmarks/figures/devices.md), and these two are among
-# them.
-UNPROVEN = {
-    31: "a deaf detector's day looks like a quiet one",
-    35: "the compared inputs do not prove that classes are exchanged",
-}
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [n + kind for n in range(20, 40, 4) for kind in (0, 3)])
+@pytest.mark.parametrize("seed", [20, 23, 24, 27, 28, 32, 36, 39])
 def test_real_agents_keep_a_better_model_and_return_from_a_worse_one(seed: int) -> None:
     world, kind = labelled_rollouts.make_world(seed)
     end = labelled_rollouts.simulate(world)
-    if seed in UNPROVEN and not end.is_gone:
-        assert end.words.startswith("not enough evidence: "), "it is never called no worse"
-        pytest.xfail(UNPROVEN[seed])
     assert end.stays if kind == BETTER else end.is_gone, end.words
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(31, id="a deaf detector's day looks like a quiet one"),
+        pytest.param(35, id="the compared inputs do not prove that classes are exchanged"),
+    ],
+)
+def test_worse_model_that_a_day_does_not_expose_has_not_enough_evidence(seed: int) -> None:
+    """About one worse model in fifteen stays (benchmarks/figures/devices.md)."""
+    world, kind = labelled_rollouts.make_world(seed)
+    end = labelled_rollouts.simulate(world)
+    assert (kind, end.verdict) == (HIDDEN, Verdict.NOT_ENOUGH), end.words
 
 
 @pytest.mark.slow

@@ -18,7 +18,7 @@ from tests.support.devices.rollouts.labelled_world import (
 from tests.support.devices.rollouts.replaying_device import EPOCH, ReplayingDevice, make_image
 from tests.support.devices.rollouts.trained_world import DAY
 from tinymlaas.client.inference.former_module import MAX_LABELLED_SAMPLES, choose_rows
-from tinymlaas.contract.fleets.field import ExpectedChange
+from tinymlaas.contract.fleets.field import ExpectedChange, Verdict
 from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
 from tinymlaas.contract.fleets.rollout_status import RolloutStatus, Step
 from tinymlaas.contract.models.evaluation import Meaning
@@ -44,12 +44,14 @@ class Outcome(NamedTuple):
         stays: Whether it is done, and all devices run the model.
         is_gone: Whether no device runs the model.
         is_held: Whether a gate holds it on its first devices, so that it does not reach all.
+        verdict: What the devices' evidence says, if the rollout has started.
     """
 
     words: str
     stays: bool
     is_gone: bool
     is_held: bool = False
+    verdict: Verdict | None = None
 
 
 def make_world(seed: int, tasks: tuple[str, ...] = TASKS) -> tuple[World, str]:
@@ -126,6 +128,7 @@ def simulate(world: World) -> Outcome:
         stays=status.state == "done" and running == world.size,
         is_gone=not running,
         is_held=status.detail.hold is not None and 0 < running < world.size,
+        verdict=evidence.verdict if evidence else None,
     )
 
 
