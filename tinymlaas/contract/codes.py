@@ -347,6 +347,18 @@ class Code(Enum):
         "the features keep the module's mean and std. If this training had others, give them to "
         "'tinymlaas image' with --features"
     )
+    SCALED_TWICE = _Warns(
+        "seems to be scaled already, and the features scale it again. Give the readings as the "
+        "firmware has them"
+    )
+    MAY_BE_FILTERED = (
+        "if your code filters the samples first, give that filter as filter_sos, or as filter_b "
+        "and filter_a"
+    )
+    FILTER_MAY_DIFFER = (
+        "a module filters once and forwards, as sosfilt and lfilter do without zi. It cannot "
+        'follow filtfilt, or a convolution with mode="same"'
+    )
     KEEPS_ANCHORS = _Warns(
         "the boxes keep the anchors in the module's header. If this training chose others, compile "
         "the model again with these in --heads"
@@ -539,8 +551,17 @@ class Code(Enum):
     )
     SENSORS_DO_NOT_OVERLAP = _Stops(
         "{file} and {other} cannot be joined, since they have no time in common. Their time stamps "
-        "run from {times} and from {other_times}. Give both sensors one clock, or remove this "
-        "recording"
+        "run from {times} and from {other_times}. If {cause}, give {option}. Otherwise remove "
+        "this recording"
+    )
+    CLOCKS_MAY_DIFFER = _Stops(
+        "{file} and {other} may have different clocks: their time stamps run from {times} and "
+        "from {other_times}. If {cause}, give {option}. If both clocks are right, give "
+        "{confirmation}"
+    )
+    DATES_OR_UPTIME = _Stops(
+        "{column} may hold dates in {date_unit}, or a device's uptime in {uptime_unit}{advice}. "
+        "For dates, give --rate {date_rate:g}. For an uptime, give --rate {uptime_rate:g}"
     )
     # Notes on training
     MODULE_HOLDS_DATA = _Warns(
@@ -664,6 +685,10 @@ class Code(Enum):
         "the rows would be trained as a signal, but successive ones are unrelated. If each row is "
         "a sample of its own, give --table. If they are a signal that is like noise, give its "
         "--rate"
+    )
+    MAY_BE_TABLE = _Warns(
+        "the rows are read as a signal, but successive ones are unrelated. If each row is a sample "
+        "of its own, give --table"
     )
     LOOKS_LIKE_VALUES = _Warns(
         "the {count:,} classes are numbers: to predict a quantity, give --regression its column"

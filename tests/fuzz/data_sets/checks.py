@@ -54,7 +54,7 @@ def _make_request(data: DataSet) -> TrainingRequest:
 
 def _list_stop_faults(case: Case, folder: Path) -> Iterator[tuple[str, str]]:
     """Yield a fault unless a training stops before its search exactly where the case says so."""
-    options = ReadOptions() if case.stop else _follow_advice(case)
+    options = ReadOptions(file_pattern=case.pattern) if case.stop else _follow_advice(case)
     try:
         split_recordings(_make_request(read_for_training(folder, None, options, Training())))
     except UsageError as error:
@@ -72,7 +72,7 @@ def _follow_advice(case: Case) -> ReadOptions:
         leaves_out_classes=_has_way_on(case, "--leave-out-classes"),
         averages_channels=_has_way_on(case, "--average-channels"),
         label_column=case.advice.partition("--label-column ")[2] or None,
-        file_pattern=case.pattern,
+        file_pattern=case.corrected_pattern or case.pattern,
         index=IndexFile("takes.csv", case.index.encode()) if case.index else None,
     )
 

@@ -73,6 +73,7 @@ class Layout:
             "two accents", "arrays", "unused rows", "other headings", "FLAC", "tagged windows",
             "flicker", "spaced thousands", "a reading y", "file for each sensor", or a style
             of `PRINTED`.
+        packet_readings: How many readings share the stamp of the last of them.
     """
 
     file_per: str
@@ -82,6 +83,7 @@ class Layout:
     line_end: str
     columns: dict[str, str]
     oddity: str = ""
+    packet_readings: int = 1
 
 
 @dataclass
@@ -100,6 +102,7 @@ class Case:
         index: The user's index, if the set needs one.
         columns: The user's ``--columns``.
         pattern: The user's ``--file-pattern``.
+        corrected_pattern: The same with the correction of a clock, if a refusal must offer one.
     """
 
     session: Session
@@ -116,6 +119,7 @@ class Case:
     index: str = ""
     columns: tuple[str, ...] | None = None
     pattern: str | None = None
+    corrected_pattern: str | None = None
 
 
 def draw_layout(random: Random, session: Session) -> Layout:
@@ -218,6 +222,8 @@ def _format_reading(case: Case, take: Take, index: int) -> str:
         uptime -= index % PACKET_READINGS * (session.period_ms - 1)
     if layout.oddity == "late packets":  # of five, in which the last reading is sometimes late
         uptime -= index % 5 * (session.period_ms - 1) - (index % 35 == 4) * session.period_ms
+    last_index = min(index + ~index % layout.packet_readings, len(take.readings) - 1)
+    uptime += (last_index - index) * session.period_ms
     received = EPOCH_MS + uptime + index * 7 % 3 * ("packets" not in layout.oddity)
     cells: dict[str, object] = {
         "clock": uptime - take.start_ms * (layout.divider == "restart"),

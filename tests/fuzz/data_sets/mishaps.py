@@ -7,7 +7,7 @@ from random import Random
 
 import numpy as np
 
-from tests.fuzz.data_sets import layouts, oddities, sensors
+from tests.fuzz.data_sets import clocks, layouts, oddities, sensors
 from tests.fuzz.data_sets.layouts import Case, Line
 from tests.fuzz.data_sets.takes import draw_session
 
@@ -231,7 +231,14 @@ def draw_case(seed: int, *, is_noise: bool = False) -> Case:
     case = Case(session, layouts.draw_layout(random, session))
     if seed % 3:
         oddities.rename_people(case, Random(f"people {seed}").choice(layouts.PEOPLE))
-    if seed % 8 == 5 and sensors.split_into_sensors(case, Random(f"sensors {seed}")):
+    if seed % 8 == 5 and sensors.split_into_sensors(
+        case, Random(f"sensors {seed}"), Random(f"clocks {seed}")
+    ):
+        return case
+    if seed % 16 == 6 and clocks.run_for_weeks(case, Random(f"clocks {seed}")):
+        case.files = {
+            x: layouts.render(case, own) for x, own in layouts.sort_into_files(case).items()
+        }
         return case
     if seed % 2:
         oddities.add_oddity(case, Random(f"oddity {seed}"))

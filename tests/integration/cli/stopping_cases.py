@@ -276,16 +276,32 @@ def record_three_channels(cli: Cli) -> Case:
     return Case(TRAIN_ON_LOGS)
 
 
-@provokes(Code.SENSORS_DO_NOT_OVERLAP)
-def give_each_sensor_its_own_clock(cli: Cli) -> Case:
+def write_two_sensors(cli: Cli, offset: float) -> Case:
     generator = np.random.default_rng(0)
     for name in ("a/1_acc", "a/1_gyr", "b/1_acc", "b/1_gyr"):
         path = cli.home / "logs" / f"{name}.csv"
         path.parent.mkdir(parents=True, exist_ok=True)
-        seconds = np.arange(128) / 50 + 60 * name.endswith("gyr")
+        seconds = np.arange(128) / 50 + offset * name.endswith("gyr")
         rows = np.c_[seconds, generator.normal(size=(128, 3))]
         np.savetxt(path, rows, "%.3f", ",", header="time,x,y,z", comments="")
     return Case((*TRAIN_ON_LOGS, "--file-pattern", "*_{sensor:acc,gyr}"))
+
+
+@provokes(Code.SENSORS_DO_NOT_OVERLAP)
+def give_each_sensor_its_own_clock(cli: Cli) -> Case:
+    return write_two_sensors(cli, 60)
+
+
+@provokes(Code.CLOCKS_MAY_DIFFER)
+def let_one_clock_be_ahead(cli: Cli) -> Case:
+    return write_two_sensors(cli, 1.5)
+
+
+@provokes(Code.DATES_OR_UPTIME)
+def record_after_twenty_days_of_uptime(cli: Cli) -> Case:
+    rows = np.c_[20 * (86_400_000 + np.arange(128)), np.sin(np.arange(128) / 3)]
+    np.savetxt(cli.home / "log.csv", rows, ("%d", "%.3f"), ",", header="time,x", comments="")
+    return Case(("train", "log.csv", *HOST))
 
 
 @provokes(Code.MOSTLY_FALSE_ALARMS)

@@ -239,16 +239,19 @@ def _list_training_digests(
     from tinymlaas.data.samples import ReadOptions, read_for_training
     from tinymlaas.prepare.training.packing import pack_data_set
 
-    def digest_reading(options: ReadOptions) -> str:
-        return sha256(pack_data_set(read_for_training(path, None, options, Training())))
+    def digest_reading(options: ReadOptions) -> set[str]:
+        data = read_for_training(path, None, options, Training())
+        # 0.9.0 packed joined recordings without the names of their sensors' files.
+        forms = (data, replace(data, sensors={})) if data.sensors else (data,)
+        return {sha256(pack_data_set(form)) for form in forms}
 
     plain = ReadOptions(file_pattern=pattern)
     digests = set()
     with contextlib.suppress(UsageError):  # it holds no recordings
-        digests.add(digest_reading(plain))
+        digests |= digest_reading(plain)
     if index_file := load_index(index):
         try:
-            digests.add(digest_reading(replace(plain, index=index_file)))
+            digests |= digest_reading(replace(plain, index=index_file))
         except UsageError as error:
             return digests, error.reasons[0]
     return digests, ""

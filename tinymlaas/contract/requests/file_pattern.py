@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 MAX_SENSORS = 64
+SAME_START = "start"
+"""The correction of a clock for a sensor that began together with the first."""
 _PARTS = {"{label}": "(?P<label>[^/]+?)", "{group}": "(?P<group>[^/]+?)", "*": "[^/]*?"}
 _SENSORS = re.compile(r"\{sensor:([^{}/*]*)\}")
+_CORRECTED_SENSOR = re.compile(rf"(.+)@({SAME_START}|[+-]\d{{1,12}}(?:\.\d{{1,9}})?s)", re.ASCII)
 _MAX_CHARS = 200
 _MAX_WILDCARDS = 6
 
@@ -48,12 +52,30 @@ def _check_sensors(pattern: str) -> None:
             f"name 2 to {MAX_SENSORS} different sensors in one place, as in "
             "*_{sensor:acc,gyr}.csv"
         )
+    if any(re.search(r"@[+-]", name) for name in sensors):
+        raise ValueError("correct a sensor's clock in seconds, as in {sensor:acc,gyr@-1.5s}")
 
 
 def list_sensors(pattern: str | None) -> tuple[str, ...]:
     """Return the names in a pattern's ``{sensor:acc,gyr}``, whose files are to be joined."""
+    return tuple(split_sensor(entry)[0] for entry in list_sensor_entries(pattern))
+
+
+def list_sensor_entries(pattern: str | None) -> tuple[str, ...]:
+    """Return the same names with the corrections of their clocks, as in ``gyr@-1.5s``."""
     match = _SENSORS.search(pattern or "")
-    return tuple(name.strip() for name in match[1].split(",")) if match else ()
+    return tuple(entry.strip() for entry in match[1].split(",")) if match else ()
+
+
+def split_sensor(entry: str) -> tuple[str, str]:
+    """Return a sensor's name and its clock's correction: `SAME_START`, seconds like +2s, or ""."""
+    match = _CORRECTED_SENSOR.fullmatch(entry)
+    return (match[1], match[2]) if match else (entry, "")
+
+
+def replace_sensors(pattern: str, entries: Iterable[str]) -> str:
+    """Return `pattern` with these `entries` in its ``{sensor:…}``."""
+    return _SENSORS.sub(lambda _: f"{{sensor:{','.join(entries)}}}", pattern)
 
 
 def compile_file_pattern(pattern: str) -> re.Pattern[str]:

@@ -82,6 +82,7 @@ WORKBOOK = FileType(
     rb"PK\x03\x04.*\[Content_Types]\.xml",
     "save its sheet as CSV",
 )
+ZIP = FileType("a ZIP file", (".zip",))
 ARRAY_SUFFIXES = NPY.suffixes + NPZ.suffixes
 # The first match counts, so the special ZIP files come before NumPy's.
 _BINARY = (

@@ -184,7 +184,7 @@ def open_batches(
         if isinstance(folder, ArrayFolder):
             yield Batch(manifest, folder.pack(), limit)
         elif isinstance(folder, LogFolder):
-            yield Batch(manifest, pack_folder(folder), paths=_list_paths(folder))
+            yield Batch(manifest, pack_folder(folder, pattern=pattern), paths=_list_paths(folder))
         elif is_sequence and not manifest.is_streaming:
             yield Batch(manifest, pack_folder(folder), limit, _list_paths(folder))
         else:

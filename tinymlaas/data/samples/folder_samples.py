@@ -106,8 +106,10 @@ def open_job_path(
     )
 
 
-def pack_folder(folder: AnyFolder, *, padded: bool = True) -> UserFile:
-    """Return the files of a `folder` as one ``.npz`` file; for `padded` see `_pack_sounds`.
+def pack_folder(folder: AnyFolder, *, padded: bool = True, pattern: str | None = None) -> UserFile:
+    """Return the files of a `folder` as one ``.npz`` file.
+
+    For `padded` see `_pack_sounds`, and for `pattern` see `pack_logs`.
 
     Raises:
         UsageError: a file cannot be read, or they are too large together.
@@ -115,7 +117,7 @@ def pack_folder(folder: AnyFolder, *, padded: bool = True) -> UserFile:
     if isinstance(folder, ArrayFolder):
         return folder.pack()
     if isinstance(folder, LogFolder):
-        arrays = pack_logs(folder)
+        arrays = pack_logs(folder, pattern)
     elif isinstance(folder, Folder):
         arrays = _pack_sounds(folder, padded=padded)
     else:

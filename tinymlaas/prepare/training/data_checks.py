@@ -156,6 +156,8 @@ def split_recordings(request: TrainingRequest, *, has_groups: bool = True) -> Tr
             regrouped, user_split.classes, notes, may_leak=request.may_leak, window=window
         )
         training, test = _hold_out(regrouped, request.seed, by_time=by_time)
+        if not test:
+            raise _refuse_small_data_set(data)
         if request.stream or _has_few_groups(regrouped, data):
             pooled = regrouped
     notes += _describe_untested_classes(user_split, test, pooled)
@@ -625,13 +627,26 @@ def _hold_out(
         test_rows = _draw_test_groups(classes, groups, seed)
     is_test = np.isin(np.arange(len(recordings)), test_rows)
     is_test &= np.isin(classes, classes[~is_test])  # the model must know every class
-    if not is_test.any():
-        raise UsageError(
-            "there are too few different recordings to keep some apart for a test: give at "
-            f"least {_MIN_RECORDINGS} of each class, or longer ones"
-        )
     training, test = (np.flatnonzero(side).tolist() for side in (~is_test, is_test))
     return [recordings[index] for index in training], [recordings[index] for index in test]
+
+
+def _refuse_small_data_set(data: DataSet) -> UsageError:
+    """Return the error for `data` of which nothing can be held out."""
+    amount = f"at least {_MIN_RECORDINGS} of each class"
+    if data.is_table:
+        return UsageError(
+            f"there are too few different rows to keep some apart for a test: give {amount}"
+        )
+    advice = f": give {amount}, or longer ones"
+    if not data.is_audio and not data.recordings[0].is_window:
+        advice = (
+            ". If each row is a sample of its own, give --table. If the rows are a signal, give "
+            f"{_MIN_RECORDINGS} recordings of each class"
+        )
+    return UsageError(
+        f"there are too few different recordings to keep some apart for a test{advice}"
+    )
 
 
 def _number_groups(names: Iterable[str | None]) -> np.ndarray[tuple[int], np.dtype[np.int64]]:

@@ -4,7 +4,7 @@
 
 The arrays are a row for each recording, all readings, and the labels of those recordings in which
 they change. A regression has a fourth, with the value of each reading.
-Last lines may give facts on the groups, the test and what was left out.
+Last lines may give facts on the groups, the test, what was left out, and joined sensors.
 The same data set always gives the same bytes.
 """
 
@@ -15,6 +15,7 @@ import json
 from typing import Any
 
 import numpy as np
+from pydantic import TypeAdapter
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.left_out import LeftOut
@@ -29,6 +30,7 @@ _LAST_LINES = {
     b"test overlap kept\n": ("test_overlap", "kept"),
 }
 _LEFT_OUT = b"left out "  # begins a last line of JSON
+_SENSORS = b"sensors "  # the same
 # Stored in place of a recording's class: it has no label, or its labels are in the third array.
 _NO_LABEL = -2
 _LABEL_PER_STEP = -3
@@ -71,6 +73,8 @@ def pack_data_set(data: DataSet) -> bytes:
     file.writelines(line for line, (name, x) in _LAST_LINES.items() if getattr(data, name) == x)
     if data.left_out:
         file.write(_LEFT_OUT + data.left_out.model_dump_json().encode() + b"\n")
+    if sensors := {name: data.sensors[name] for name in names if name in data.sensors}:
+        file.write(_SENSORS + json.dumps(sensors).encode() + b"\n")
     return file.getvalue()
 
 
@@ -141,6 +145,9 @@ def _read(file: io.BytesIO) -> DataSet:
     for line in file:
         if line.startswith(_LEFT_OUT):
             facts["left_out"] = LeftOut.model_validate_json(line.removeprefix(_LEFT_OUT))
+        elif line.startswith(_SENSORS):
+            sensors = TypeAdapter(dict[str, dict[str, str]])
+            facts["sensors"] = sensors.validate_json(line.removeprefix(_SENSORS))
         elif line in _LAST_LINES:
             facts.update([_LAST_LINES[line]])
     return DataSet(recordings, **facts)

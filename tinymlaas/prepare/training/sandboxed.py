@@ -165,7 +165,10 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     wrong_answers = () if goal.asked.untested else result.wrong_answers
     report_fields["preview"] = make_preview(data, result.design.window, wrong_answers)
     report = add_verdict(
-        result.report.model_copy(update=report_fields), result.notes, data.test_overlap
+        result.report.model_copy(update=report_fields),
+        result.notes,
+        data.test_overlap,
+        data.sensors.values(),
     )
     model = seal_model(_with_names(result, data, report.known_recordings))
     facts = {

@@ -6,13 +6,21 @@ says what to record next. A group is a person or machine, and a take is one reco
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 from tinymlaas.contract.codes import Code, Message
 from tinymlaas.contract.module.training_report import SHARED_GROUPS_DOUBT, TrainingReport
+from tinymlaas.data.samples import suggest_option
 
 _OTHERS = "other people, machines or days"
-_NAMED_OTHERS = f"{_OTHERS}, and name them, as in --file-pattern '{{label}}/{{group}}_*'"
+# Where paths may have the groups. The others are for sensors' files that the first does not fit.
+_GROUP_PATTERN = "{label}/{group}_*"
+_OTHER_GROUP_PATTERNS = (
+    "{label}/{group}",
+    "{label}_{group}_*",
+    "{label}-{group}",
+    "{label}_{group}",
+)
 # A doubt and its advice for each note, the gravest first. Both may use the note's fields.
 # They go into the module's record, so they may name classes and columns, but no file or group.
 _BY_NOTE = {
@@ -46,11 +54,14 @@ _GROUP_GAP = 0.05  # between the figures for known and for new groups
 
 
 def add_verdict(
-    report: TrainingReport, notes: Sequence[str], test_overlap: str | None = None
+    report: TrainingReport,
+    notes: Sequence[str],
+    test_overlap: str | None = None,
+    sensors: Collection[Mapping[str, str]] = (),
 ) -> TrainingReport:
     """Return `report` with its `doubts` and `record_next`, given the training's `notes`.
 
-    `test_overlap` is that of its `DataSet`.
+    `test_overlap` and the values of `sensors` are those of its `DataSet`.
     """
     fields = {note.code: note.fields for note in notes if isinstance(note, Message)}
     if report.known_groups is not None:  # the test on new groups has shown whether levels hold
@@ -62,7 +73,10 @@ def add_verdict(
         if (note_fields := fields.get(code.code)) is not None:
             advice_by_doubt[doubt.format(**note_fields)] = advice.format(**note_fields)
     if report.held_out == "files":
-        advice_by_doubt[f"may be lower for {_OTHERS}, since none were named"] = _NAMED_OTHERS
+        option = suggest_option(_GROUP_PATTERN, sensors, _OTHER_GROUP_PATTERNS)
+        advice_by_doubt[f"may be lower for {_OTHERS}, since none were named"] = (
+            f"{_OTHERS}, and name them, as in {option}"
+        )
     doubt, advice = next(iter(advice_by_doubt.items()), ("", _advise_by_figures(report)))
     verdict = {"doubt": doubt, "doubts": tuple(advice_by_doubt), "record_next": advice}
     return report.model_copy(update=verdict)

@@ -11,7 +11,8 @@ READERS = "tinymlaas.data.samples"
 
 
 # 181 is the first with FLAC files. In 333, only one of two sensors has dates beside its clock.
-@pytest.mark.parametrize("seed", [*range(24), 181, 333])
+# In 133 a sensor has the stamps of packets, and in 493 its clock has an offset.
+@pytest.mark.parametrize("seed", [*range(24), 133, 181, 333, 493])
 def test_a_generated_set_is_read_rightly_or_refused_with_the_cause(seed, tmp_path):
     outcome, details = check_case(draw_case(seed), tmp_path)
     assert outcome in (READ, EXPLAINED), details

@@ -187,7 +187,7 @@ def test_a_file_for_each_sensor_stops_until_the_index_chooses(form, pattern, tmp
         read(tmp_path, file_pattern=pattern)
     assert len(read(tmp_path, file_pattern=pattern, drafts_index=True).index) == 8
     index = IndexFile("index.csv", "\n".join(["file", *names]).encode())
-    assert "different sensors" in read(tmp_path, index=index).notes[0]
+    assert any("different sensors" in note for note in read(tmp_path, index=index).notes)
     index = IndexFile("index.csv", "\n".join(["file", *names[::2]]).encode())
     assert len(read(tmp_path, file_pattern=pattern, index=index).recordings) == 4
 

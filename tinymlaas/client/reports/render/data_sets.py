@@ -33,7 +33,8 @@ def list_data_set_facts(data_set: DataSetSummary) -> Iterator[tuple[str, str]]:
     length = (
         f"{median:,}" if shortest == longest else f"{shortest:,} to {longest:,} (median {median:,})"
     )
-    axes = f" ({', '.join(data_set.axes)})" if data_set.axes else ""
+    # The columns' roles list the inputs in their order.
+    axes = f" ({', '.join(data_set.axes)})" if data_set.axes and not data_set.columns else ""
     yield "shape", f"{length} readings × {data_set.width}{axes} in each recording"
     names = defaultdict[tuple[str, str], list[str]](list)
     for column in data_set.columns:

@@ -71,7 +71,8 @@ def read_takes(
     data_set = batch[0].data_set
     assert data_set is not None  # noqa: S101 - other recordings are not in a batch
     files = [source.file for source in batch if source.file]
-    packed = pack_folder(to_log_folder(replace(data_set, files=files, notes=())))
+    folder = to_log_folder(replace(data_set, files=files, notes=()))
+    packed = pack_folder(folder, pattern=data_set.pattern)
     cut = replace(cut, for_events=True)
     loaded, _ = next(load_in_parts(packed, replace(tensors, any_labels=True), cut))
     sources = {file.name: source for file, source in zip(files, batch, strict=True)}

@@ -33,7 +33,7 @@ _SPLIT_IN_NAME = re.compile(
     re.IGNORECASE,
 )
 # Remarks that differ only in these numbers are of one kind.
-_NUMBERS_IN_REMARK = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
+_NUMBERS_IN_REMARK = re.compile(r"(?<= )\d[\d,.]*(?=[ :,%]|$)( places?)?")
 # The remarks which say that data was lost.
 _DATA_LEFT_OUT = re.compile(r"left out damaged|so the file was left out")
 # The last sentence of an error, which is its next step. A colon would follow a file's name.

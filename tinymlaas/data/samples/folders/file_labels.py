@@ -13,6 +13,7 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
 from pathlib import Path
+from types import MappingProxyType
 
 import numpy as np
 
@@ -35,6 +36,7 @@ _PERSON = re.compile(rf"(?:^|(?<=[ _-]))(?:{_PEOPLE})[ _-]?\d+(?=$|[ _-])", re.I
 # Generic words in file names, as in data_part1.csv. They do not name a class.
 _OF_ANY_FILE = {"combined", "data", "dataset", "export", "log", "merged", "output", "part", "raw"}
 _MIN_FILES_OF_NUMBERED_CLASS = 2  # on average
+_NOT_JOINED = MappingProxyType[Path, SensorPaths]({})
 
 
 @dataclass(frozen=True)
@@ -125,7 +127,7 @@ def label_files(
     notes: list[str],
     *,
     are_long: bool = False,
-    joined: Collection[SensorPaths] = (),
+    joined: Mapping[Path, SensorPaths] = _NOT_JOINED,
 ) -> FileLabels:
     """Label `files` with classes and groups from their folders, or else from their names.
 
@@ -149,10 +151,13 @@ def label_files(
         )
         notes += name_notes
         return FileLabels(loose, labels, _find_people(loose), tuple(name_notes))
+    loose_names = [_name_real_file(folder, file, joined) for file in loose]
     if 2 * len(loose) >= len(files):
-        raise UsageError(f"{loose[0]} is not in a class's folder: move it into one, or remove it")
+        raise UsageError(
+            f"{folder / loose_names[0]} is not in a class's folder: move it into one, or remove it"
+        )
     if loose:
-        notes.append(describe_left_out([file.name for file in loose], "in no folder of a class"))
+        notes.append(describe_left_out(loose_names, "in no folder of a class"))
         files = [file for file in files if file.parent != folder]
     # If all files lie two folders deep, and the inner ones differ, either level may be the class.
     outer = {file: str(find_subfolder(folder, file)) for file in files}
@@ -161,8 +166,14 @@ def label_files(
     if not all(inner.values()) or len(set(inner.values())) < 2:
         return FileLabels(files, outer, _find_people(files))
     return _choose_level(
-        files, outer, inner, classes or (), notes, are_long=are_long, joined=joined
+        files, outer, inner, classes or (), notes, are_long=are_long, joined=joined.values()
     )
+
+
+def _name_real_file(folder: Path, file: Path, joined: Mapping[Path, SensorPaths]) -> str:
+    """Return the path in `folder` of a `file`, or of the first of those that it stands for."""
+    real_paths = filter(None, joined.get(file, {}).values())
+    return next(real_paths, file.relative_to(folder).as_posix())
 
 
 def reconsider_folders(
@@ -193,8 +204,7 @@ def reconsider_folders(
     if "" in distinct_names or len(pairs) == len(folders):
         return labelling
     file = labelling.files[0]
-    real_paths = filter(None, joined.get(file, {}).values())
-    example_path = next(real_paths, file.relative_to(folder).as_posix())
+    example_path = _name_real_file(folder, file, joined)
     # Numbered folders are valid classes, so the names do not overrule them.
     if len(distinct_names.intersection(classes or ())) > 1 and not all(map(str.isdecimal, folders)):
         note = f"the files' names are their classes, and the folders the groups: {example_path} is "
@@ -294,7 +304,7 @@ def label_loose_files(
     notes: list[str],
     *,
     are_long: bool = False,
-    joined: Collection[SensorPaths] = (),
+    joined: Mapping[Path, SensorPaths] = _NOT_JOINED,
 ) -> dict[Path, str]:
     """Return the class of each file that lies directly in `folder`; empty if none is found.
 
@@ -338,18 +348,23 @@ def label_loose_files(
     ):
         return {}
     first = next(file for file in files if labels[file])
+    first_name = _name_real_file(folder, first, joined)
     if classes is None and (_has_two_fields(class_names) or all(map(_PERSON.search, class_names))):
         pattern = _suggest_two_fields(first.stem)
-        option = suggest_option(pattern, joined) if joined else f"--file-pattern, as in '{pattern}'"
+        option = (
+            suggest_option(pattern, joined.values())
+            if joined
+            else f"--file-pattern, as in '{pattern}'"
+        )
         notes.append(
             path_text(
-                f"no labels were read, as a name such as {first.name} may hold both a class and a "
+                f"no labels were read, as a name such as {first_name} may hold both a class and a "
                 f"group: give {option}"
             )
         )
         return {}
     notes.append(
-        path_text(f"the files' names are their classes: {first.name} is '{labels[first]}'")
+        path_text(f"the files' names are their classes: {first_name} is '{labels[first]}'")
     )
     return labels
 

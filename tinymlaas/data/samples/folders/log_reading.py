@@ -148,7 +148,8 @@ def _join_bundle(data: bytes, name: str, signal: ColumnSelection, *, gaps: bool)
     Raises:
         UsageError: one is missing or cannot be read, or their time stamps do not allow it.
     """
-    # The inputs in `signal` are those of the joined table. Its rate tells packets from bursts.
+    # The inputs in `signal` are those of the joined table. Its rate tells packets from bursts,
+    # and the unit of the stamps.
     own_signal = ColumnSelection(
         rate=signal.rate,
         label=signal.label,
@@ -170,7 +171,7 @@ def _join_bundle(data: bytes, name: str, signal: ColumnSelection, *, gaps: bool)
             table = _parse_table(file.data or b"\n", file.name, own_signal, gaps=gaps)
         except NotATable as error:
             raise UsageError(f"{file.name}: {error}") from None
-        logs.append(sort_by_time(table, file.sensor, file.name))
+        logs.append(sort_by_time(table, file.sensor, file.name, signal.rate))
     return join_by_time(logs)
 
 

@@ -6,12 +6,17 @@ The rules for classes see a recording's path without its sensor, so their patter
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
 
 from tinymlaas.contract.quoting import command_line
-from tinymlaas.contract.requests.file_pattern import compile_file_pattern, parse_file_pattern
+from tinymlaas.contract.requests.file_pattern import (
+    compile_file_pattern,
+    parse_file_pattern,
+    replace_sensors,
+    split_sensor,
+)
 
 SensorPaths = Mapping[str, str]
 """The path of each sensor's file of one recording; it is empty if there is no such file."""
@@ -26,16 +31,33 @@ def write_pattern_option(pattern: str) -> str:
     return f"--file-pattern '{pattern}'" if quoted == pattern else f"--file-pattern {quoted}"
 
 
-def suggest_option(pattern: str, recordings: Collection[SensorPaths]) -> str:
+def write_sensors_option(entries: Sequence[str], pattern: str | None, *, has_index: bool) -> str:
+    """Return what follows "give" to name the sensors as these `entries`, in the user's `pattern`.
+
+    A job's packed samples do not have their pattern.
+    """
+    if has_index:
+        return f"the index the headings {', '.join(f'sensor:{entry}' for entry in entries)}"
+    if pattern is None:
+        return f"{{sensor:{','.join(entries)}}} in --file-pattern"
+    return write_pattern_option(replace_sensors(pattern, entries))
+
+
+def suggest_option(
+    pattern: str, recordings: Collection[SensorPaths], alternatives: Sequence[str] = ()
+) -> str:
     """Return the option that reads `recordings` as `pattern` would read them without sensors.
 
-    That is an index if no pattern does. Without `recordings`, no files are being joined.
+    If none does, the `alternatives` to `pattern` are tried, and then it is an index. Without
+    `recordings`, no files are being joined.
     """
     if not recordings:
         return f"--file-pattern '{pattern}'"
     examples = [*recordings][:: 1 + len(recordings) // _MAX_TRIED_RECORDINGS]
     sensors = f"{{sensor:{','.join(examples[0])}}}"
-    for candidate in _insert_sensors(pattern, sensors):
+    for candidate in (
+        x for form in (pattern, *alternatives) for x in _insert_sensors(form, sensors)
+    ):
         with suppress(ValueError):  # it has too many wildcards or characters
             matcher = compile_file_pattern(parse_file_pattern(candidate))
             if all(_reads_as_one(matcher, paths) for paths in examples):
@@ -63,7 +85,7 @@ def _reads_as_one(matcher: re.Pattern[str], paths: SensorPaths) -> bool:
             continue
         stem = path.removesuffix(PurePosixPath(path).suffix)
         match = matcher.fullmatch(stem)
-        if match is None or match["sensor"].casefold() != sensor.casefold():
+        if match is None or match["sensor"].casefold() != split_sensor(sensor)[0].casefold():
             return False
         meanings.add(tuple(map(match.groupdict().get, ("label", "group"))))
     return len(meanings) == 1

@@ -326,7 +326,7 @@ def _label(
     if choice.labelled and not by_pattern.labels and by_pattern.files:
         are_long = choice.names_are_classes and are_logs
         labelling = label_files(
-            path, by_pattern.files, choice.classes, notes, are_long=are_long, joined=joined.values()
+            path, by_pattern.files, choice.classes, notes, are_long=are_long, joined=joined
         )
         if not by_pattern.groups:
             labelling = reconsider_folders(

@@ -18,7 +18,12 @@ from typing import NamedTuple
 from pydantic import NonNegativeInt, TypeAdapter
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.requests.file_pattern import MAX_SENSORS, list_sensors
+from tinymlaas.contract.requests.file_pattern import (
+    MAX_SENSORS,
+    list_sensor_entries,
+    list_sensors,
+    replace_sensors,
+)
 from tinymlaas.contract.text import path_text
 from tinymlaas.data.samples.folders.file_labels import find_matches
 from tinymlaas.data.samples.folders.pattern_advice import write_pattern_option
@@ -32,7 +37,7 @@ _SEPARATORS = " _.-"
 class SensorFile(NamedTuple):
     """The file of one `sensor` of a recording; its `path` is None if there is no such file.
 
-    `name` is its path inside the data set.
+    `name` is its path inside the data set. `sensor` includes any correction of its clock.
     """
 
     sensor: str
@@ -81,7 +86,10 @@ def check_sensor_names(folder: Path, files: Sequence[Path], pattern: str | None)
     paths = {file: file.relative_to(folder).as_posix() for file in other_files}
     words = {word for path in paths.values() for word in re.findall(r"[^\W_]+", path)}
     names = [_find_spelling(x, words) if x in absent_names else x for x in sensors]
-    corrected = re.sub(r"(?<=\{sensor:)[^}]*", lambda _: ",".join(names), pattern)
+    renamings = zip(list_sensor_entries(pattern), sensors, names, strict=True)
+    corrected = replace_sensors(
+        pattern, [entry.replace(old, new, 1) for entry, old, new in renamings]
+    )
     new_matches = find_matches(folder, files, corrected)
     advice = "Write each sensor's whole name, and the text around it, as the paths have them"
     example = other_files[0]
@@ -131,13 +139,15 @@ def group_by_recording(
                     "remove one of them"
                 )
             )
+    entries = dict(zip(map(str.casefold, sensors), list_sensor_entries(pattern), strict=True))
     return {
-        recording: tuple(_describe(folder, x, own_files.get(x.casefold())) for x in sensors)
+        recording: tuple(locate_sensor(folder, entries[x], own_files.get(x)) for x in entries)
         for recording, own_files in recordings.items()
     }
 
 
-def _describe(folder: Path, sensor: str, path: Path | None) -> SensorFile:
+def locate_sensor(folder: Path, sensor: str, path: Path | None) -> SensorFile:
+    """Return the file of a `sensor` at `path`, with its name inside `folder`."""
     name = path_text("/".join(path.parts[len(folder.parts) :])) if path else ""
     return SensorFile(sensor, path, name)
 

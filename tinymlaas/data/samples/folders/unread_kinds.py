@@ -14,6 +14,7 @@ _ADVICE = {
     file_types.OTHER_AUDIO: "convert recordings such as {} to WAV",
     file_types.OTHER_PICTURE: "convert pictures such as {} to PNG",
     file_types.WORKBOOK: "save workbooks such as {} as CSV",
+    file_types.ZIP: "unpack ZIP files such as {}, each into a folder of its name",
     file_types.JSON: "only Edge Impulse's JSON is read, so convert files such as {} to CSV",
 }
 _OTHER_ADVICE = "convert files such as {} to CSV, NumPy, WAV, PNG or JPEG"

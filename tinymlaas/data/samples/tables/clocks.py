@@ -24,6 +24,7 @@ _STAMP = re.compile(
     r" ?(?P<half>[AP]M)? ?(?:Z|UTC|GMT)?)?",
     re.IGNORECASE | re.ASCII,
 )
+_ZONE = re.compile(r":\d.*(?:Z|UTC|GMT|[+-]\d\d(?::?\d\d)?)$", re.IGNORECASE)
 _SERIAL_MONITOR = re.compile(r"(\d\d:\d\d:\d\d[.:]\d{3}) -> ?")
 CLOCK_WORDS = "(?:elapsed|(?:time)?stamp)?"
 """What may follow "start" or "end" in a heading to name the clock of a list of labels."""
@@ -36,7 +37,7 @@ class TimeColumn:
 
     If most cells are no times, `unreadable` is the first of them. With `may_be_hours`, the stamps
     look like ``07:30``: they were read as minutes and seconds, but may be hours and minutes.
-    It `is_spare` if another column has the time as numbers.
+    It `is_spare` if another column has the time as numbers, and `is_local` if it states no zone.
     """
 
     heading: str
@@ -44,6 +45,7 @@ class TimeColumn:
     unreadable: str = ""
     may_be_hours: bool = False
     is_spare: bool = False
+    is_local: bool = False
 
 
 def find_named_clock(headings: Iterable[str]) -> str:
@@ -78,7 +80,9 @@ def read_clock(heading: str, cells: Sequence[str]) -> TimeColumn:
             has_wrapped = abs(abs(steps) - period) < _WRAP_TOLERANCE * period
             wrap_seconds[1:] -= period * np.cumsum(np.sign(steps) * has_wrapped)
     seconds[is_readable] += wrap_seconds
-    return TimeColumn(heading, seconds, unreadable, bool(two_fields and not two_fields[1]))
+    may_be_hours = bool(two_fields and not two_fields[1])
+    is_local = _ZONE.search(first_stamp) is None
+    return TimeColumn(heading, seconds, unreadable, may_be_hours, is_local=is_local)
 
 
 def is_stamp(cell: str) -> bool:

@@ -49,6 +49,7 @@ _FEATURE_WORDS = frozenset(
     ("feature", "feat", "mean", "median", "std", "variance", "skew", "skewness", "kurtosis", "iqr")
 )
 _STAMP_WORDS = frozenset(("timestamp", "datetime", "uptime", "zeitstempel", "horodatage"))
+_DATE_WORDS = frozenset(("unix", "epoch", "epoc", "utc", "date", "datetime"))
 _CLOCK_WORDS = _TIME_WORDS | {
     "ts",
     "ms",
@@ -104,6 +105,11 @@ def mentions_time(heading: str) -> bool:
     return not _CLOCK_WORDS.isdisjoint(
         _split_words(_BRACKETS.sub("", heading[:_MAX_HEADING_CHARS]))
     )
+
+
+def mentions_date(heading: str) -> bool:
+    """Return whether the heading says that its numbers are dates, as ``unix time`` does."""
+    return not _DATE_WORDS.isdisjoint(_split_words(heading))
 
 
 def mentions_stamp(heading: str) -> bool:

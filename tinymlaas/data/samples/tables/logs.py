@@ -26,7 +26,9 @@ from tinymlaas.data.samples.tables.parsed_table import ColumnSelection, Table, U
 from tinymlaas.data.samples.tables.time_columns import find_unusual_times
 from tinymlaas.data.samples.tables.time_stamps import (
     LogTiming,
+    UnitGuess,
     check_timing,
+    describe_unit,
     measure_rate,
     note_unchecked_rate,
 )
@@ -71,13 +73,14 @@ def find_stamps(table: Table, roles: ColumnRoles) -> Stamps | None:
     return next((stamps for stamps in clocks if stamps.unit), clocks[0] if clocks else None)
 
 
-def find_log_rate(table: Table, roles: ColumnRoles) -> tuple[float, str] | None:
-    """Return the rate in hertz that a log's time stamps show, and a remark if it is a guess."""
+def find_log_rate(table: Table, roles: ColumnRoles) -> tuple[float, UnitGuess | None] | None:
+    """Return the rate in hertz that a log's time stamps show, and any guess of their unit."""
     stamps = find_stamps(table, roles)
     if stamps is None or (measured := measure_rate(stamps.values, stamps.unit)) is None:
         return None
-    guess = f"'{stamps.heading[:40]}' was taken to be in {measured[1]}; if it is not, give --rate"
-    return measured[0], "" if stamps.unit else guess
+    if stamps.unit:
+        return measured[0], table.unit_guess
+    return measured[0], describe_unit(stamps.heading, stamps.values, *measured)
 
 
 def find_time_span(table: Table, roles: ColumnRoles) -> tuple[float, float] | None:

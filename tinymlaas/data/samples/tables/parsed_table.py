@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.data.samples.tables.clocks import TimeColumn
 from tinymlaas.data.samples.tables.text_columns import TextColumns
+from tinymlaas.data.samples.tables.time_stamps import UnitGuess
 from tinymlaas.models.arrays import Array, take_rows
 
 
@@ -39,6 +40,7 @@ class Table:
         text_samples: Some cells of each of those, each after its column's name.
         is_plain: Whether it is parsed the same whichever columns are inputs. It is not if cells
             had to be left out, since those of unused columns do no harm.
+        unit_guess: If it was joined from several sensors, what was guessed to get its seconds.
     """
 
     columns: tuple[str, ...]
@@ -62,6 +64,7 @@ class Table:
     text_columns: tuple[str, ...] = ()
     text_samples: tuple[tuple[str, str], ...] = ()
     is_plain: bool = True
+    unit_guess: UnitGuess | None = None
 
     def keep_rows(self, rows: Array | slice) -> Table:
         """Return a copy of the table with only these `rows`."""

@@ -13,17 +13,28 @@ from typing import NamedTuple
 
 import numpy as np
 
-from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
+from tinymlaas.contract.requests.file_pattern import split_sensor
 from tinymlaas.contract.text import join_names
 from tinymlaas.data.samples.resampling import resample
 from tinymlaas.data.samples.tables import column_patterns, headings
+from tinymlaas.data.samples.tables.clock_offsets import (
+    SensorSpan,
+    find_shifts,
+    refuse_disjoint_spans,
+)
 from tinymlaas.data.samples.tables.column_roles import find_reading_columns
+from tinymlaas.data.samples.tables.equal_stamps import count_packet_readings, spread_equal_stamps
 from tinymlaas.data.samples.tables.parsed_table import Table
 from tinymlaas.data.samples.tables.sensor_turns import is_shared_heading
 from tinymlaas.data.samples.tables.time_columns import find_unusual_times
-from tinymlaas.data.samples.tables.time_stamps import measure_rate, runs_backwards
+from tinymlaas.data.samples.tables.time_stamps import (
+    UnitGuess,
+    describe_unit,
+    measure_rate,
+    runs_backwards,
+)
 from tinymlaas.models.arrays import Array, take_rows
 
 _TIME_HEADING = "time (s)"
@@ -31,6 +42,7 @@ _TIME_HEADING = "time (s)"
 _MAX_STEP_PERIODS = 3.5
 # A step of more periods has lost a reading, and a shorter one is jitter.
 _MAX_JITTER_PERIODS = 1.75
+_MAX_ROUNDING_PERIODS = 1e-4  # between times that are the same, but were computed
 _AVERAGED_STAMPS = 31
 # Packets that overtake each other go back less far. A longer jump is a clock that starts anew.
 _MAX_DISORDER_SECONDS = 0.5
@@ -40,15 +52,18 @@ _MAX_VALUES = 1 << 26  # of the joined table, and of one oversampled sensor
 # A note is added if a sensor loses more than this share of its readings.
 _MAX_UNTOLD_LOSS = 0.1
 _MIN_COMMON_READINGS = 2
-_UNIT_FACTOR = 1000  # from one unit of time to the next
 
 
 class _Clock(NamedTuple):
-    """The `seconds` of each row by one column of time stamps, and the `rate` that they show."""
+    """The `seconds` of each row by one column of time stamps, and the `rate` that they show.
+
+    It has a `guess` unless its unit is stated, and `is_local` if it has dates without a zone.
+    """
 
     seconds: Array
     rate: float
-    is_unit_stated: bool
+    guess: UnitGuess | None
+    is_local: bool
 
 
 @dataclass(frozen=True)
@@ -57,16 +72,31 @@ class SensorLog:
 
     `seconds` has the rising time of each row, and `time_columns` all columns with time stamps.
     If `seconds` count from the file's beginning, `origin` is that time by another clock, if any.
+    `correction` is the user's for its clock. For `guess` and `is_local`, see `_Clock`.
     """
 
     sensor: str
+    correction: str
     name: str
     table: Table
     seconds: Array
     rate: float
     time_columns: Sequence[int]
-    is_unit_stated: bool
+    guess: UnitGuess | None
+    is_local: bool
     origin: float | None
+
+    def to_span(self) -> SensorSpan:
+        """Return when it was recording."""
+        return SensorSpan(
+            self.sensor,
+            self.correction,
+            self.name,
+            float(self.seconds[0]),
+            float(self.seconds[-1]),
+            1 / self.rate,
+            is_local=self.is_local,
+        )
 
     def find_nearest_rows(self, times: Array) -> Array:
         """Return the row that is nearest to each of the `times`."""
@@ -101,11 +131,13 @@ class SensorLog:
 
 def has_time_stamps(table: Table) -> bool:
     """Return whether a log has a clock by which it can be joined with others."""
-    return bool(_list_clocks(table, _find_time_columns(table)))
+    return bool(_list_clocks(table, _find_time_columns(table), None))
 
 
-def sort_by_time(table: Table, sensor: str, name: str) -> SensorLog:
+def sort_by_time(table: Table, sensor: str, name: str, rate: float | None) -> SensorLog:
     """Return the `table` of a `sensor` with its times; `name` is that of its file.
+
+    A known `rate` chooses the unit of its stamps.
 
     Raises:
         UsageError: it has no time stamps, or they jump back.
@@ -113,10 +145,10 @@ def sort_by_time(table: Table, sensor: str, name: str) -> SensorLog:
     # Dates beside numbers often tell when a reading arrived, so they may only give the origin.
     spare_clocks = []
     if table.clock is not None and table.clock.is_spare:
-        spare_clocks = _list_clocks(table, ())
+        spare_clocks = _list_clocks(table, (), rate)
         table = replace(table, clock=None)
     time_columns = _find_time_columns(table)
-    if not (clocks := _list_clocks(table, time_columns) or spare_clocks):
+    if not (clocks := _list_clocks(table, time_columns, rate) or spare_clocks):
         raise UsageError(
             f"{name}: has no time stamps to join the sensors by. Head their column as in "
             "'time (ms)'"
@@ -132,14 +164,19 @@ def sort_by_time(table: Table, sensor: str, name: str) -> SensorLog:
             "the sensors cannot be joined. Save each recording as a file of its own"
         )
     order = np.argsort(seconds, kind="stable")
+    if packet_size := count_packet_readings(seconds[order], clock.rate):
+        remark = f"the time stamps seem to tell when packets of {packet_size:,} readings arrived"
+        table = replace(table, remarks=(*table.remarks, remark))
+    even_seconds, even_rate = spread_equal_stamps(seconds[order], clock.rate)
     return SensorLog(
-        sensor,
+        *split_sensor(sensor),
         name,
         table.keep_rows(rows[order]),
-        _spread_equal_stamps(seconds[order], clock.rate),
-        clock.rate,
+        even_seconds,
+        even_rate,
         time_columns,
-        clock.is_unit_stated,
+        clock.guess,
+        any(other.is_local for other in (clock, *spare_clocks)),
         _find_origin(clock, [*clocks, *spare_clocks]),
     )
 
@@ -148,18 +185,21 @@ def _find_time_columns(table: Table) -> list[int]:
     return find_reading_columns(table).times or find_unusual_times(table, ())
 
 
-def _list_clocks(table: Table, time_columns: Sequence[int]) -> list[_Clock]:
-    candidates = [
-        (table.values[:, column], headings.time_unit(table.name_column(column)))
-        for column in time_columns
-    ]
-    if table.clock is not None and not table.clock.unreadable:
-        candidates.append((table.clock.seconds, "s"))
-    return [
-        _Clock(stamps * headings.SECONDS_IN[measured[1]], measured[0], unit is not None)
-        for stamps, unit in candidates
-        if (measured := measure_rate(stamps, unit))
-    ]
+def _list_clocks(table: Table, time_columns: Sequence[int], rate: float | None) -> list[_Clock]:
+    clocks = []
+    for column in time_columns:
+        heading = table.name_column(column)
+        stamps = table.values[:, column]
+        unit = headings.time_unit(heading)
+        if measured := measure_rate(stamps, unit, rate):
+            guess = None if unit else describe_unit(heading, stamps, *measured)
+            guess = guess._replace(uptime_unit=None) if guess and rate else guess
+            seconds = stamps * headings.SECONDS_IN[measured[1]]
+            clocks.append(_Clock(seconds, measured[0], guess, is_local=False))
+    dates = table.clock
+    if dates and not dates.unreadable and (measured := measure_rate(dates.seconds, "s")):
+        clocks.append(_Clock(dates.seconds, measured[0], None, dates.is_local))
+    return clocks
 
 
 def _rank_clock(clock: _Clock) -> tuple[bool, float]:
@@ -177,41 +217,54 @@ def _find_origin(clock: _Clock, clocks: Sequence[_Clock]) -> float | None:
     dates = max((other.seconds for other in clocks), key=np.nanmax)
     if dates is clock.seconds or abs(np.nanmin(clock.seconds)) * clock.rate > _MAX_JITTER_PERIODS:
         return None
-    # A coarse clock is exact only where it ticks.
-    ticks = np.flatnonzero(np.abs(np.diff(dates)) > 0) + (0 if runs_backwards(dates) else 1)
+    # A coarse clock is exact only after it ticks, and the arrival of a packet only at its end.
+    are_packets = bool(count_packet_readings(np.sort(dates[np.isfinite(dates)]), clock.rate))
+    ticks = np.flatnonzero(np.abs(np.diff(dates)) > 0) + (runs_backwards(dates) == are_packets)
     return float(np.nanmedian((dates - clock.seconds)[ticks]))
 
 
-def _share_clock(logs: Sequence[SensorLog]) -> list[SensorLog]:
-    """Return the `logs` with their times in one unit, and from one origin."""
-    longest_span = max(np.ptp(log.seconds) for log in logs)
-    # A slow sensor's milliseconds look like a fast one's microseconds, but for the log's length.
-    logs = [
-        replace(log, seconds=log.seconds * _UNIT_FACTOR, rate=log.rate / _UNIT_FACTOR)
-        if not log.is_unit_stated and 0.5 < _UNIT_FACTOR * np.ptp(log.seconds) / longest_span < 2
-        else log
-        for log in logs
-    ]
+def _adapt_unit(log: SensorLog, model: SensorLog) -> SensorLog:
+    """Return `log` in the unit that gives it the length of the log `model`, or else its times.
+
+    By themselves, a slow sensor's milliseconds look like a fast one's microseconds.
+    """
+    if log.guess is None:
+        return log
+    for measure in (np.ptp, np.max):
+        for unit in ("s", "ms", "us", "ns"):
+            factor = headings.SECONDS_IN[unit] / headings.SECONDS_IN[log.guess.unit]
+            if (
+                measure(model.seconds) / 2
+                < factor * measure(log.seconds)
+                < 2 * measure(model.seconds)
+            ):
+                return replace(log, seconds=log.seconds * factor, rate=log.rate / factor)
+    return log
+
+
+def _share_clock(logs: Sequence[SensorLog], guess: UnitGuess | None) -> list[SensorLog]:
+    """Return the `logs` with their times from one origin. `guess` is that of their unit.
+
+    Raises:
+        ClockMismatch: their clocks may differ.
+    """
     origins = [log.origin for log in logs if log.origin is not None]
+    are_starts_dated = len(origins) == len(logs)
     # Each origin is known only to within a reading.
-    if len(origins) < len(logs) or np.ptp(origins) * min(log.rate for log in logs) <= 1:
-        return logs
+    if are_starts_dated and np.ptp(origins) * min(log.rate for log in logs) > 1:
+        logs = [
+            replace(log, seconds=log.seconds + (origin - origins[0]))
+            for log, origin in zip(logs, origins, strict=True)
+        ]
+    # If the stamps are an uptime, a second is longer in these times.
+    second = 1.0
+    if guess and guess.uptime_unit:
+        second = headings.SECONDS_IN[guess.unit] / headings.SECONDS_IN[guess.uptime_unit]
+    spans = [log.to_span() for log in logs]
+    shifts = find_shifts(spans, second, are_starts_dated=are_starts_dated)
     return [
-        replace(log, seconds=log.seconds + (origin - origins[0]))
-        for log, origin in zip(logs, origins, strict=True)
+        replace(log, seconds=log.seconds + shift) for log, shift in zip(logs, shifts, strict=True)
     ]
-
-
-def _spread_equal_stamps(seconds: Array, rate: float) -> Array:
-    """Return rising times: readings with one stamp follow each other until the next stamp."""
-    firsts = np.flatnonzero(np.diff(seconds, prepend=-np.inf))
-    counts = np.diff(firsts, append=len(seconds))
-    steps = np.minimum(np.diff(seconds[firsts], append=np.inf) / counts, 1 / rate)
-    ranks = np.arange(len(seconds)) - firsts.repeat(counts)
-    starts = seconds[firsts]
-    if counts[0] > 1 and len(starts) > 1:  # the log has begun between two ticks of its clock
-        starts[0] = starts[1] - counts[0] * steps[0]
-    return np.asarray(starts.repeat(counts) + ranks * steps.repeat(counts))
 
 
 def join_by_time(logs: Sequence[SensorLog]) -> Table:
@@ -220,14 +273,17 @@ def join_by_time(logs: Sequence[SensorLog]) -> Table:
     Its lines are those of the first log. Labels and groups come from the first that has any.
 
     Raises:
-        UsageError: the logs have no time in common, or the table would be too large.
+        UsageError: their clocks may differ, they have no time in common, or the table would be
+            too large.
     """
-    logs = _share_clock(logs)
+    # A stated unit is the surest, and then that of the fastest sensor.
+    model = max(logs, key=lambda log: (log.guess is None, len(log.seconds)))
+    logs = _share_clock([_adapt_unit(log, model) for log in logs], model.guess)
     top_rate = max(log.rate for log in logs)
     fastest = next(log for log in logs if log.rate >= top_rate * (1 - RATE_TOLERANCE))
     is_covered = np.logical_and.reduce([log.covers(fastest.seconds) for log in logs])
     if np.count_nonzero(is_covered) < _MIN_COMMON_READINGS:
-        raise _refuse_disjoint_logs(logs)
+        raise refuse_disjoint_spans([log.to_span() for log in logs])
     times = fastest.seconds[is_covered]
     if len(times) * sum(log.table.values.shape[1] for log in logs) > _MAX_VALUES:
         raise UsageError(
@@ -238,7 +294,8 @@ def join_by_time(logs: Sequence[SensorLog]) -> Table:
     even_times = fastest.remove_jitter()[is_covered]
     columns = {_TIME_HEADING: times}
     for log, table in zip(logs, tables, strict=True):
-        is_in_step = np.array_equal(log.seconds[log.find_nearest_rows(times)], times)
+        lags = log.seconds[log.find_nearest_rows(times)] - times
+        is_in_step = np.abs(lags).max() * log.rate <= _MAX_ROUNDING_PERIODS
         values = table.values if is_in_step else _interpolate(log, even_times, table.values)
         columns |= {
             heading: values[:, column]
@@ -263,6 +320,9 @@ def join_by_time(logs: Sequence[SensorLog]) -> Table:
         has_subjects=grouped.has_subjects,
         label_column=labelled.label_column,
         group_column=grouped.group_column,
+        # The rate of the whole data set settles a doubt, so it is joined again with that.
+        is_plain=not (model.guess and model.guess.uptime_unit),
+        unit_guess=model.guess,
     )
 
 
@@ -312,7 +372,7 @@ def _is_signal(table: Table, column: int) -> bool:
 
 
 def _list_remarks(logs: Sequence[SensorLog], common_seconds: float) -> tuple[str, ...]:
-    rates = join_names([f"{log.sensor} ({log.rate:,.4g} Hz)" for log in logs])
+    rates = join_names([f"{log.sensor} at {log.rate:,.4g} Hz" for log in logs])
     remarks = [f"the files of the sensors {rates} were joined by their time stamps"]
     for log in logs:
         remarks += (f"in the file of {log.sensor}: {remark}" for remark in log.table.remarks)
@@ -322,15 +382,3 @@ def _list_remarks(logs: Sequence[SensorLog], common_seconds: float) -> tuple[str
                 "none at their time"
             )
     return tuple(remarks)
-
-
-def _refuse_disjoint_logs(logs: Sequence[SensorLog]) -> UsageError:
-    """Return the error that names the log that ends first, and the one that begins last."""
-    earliest = min(logs, key=lambda log: log.seconds[-1])
-    latest = max((log for log in logs if log is not earliest), key=lambda log: log.seconds[0])
-    spans = [f"{log.seconds[0]:,.2f} to {log.seconds[-1]:,.2f} s" for log in (earliest, latest)]
-    return UsageError(
-        Code.SENSORS_DO_NOT_OVERLAP(
-            file=earliest.name, other=latest.name, times=spans[0], other_times=spans[1]
-        )
-    )

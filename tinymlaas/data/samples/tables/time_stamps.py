@@ -17,7 +17,7 @@ import numpy as np
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
 from tinymlaas.data.samples.numbers import is_whole
-from tinymlaas.data.samples.tables.headings import SECONDS_IN
+from tinymlaas.data.samples.tables.headings import SECONDS_IN, mentions_date
 from tinymlaas.models.arrays import Array
 
 # A step of over this many usual steps is a gap. One missing reading makes 2, and jitter stays
@@ -33,6 +33,22 @@ _PACKET_STEP_FACTOR = 5  # between the pause after a packet and the steps within
 _MAX_PACKET_READINGS = 128  # of a slow link; a sensor that wakes up now and then records more
 _MAX_PACKET_SECONDS = 2.2
 _SINCE_1970 = (1e9, 4e9)  # seconds, from 2001 to 2096
+_UNITS = ("s", "ms", "us", "ns")
+# Dates that lie further apart may as well be the uptime of a fast sensor, in a smaller unit.
+_MAX_CERTAIN_DATE_SECONDS = 1.5
+_MINUTE_TOLERANCE_SECONDS = 2
+
+
+class UnitGuess(NamedTuple):
+    """The `unit` that was inferred for the stamps under a `heading`.
+
+    If that makes them dates, but they may as well count from a device's start, `uptime_unit` is
+    their unit in that case.
+    """
+
+    heading: str
+    unit: str
+    uptime_unit: str | None = None
 
 
 @dataclass(frozen=True)
@@ -136,11 +152,13 @@ def check_timing(
     return LogTiming(backwards, rate, tuple(filter(None, (*remarks, guessed))), seconds, start)
 
 
-def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
+def measure_rate(
+    stamps: Array, unit: str | None, known_rate: float | None = None
+) -> tuple[float, str] | None:
     """Return the rate in hertz that time `stamps` show, and their unit; None if they show none.
 
-    Without a `unit` it is the one that makes them a Unix time. Otherwise it is the largest unit
-    that gives more than about 1 Hz.
+    Without a `unit` it is the one that gives roughly the `known_rate`, or else the one that makes
+    them a Unix time. Otherwise it is the largest unit that gives more than about 1 Hz.
     """
     stamps = stamps[np.isfinite(stamps)]
     steps = np.diff(stamps)
@@ -148,17 +166,35 @@ def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
     if (steps > 0).sum() < 2:
         return None
     period = _mean_period(steps, _find_usual_step(steps, 0.9))[0]
-    units = ("s", "ms", "us", "ns")
+    unit = unit or (_find_unit_for_rate(stamps, period, known_rate) if known_rate else None)
     (first, last) = _SINCE_1970
     # A counter of nanoseconds or microseconds since the start reaches such numbers too.
-    dated = [x for x in units if first < stamps[0] * SECONDS_IN[x] < last]
+    dated = [x for x in _UNITS if first < stamps[0] * SECONDS_IN[x] < last]
     dated = [x for x in dated if period * SECONDS_IN[x] <= _MAX_PERIOD_SECONDS]
     if unit is None and not dated and is_whole(steps) and period <= 1:
         return None  # it counts rows, or whole seconds
     slowest = 1 if is_whole(steps) else 2  # a clock of 1 Hz has jitter
-    fast = (candidate for candidate in units if period * SECONDS_IN[candidate] < slowest)
-    unit = unit or next(iter(dated), None) or next(fast, None)
+    unit = unit or next(iter(dated), None) or _find_fast_unit(period, slowest)
     return None if unit is None else (1 / (period * SECONDS_IN[unit]), unit)
+
+
+def _find_fast_unit(period: float, max_seconds: float) -> str | None:
+    return next((unit for unit in _UNITS if period * SECONDS_IN[unit] < max_seconds), None)
+
+
+def describe_unit(heading: str, stamps: Array, rate: float, unit: str) -> UnitGuess:
+    """Return the guess of a `unit` for which the `stamps` show this `rate`, with any doubt.
+
+    An uptime of 12 to 46 days has the digits of a date, in a unit that is 1,000 times as large.
+    Whole minutes between the readings speak for dates, and so may the `heading`.
+    """
+    seconds = 1 / rate
+    first, last = _SINCE_1970
+    is_date = first < np.nanmax(stamps) * SECONDS_IN[unit] < last
+    has_minutes = abs(seconds - 60 * max(round(seconds / 60), 1)) <= _MINUTE_TOLERANCE_SECONDS
+    if not is_date or seconds <= _MAX_CERTAIN_DATE_SECONDS or has_minutes or mentions_date(heading):
+        return UnitGuess(heading, unit)
+    return UnitGuess(heading, unit, _find_fast_unit(seconds / SECONDS_IN[unit], 0.9))
 
 
 def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> Array:
@@ -285,7 +321,7 @@ def _measure_packets(
     even_stamps = (
         stamps[starts].repeat(sizes) + (np.arange(len(stamps)) - starts.repeat(sizes)) * step
     )
-    if (measured := measure_rate(even_stamps, unit)) is None:
+    if (measured := measure_rate(even_stamps, unit, rate)) is None:
         return None
     # `pause_share` is the share of a period that passes between packets. A fast link has short
     # periods. A slow link has steady, small packets, which may as well be bursts.
@@ -361,14 +397,18 @@ def _guess_time_unit(stamps: Array, period: float, model_rate: float) -> str | N
     The unit is the one that gives roughly the `model_rate` in Hz, or else the one that makes the
     first stamp a Unix time between 2001 and 2096.
     """
-    units = ("s", "ms", "us", "ns")
+    first, last = _SINCE_1970
+    dated = (unit for unit in _UNITS if first < stamps[0] * SECONDS_IN[unit] < last)
+    return _find_unit_for_rate(stamps, period, model_rate) or next(dated, None)
+
+
+def _find_unit_for_rate(stamps: Array, period: float, rate: float) -> str | None:
+    """Return the unit in which `stamps` that are `period` apart have roughly this `rate`."""
 
     def distance(unit: str) -> float:
-        return abs(log(period) + log(SECONDS_IN[unit] * model_rate))
+        return abs(log(period) + log(SECONDS_IN[unit] * rate))
 
-    nearest = min(units, key=distance)
+    nearest = min(_UNITS, key=distance)
     counts_rows = bool((np.diff(stamps) == 1).all())
-    if distance(nearest) <= (RATE_TOLERANCE if counts_rows else log(_MAX_GUESS_RATIO)):
-        return nearest
-    first, last = _SINCE_1970
-    return next((unit for unit in units if first < stamps[0] * SECONDS_IN[unit] < last), None)
+    max_distance = RATE_TOLERANCE if counts_rows else log(_MAX_GUESS_RATIO)
+    return nearest if distance(nearest) <= max_distance else None

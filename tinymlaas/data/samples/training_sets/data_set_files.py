@@ -35,7 +35,7 @@ from tinymlaas.data.samples.folders.label_lists import (
 )
 from tinymlaas.data.samples.folders.log_reading import read_log_bytes
 from tinymlaas.data.samples.folders.sample_folders import Folder, LogFolder
-from tinymlaas.data.samples.folders.sensor_files import SensorFile
+from tinymlaas.data.samples.folders.sensor_files import SensorFile, locate_sensor
 from tinymlaas.data.samples.formats.edge_impulse import Period
 from tinymlaas.models.arrays import Array
 
@@ -116,6 +116,7 @@ class FileList:
         is_exact: Whether the rows are the user's index. Rows that overlap or reach beyond their
             file are then refused, and not shortened.
         left_out: The recordings that are not read, and the folders of classes that have none.
+        pattern: The user's ``--file-pattern``, for advice that corrects it.
     """
 
     root: Path
@@ -127,6 +128,7 @@ class FileList:
     unused: Sequence[IndexRow] = field(default=(), repr=False)
     is_exact: bool = False
     left_out: LeftOut = field(default_factory=LeftOut)
+    pattern: str | None = None
 
     @property
     def joined_names(self) -> set[str]:
@@ -161,7 +163,10 @@ def _iter_files(root: Path, split: Split, folder: Folder | LogFolder) -> Iterato
         elif folder.periods:
             file = replace(file, periods=folder.periods[index])
         else:
-            file = replace(file, sensor_files=folder.sensor_files.get(path, ()))
+            # The split's folder has named them without its own name.
+            own_files = folder.sensor_files.get(path, ())
+            sensor_files = [locate_sensor(root, x.sensor, x.path) for x in own_files]
+            file = replace(file, sensor_files=sensor_files)
         yield file
 
 

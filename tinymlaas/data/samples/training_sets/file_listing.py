@@ -337,15 +337,38 @@ def _list_files(
         # A model may be meant for each sensor or channel, and its classes may be named like them.
         doubts = find_sensor_doubts(files, choice.pattern, needs_twins=True)
         files = replace(files, notes=[*doubts, *files.notes])
-    files = replace(files, notes=[*_describe_other_kinds(files, paths), *files.notes])
+    kind_notes = _describe_other_kinds(files, paths)
+    # Where a pattern chooses among the files in each take's folder, other takes may be zipped.
+    zipped_takes = [
+        name
+        for name in (_list_zipped_takes(files, paths) if has_pattern else ())
+        if any(paths[name].is_relative_to(split.folder) for split, _ in splits)
+    ]
+    if zipped_takes:
+        advice = "unpack each ZIP file into a folder of its name"
+        kind_notes.append(describe_left_out(zipped_takes, advice))
+    files = replace(files, notes=[*kind_notes, *files.notes])
     reason = "no list or track gives a class" if listed_files else None
     # Where a list gives the classes, folders are none. Its unused rows are the user's choice.
     classes = {x.path: None if x.label is None or x.rows else str(x.label) for x in files.files}
     classes |= {paths[row.file]: None for row in files.unused}
     classes |= {paths[name]: None for name in files.joined_names}
     left_out = _find_omissions([split for split, _ in splits], paths, classes, choice)
-    files = replace(files, left_out=left_out)
+    files = replace(files, left_out=left_out.add(files=len(zipped_takes)), pattern=choice.pattern)
     return data_set_files.name_unused_files(files, paths, used_lists, reason)
+
+
+def _list_zipped_takes(files: FileList, paths: Mapping[str, Path]) -> list[str]:
+    """Return the ZIP files that lie as deep as the folders of the `files`, and are not unpacked."""
+    take_folders = {file.path.parent for file in files.files}
+    depths = {len(folder.parts) for folder in take_folders}
+    return [
+        name
+        for name, path in paths.items()
+        if file_types.ZIP.has_suffix(name)
+        and len(path.parts) in depths
+        and path.with_suffix("") not in take_folders
+    ]
 
 
 def _describe_other_kinds(files: FileList, paths: Mapping[str, Path]) -> list[str]:

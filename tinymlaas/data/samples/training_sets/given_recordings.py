@@ -26,6 +26,7 @@ from tinymlaas.data.samples.numbers import is_whole
 from tinymlaas.data.samples.tables.number_notation import is_number
 from tinymlaas.data.samples.training_sets import whole_data_set as whole
 from tinymlaas.data.samples.training_sets.copies import ignore_split, remove_copies
+from tinymlaas.data.samples.training_sets.log_survey import MIN_SENSOR_RATE
 from tinymlaas.data.samples.training_sets.lost_classes import settle_lost_classes
 from tinymlaas.data.samples.training_sets.recording_order import sort_by_time
 from tinymlaas.data.samples.training_sets.recording_reader import (
@@ -46,8 +47,7 @@ _ROWS_LOOKED_AT = 2000
 _MIN_CORRELATION = 0.3  # of a signal's successive readings
 _STRONG_CORRELATION = 0.65  # a tone has at least 0.71, at one of the first three lags
 _MIN_TURNING_SHARE = 0.1  # of the rows in which a signal rises, and of those in which it falls
-# Time stamps that are a minute or more apart may well say when each sample was taken.
-_MIN_SENSOR_RATE = 0.02
+_MIN_FILES_OF_LOGS = 5  # for each class; a training on fewer asks for more recordings
 _MIN_SOUND_RATE = 8000
 
 
@@ -161,9 +161,15 @@ def _measure_longest(data: DataSet) -> int:
 
 def _list_hints(data: DataSet, options: ReadOptions) -> list[str]:
     """Return notes on data that seems meant for --table or --regression."""
-    has_sensor_rate = options.rate is not None or (data.rate or 0) >= _MIN_SENSOR_RATE
-    is_table = not has_sensor_rate and _has_unrelated_rows(data)
-    hints: list[str] = [Code.LOOKS_LIKE_TABLE()] if is_table else []
+    has_sensor_rate = options.rate is not None or (data.rate or 0) >= MIN_SENSOR_RATE
+    # A table has a file for each split, or for each class in each split.
+    file_count = len({recording.file for recording in data.recordings})
+    class_count = len({(x.split, x.class_number) for x in data.recordings})
+    has_table_files = file_count <= max(MAX_TABLE_FILES, class_count)
+    has_few_files = has_table_files or file_count < _MIN_FILES_OF_LOGS * class_count
+    hints = list[str]()
+    if not has_sensor_rate and has_few_files and _has_unrelated_rows(data):
+        hints.append(Code.LOOKS_LIKE_TABLE() if has_table_files else Code.MAY_BE_TABLE())
     are_numbers = all(is_number(name) for name in data.classes)
     are_whole = all(name.removeprefix("-").isdecimal() for name in data.classes)
     if are_numbers and (len(data.classes) > _MANY_NUMBERED_CLASSES or not are_whole):
@@ -178,8 +184,6 @@ def _has_unrelated_rows(data: DataSet) -> bool:
     """
     longest = max(data.recordings, key=lambda recording: len(recording.readings))
     if longest.is_window or min(longest.readings.shape) < 2:
-        return False
-    if len({recording.file for recording in data.recordings}) > MAX_TABLE_FILES:
         return False
     # Each class's mean is removed, so that a table which is sorted by class looks like no signal.
     deviations_by_class = defaultdict[int, list[Array]](list)

@@ -229,7 +229,7 @@ class LogIndexer:
         source = self._log.source
         if source is None or source.stamps is None or not (np.diff(source.stamps) >= 0).all():
             return None, 0.0
-        if (measured := measure_rate(source.stamps, source.unit)) is None:
+        if (measured := measure_rate(source.stamps, source.unit, self._rate)) is None:
             return None, 0.0
         seconds = source.stamps * SECONDS_IN[measured[1]]
         # Readings that share a stamp are spread evenly up to the next one.

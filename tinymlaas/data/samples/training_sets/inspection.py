@@ -35,7 +35,7 @@ def summarise_data_set(
         UsageError: it cannot be read, or could be read in several ways.
     """
     try:
-        data_set = read_data_set(path, options)
+        data_set = read_data_set(path, replace(options, are_roles_shown=True))
     except HasPictures:
         if options.index is not None or save_index is not None:
             raise UsageError(

@@ -9,10 +9,12 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
+from math import log as logarithm
 
 import numpy as np
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import NO_COLUMN
 from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.results.data_set_summary import ColumnRole, ColumnUse
@@ -37,6 +39,7 @@ from tinymlaas.data.samples.tables.number_roles import has_spare_columns, take_r
 from tinymlaas.data.samples.tables.parsed_table import ColumnSelection, Table
 from tinymlaas.data.samples.tables.row_tags import drop_window_tags
 from tinymlaas.data.samples.tables.time_columns import find_unusual_times
+from tinymlaas.data.samples.tables.time_stamps import UnitGuess
 from tinymlaas.data.samples.training_sets.role_rules import (
     COUNTED_TAKES,
     SELDOM_CHANGING,
@@ -55,6 +58,8 @@ _MIN_ROWS = 64
 _MAX_AXES = 12
 # A column with more different numbers is not offered as one of people.
 _MAX_PEOPLE = 200
+MIN_SENSOR_RATE = 0.02
+"""Time stamps that are a minute or more apart may well say when each sample was taken."""
 
 
 @dataclass(frozen=True)
@@ -99,7 +104,7 @@ def survey_logs(
     For a model that takes `model_size` values, the rules only choose among spare columns.
 
     Raises:
-        UsageError: a column may hold labels or not.
+        UsageError: a column may hold labels or not, or the time stamps may be dates or not.
     """
     parsed = dict[str, Table]()
     logs = _peek_usual_logs(open_log, classes_of_logs, signal, parsed, has_samples=has_samples)
@@ -107,7 +112,13 @@ def survey_logs(
         survey = Survey(signal)
     else:
         logs_with_roles = _take_roles(logs, signal)
-        survey = _judge_logs(logs_with_roles, signal, input_columns, has_samples=has_samples)
+        survey = _judge_logs(
+            logs_with_roles,
+            signal,
+            input_columns,
+            has_samples=has_samples,
+            needs_rate=not model_size,
+        )
         if logs and not (model_size or signal.group or logs[0].table.has_subjects):
             offer = _offer_group_column([log.table for log in logs_with_roles], survey.columns)
             survey = replace(survey, notes=(*survey.notes, *offer))
@@ -130,10 +141,12 @@ def _judge_logs(
     kept_columns: Sequence[str],
     *,
     has_samples: bool,
+    needs_rate: bool,
 ) -> Survey:
     """Choose the inputs, the labels and the rate of `logs` with one layout; see `survey_logs`.
 
-    `kept_columns` are its `input_columns`. A table's `words` are its labels.
+    `kept_columns` are its `input_columns`. A table's `words` are its labels. Logs for a model
+    are read at its rate or as they are, so `needs_rate` is false for them.
     """
     if not logs:  # reading them says why
         return Survey(replace(signal, width=signal.width or 1))
@@ -180,7 +193,7 @@ def _judge_logs(
             signal = replace(signal, label=first.label_column)
         return replace(survey, signal=replace(signal, width=None, rate=None, columns=axes))
     # A log also has a rate, and a number of axes.
-    rate = _measure_rate(tables, replace(roles, data=inputs), signal, notes)
+    rate = _measure_rate(tables, replace(roles, data=inputs), signal, notes, needs_rate=needs_rate)
     survey = replace(
         survey, notes=tuple(notes), has_subjects=first.has_subjects, group_column=first.group_column
     )
@@ -531,11 +544,19 @@ def _count_interleaved_axes(windows: Array) -> int:
 
 
 def _measure_rate(
-    tables: Sequence[Table], roles: ColumnRoles, signal: ColumnSelection, notes: list[str]
+    tables: Sequence[Table],
+    roles: ColumnRoles,
+    signal: ColumnSelection,
+    notes: list[str],
+    *,
+    needs_rate: bool,
 ) -> float | None:
     """Return the sample rate in hertz: the user's, or the median by the `tables`' time stamps.
 
     Returns None if neither is known. If the time's unit was guessed, `notes` gets a remark.
+
+    Raises:
+        UsageError: the caller `needs_rate`, and no log shows whether the stamps are dates.
     """
     if not roles.times:
         votes = Counter(
@@ -544,10 +565,48 @@ def _measure_rate(
             for column in find_unusual_times(table, (*roles.data, roles.label))
         )
         roles = replace(roles, times=[column for column, _ in votes.most_common(1)])
-    measured = sorted(filter(None, (find_log_rate(table, roles) for table in tables)))
+    measured = [*filter(None, (find_log_rate(table, roles) for table in tables))]
     if signal.rate or not measured:
         return signal.rate
-    rate, guess = measured[len(measured) // 2]
-    notes += [guess] if guess else []
+    # A log whose unit is certain settles that of the others.
+    if certain := [rate for rate, guess in measured if not (guess and guess.uptime_unit)]:
+        measured = [_choose_unit(*pair, float(np.median(certain))) for pair in measured]
+    rate, guess = sorted(measured, key=lambda pair: pair[0])[len(measured) // 2]
+    if guess and guess.uptime_unit and needs_rate:
+        raise _refuse_unit(rate, guess)
+    if guess:
+        notes.append(
+            f"'{guess.heading[:40]}' was taken to be in {guess.unit}; if it is not, give --rate"
+        )
     # Round to three significant digits; audio needs five, as in 22,050 Hz.
     return float(f"{rate:.5g}" if tables[0].is_sound else f"{rate:.3g}")
+
+
+def _to_uptime_rate(date_rate: float, guess: UnitGuess) -> float:
+    seconds_in = headings.SECONDS_IN
+    return date_rate * seconds_in[guess.unit] / seconds_in[guess.uptime_unit or guess.unit]
+
+
+def _choose_unit(
+    rate: float, guess: UnitGuess | None, usual_rate: float
+) -> tuple[float, UnitGuess | None]:
+    """Return a log's `rate` and `guess` as dates or as an uptime, whichever suits `usual_rate`."""
+    if guess is None or guess.uptime_unit is None:
+        return rate, guess
+    choices = ((rate, guess.unit), (_to_uptime_rate(rate, guess), guess.uptime_unit))
+    rate, unit = min(choices, key=lambda choice: abs(logarithm(choice[0] / usual_rate)))
+    return rate, UnitGuess(guess.heading, unit)
+
+
+def _refuse_unit(date_rate: float, guess: UnitGuess) -> UsageError:
+    may_be_table = date_rate < MIN_SENSOR_RATE
+    return UsageError(
+        Code.DATES_OR_UPTIME(
+            column=f"'{guess.heading[:40]}'",
+            date_unit=guess.unit,
+            uptime_unit=str(guess.uptime_unit),
+            date_rate=float(f"{date_rate:.3g}"),
+            uptime_rate=float(f"{_to_uptime_rate(date_rate, guess):.3g}"),
+            advice=". If each row is a sample of its own, give --table" if may_be_table else "",
+        )
+    )

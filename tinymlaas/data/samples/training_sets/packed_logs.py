@@ -36,11 +36,16 @@ _ROWS = "log_rows"  # `LogFolder.is_exact` and `LogFolder.rows`, as JSON
 # The arrays that `pack_periods` writes. A period is a labelled part of a log.
 _PERIODS = "log_periods"
 _PERIOD_LABELS = "log_period_labels"
+_PATTERN = "log_pattern"  # `FileList.pattern`, as UTF-8
+_MAX_PATTERN_BYTES = 1 << 10
 _MAX_NAME_BYTES = 1 << 28
 
 
-def pack_logs(folder: LogFolder) -> dict[str, Any]:
+def pack_logs(folder: LogFolder, pattern: str | None = None) -> dict[str, Any]:
     """Return the arrays with the bytes, the names and the rows of a folder's logs.
+
+    The `pattern` that joins their sensors only serves advice. A job's samples leave it out, since
+    stored digests are of their bytes.
 
     Raises:
         UsageError: a file cannot be read, or they are too large together.
@@ -61,6 +66,8 @@ def pack_logs(folder: LogFolder) -> dict[str, Any]:
     arrays[_NAMES_OF_CUT_LOGS if are_cut else NAMES] = names
     if any(map(file_types.NPZ.has_suffix, names)):
         arrays |= {LOGS: ~np.frombuffer(content, np.uint8), _INVERTED: True}
+    if pattern and folder.sensor_files:
+        arrays[_PATTERN] = np.frombuffer(pattern.encode(errors="replace"), np.uint8)
     if any(folder.rows):
         arrays[_ROWS] = np.frombuffer(json.dumps((folder.is_exact, folder.rows)).encode(), np.uint8)
     return arrays
@@ -103,7 +110,10 @@ def unpack_logs(packed: Arrays, name: str) -> FileList:
         )
         for index, (start, end) in enumerate(pairwise([0, *sizes.cumsum()]))
     ]
-    return FileList(Path(), files, is_audio=False, is_exact=is_exact)
+    pattern = None
+    if _PATTERN in packed.names and packed.head(_PATTERN).bytes <= _MAX_PATTERN_BYTES:
+        pattern = np.asarray(packed.get(_PATTERN)).tobytes().decode(errors="replace")
+    return FileList(Path(), files, is_audio=False, is_exact=is_exact, pattern=pattern)
 
 
 def _read_rows(packed: Arrays, count: int, name: str) -> tuple[bool, list[list[IndexRow]]]:

@@ -6,6 +6,7 @@ import statistics
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import groupby
 from pathlib import Path
 from typing import NamedTuple, TypeVar
@@ -31,6 +32,7 @@ from tinymlaas.data.samples.folders.log_reading import (
     peek_table,
     read_log_file,
 )
+from tinymlaas.data.samples.folders.pattern_advice import write_sensors_option
 from tinymlaas.data.samples.folders.sample_folders import FolderChoice, SoundEntry
 from tinymlaas.data.samples.formats.file_formats import Arrays, Original
 from tinymlaas.data.samples.formats.sound import (
@@ -40,6 +42,7 @@ from tinymlaas.data.samples.formats.sound import (
     resampled_note,
 )
 from tinymlaas.data.samples.groups import is_constant, number_groups, number_recordings, to_names
+from tinymlaas.data.samples.tables.clock_offsets import ClockMismatch
 from tinymlaas.data.samples.tables.headings import is_subject
 from tinymlaas.data.samples.tables.parsed_table import (
     ColumnSelection,
@@ -414,6 +417,11 @@ class RecordingReader:
             return self._read_wav(file, None if file.is_cut else max_samples)
         try:
             log = self._read_log(self._open_surveyed(file), self._signal)
+        except ClockMismatch as error:
+            write_option = partial(
+                write_sensors_option, pattern=self._list.pattern, has_index=self.is_exact
+            )
+            raise UsageError(error.explain(write_option)) from None
         except UnfitLog:
             # The survey has replaced the numbers in --columns by the usual headings.
             if not (self.is_exact and self._options.columns):
@@ -482,6 +490,8 @@ class RecordingReader:
 
 def _describe_loss(error: UsageError) -> str:
     """Return the note on a file that is left out because of `error`."""
+    if Code.CLOCKS_MAY_DIFFER.matches(error.reasons[0]):
+        return f"a clock is in doubt, so the file was left out. {error.reasons[0]}"
     if isinstance(error, UnexpectedColumns):
         return f"{error.reasons[0]}, and mark the file as used in an index; it was left out"
     return describe_left_out_file(error)
