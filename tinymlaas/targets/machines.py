@@ -42,6 +42,19 @@ class InstructionClock:
 
 
 @dataclass(frozen=True)
+class VectorUnit:
+    """Vector instructions that the emulator lacks.
+
+    Attributes:
+        model: The source file of the harness that executes them.
+        memories: The addresses of the emulator's one or two blocks of memory.
+    """
+
+    model: str
+    memories: tuple[range, ...]
+
+
+@dataclass(frozen=True)
 class Machine:
     """One machine of an emulator.
 
@@ -57,6 +70,7 @@ class Machine:
         stack_bytes: The size of the stack. It is smaller if there is less memory.
         support: Further source files that the harness needs on this machine.
         unicorn_cpu: Unicorn's constant for its core, if Unicorn has that.
+        vector_unit: The vector instructions that one of the `support` files adds.
     """
 
     name: str
@@ -70,6 +84,7 @@ class Machine:
     stack_bytes: int = 64 * 1024
     support: tuple[str, ...] = ()
     unicorn_cpu: str = ""
+    vector_unit: VectorUnit | None = None
 
 
 def _flash_region(origin: int, length: int, name: str = "flash") -> MemoryRegion:
@@ -164,6 +179,7 @@ VIRT_WITH_PIE = replace(
     VIRT_WITH_FPU,
     clock=replace(VIRT.clock, defines=("P4_PIE_MODEL",)),
     support=("traps_riscv.S", "p4_pie_model.c"),
+    vector_unit=VectorUnit("p4_pie_model.c", (range(0x80000000, 0x88000000),)),
 )
 # Of QEMU's Xtensa cores this one is nearest to an ESP32: it has the FPU, MAC16 and loops.
 XTENSA_SIM = Machine(
@@ -176,4 +192,5 @@ XTENSA_SIM = Machine(
     ram=_ram(0x03000000, 64 * _MIB),
     weights=_flash_region(0x01000000, 32 * _MIB, "weights"),
     support=("traps_xtensa.S", "pie_model.c"),
+    vector_unit=VectorUnit("pie_model.c", (range(128 * _MIB), range(0xFE000000, 0xFF000000))),
 )

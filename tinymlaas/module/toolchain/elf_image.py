@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -183,6 +183,14 @@ def symbol_size(path: Path, name: str) -> int:
         table = _open_elf(file).get_section_by_name(".symtab")
         symbols = table.get_symbol_by_name(name) if table is not None else None
         return int(symbols[0]["st_size"]) if symbols else 0
+
+
+def symbol_addresses(path: Path, names: Sequence[str]) -> list[int]:
+    """Return the address of each of the symbols `names` in the executable `path`; 0 if absent."""
+    with path.open("rb") as file:
+        table = _open_elf(file).get_section_by_name(".symtab")
+        addresses = {symbol.name: int(symbol["st_value"]) for symbol in table.iter_symbols()}
+    return [addresses.get(name, 0) for name in names]
 
 
 def function_at(path: Path, address: int) -> str | None:

@@ -1,4 +1,7 @@
-"""Compiles the libraries that count and trace inside QEMU and Unicorn, once for each host."""
+"""Compiles the libraries that run inside QEMU and Unicorn, once for each host.
+
+They count and trace instructions, and execute the vector instructions of Espressif's chips.
+"""
 
 from __future__ import annotations
 
@@ -6,18 +9,27 @@ import platform
 import re
 import sys
 import sysconfig
+from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas import sandbox
+from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.module.toolchain import object_cache
 from tinymlaas.module.toolchain.cross_compilers import host_compiler
+from tinymlaas.module.verify.run_job import HARNESS_DIR
+from tinymlaas.module.verify.simulators import qemu
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import extras, tools, zig
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import record_of
+from tinymlaas.targets.machines import Machine
+from tinymlaas.targets.simulator_choice import UNICORN
 
 _SOURCE = Path(__file__).with_name("trace_plugin.c")
 _HOOKS = _SOURCE.with_name("unicorn_hooks.c")
 _TRACER = _SOURCE.with_name("tracer.h")
+_VECTOR_UNIT = _SOURCE.with_name("vector_unit.h")
 _LIBRARY = "trace.dll" if sys.platform == "win32" else "trace.so"
 _TIMEOUT = 120.0
 _ZIG_PROCESSORS = {"amd64": "x86_64", "arm64": "aarch64"}
@@ -30,9 +42,37 @@ def get_trace_plugin(emulator: str, cache: Path | None, source: Path = _SOURCE) 
     Raises:
         ToolchainError: the compiler failed.
     """
+    return _load_or_compile(source, emulator, host_compiler(), [_define_api(emulator)], cache)
+
+
+def get_simulator_library(
+    machine: Machine, target: CapabilityClass, cache: Path | None
+) -> bytes | None:
+    """Return the library that `machine` loads in every run of code for `target`, if there is one.
+
+    That is Unicorn's hooks, or a plugin for QEMU that executes vector instructions and can trace.
+    Without a C compiler for the host, the harness executes those itself, which is slower.
+
+    Raises:
+        ToolchainError: the compiler failed, or Unicorn needs one.
+    """
+    if machine.emulator == UNICORN:
+        return get_unicorn_hooks(cache)
+    record = record_of(target.core)
+    is_plain_esp32 = record.family is CoreFamily.XTENSA and not record.without_pie
+    if machine.vector_unit is None or is_plain_esp32:
+        return None
+    emulator = qemu.version(machine)
+    model = HARNESS_DIR / machine.vector_unit.model
+    flags = [_define_api(emulator), f'-DVECTOR_MODEL="../harness/{model.name}"']
+    included = (_VECTOR_UNIT, model, HARNESS_DIR / "port.h")
+    return _load_or_compile(_SOURCE, emulator, host_compiler(), flags, cache, included)
+
+
+def _define_api(emulator: str) -> str:
+    """Return the flag that names the interface of plugins for the QEMU with this version line."""
     major = re.search(r"version (\d+)", emulator)
-    api = 2 if major and int(major[1]) >= _SECOND_API else 1
-    return _load_or_compile(source, emulator, host_compiler(), [f"-DAPI_VERSION={api}"], cache)
+    return f"-DAPI_VERSION={2 if major and int(major[1]) >= _SECOND_API else 1}"
 
 
 def get_unicorn_hooks(cache: Path | None) -> bytes:
@@ -68,13 +108,19 @@ def _name_zig_target() -> str:
 
 
 def _load_or_compile(
-    source: Path, variant: str, compiler: list[str] | None, flags: list[str], cache: Path | None
+    source: Path,
+    variant: str,
+    compiler: list[str] | None,
+    flags: list[str],
+    cache: Path | None,
+    included: Sequence[Path] = (),
 ) -> bytes | None:
     """Return the library of `source`, from the cache or compiled; None if that needs a `compiler`.
 
     `variant` is a text that keeps the builds for different emulators or systems apart in the cache.
+    `included` are the files that `source` includes beside the tracer.
     """
-    contents = {path.name: path.read_bytes() for path in (source, _TRACER)}
+    contents = {path.name: path.read_bytes() for path in (source, _TRACER, *included)}
     key = object_cache.make_key((variant, platform.machine()), contents)
     library = object_cache.load(cache, key)
     if library is None and compiler is not None:

@@ -1,4 +1,5 @@
-/* A QEMU plugin that runs the tracer, and then removes itself. */
+/* A QEMU plugin that runs the tracer, and then removes it. With the macro VECTOR_MODEL it also runs
+ * an ESP32's vector instructions, and traces only if there is a file "trace.in". */
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -39,9 +40,11 @@ static void *zeroed(size_t count, size_t size) {
 
 static void write_text(const char *text) { fputs(text, out); }
 
+static void listen_to_translations(plugin_id id);
+
 static void end_trace(void) {
   fclose(out);
-  qemu_plugin_reset(self, NULL); /* further samples run at full speed */
+  qemu_plugin_reset(self, listen_to_translations); /* further samples run at full speed */
 }
 
 static void on_access(unsigned cpu, uint32_t info, uint64_t wide, void *unused) {
@@ -51,21 +54,28 @@ static void on_access(unsigned cpu, uint32_t info, uint64_t wide, void *unused) 
 
 static void on_block(unsigned cpu, void *block) { trace_block(block); }
 
-static void on_report(unsigned cpu, uint32_t info, uint64_t wide, void *kind) {
-  const uint32_t address = (uint32_t)wide;
-  if ((uintptr_t)kind == ACCESSED) {
+static void trace_report(uintptr_t kind, uint32_t address) {
+  if (kind == ACCESSED) {
     trace_access(address, 0);
   } else if (within(code, address)) {
     struct block **const block = &emulated[address - code.begin];
     if (!*block) {
       *block = zeroed(1, sizeof **block + sizeof address);
       (*block)->addresses[0] = address;
-      (*block)->end = address + ((uintptr_t)kind == RAN_4_BYTES ? 4 : 3);
+      (*block)->end = address + (kind == RAN_4_BYTES ? 4 : 3);
       (*block)->count = 1;
     }
     trace_block(*block);
   }
 }
+
+static void on_report(unsigned cpu, uint32_t info, uint64_t address, void *kind) {
+  trace_report((uintptr_t)kind, (uint32_t)address);
+}
+
+#ifdef VECTOR_MODEL
+#include "vector_unit.h"
+#endif
 
 static int is_thumb, is_xtensa;
 
@@ -97,7 +107,10 @@ static size_t size_of(void *instruction) {
 
 static void on_translation(plugin_id id, void *translated) {
   const size_t count = qemu_plugin_tb_n_insns(translated);
-  if (count == 0) return;
+#ifdef VECTOR_MODEL
+  watch_for_traps(translated, count);
+#endif
+  if (count == 0 || state == DONE) return;
   void *last = qemu_plugin_tb_get_insn(translated, count - 1);
   const uint32_t begin = (uint32_t)qemu_plugin_insn_vaddr(qemu_plugin_tb_get_insn(translated, 0));
   const uint32_t end = (uint32_t)(qemu_plugin_insn_vaddr(last) + size_of(last));
@@ -116,8 +129,20 @@ static void on_translation(plugin_id id, void *translated) {
   qemu_plugin_register_vcpu_tb_exec_cb(translated, on_block, NO_REGISTERS, block);
 }
 
+static void listen_to_translations(plugin_id id) {
+  qemu_plugin_register_vcpu_tb_trans_cb(id, on_translation);
+}
+
 int qemu_plugin_install(plugin_id id, const void *info, int argc, char **argv) {
   FILE *in = fopen("trace.in", "r");
+  listen_to_translations(id);
+#ifdef VECTOR_MODEL
+  if (argc != 1 || !start_vector_unit(argv[0])) return 1;
+  if (!in) {
+    state = DONE;
+    return 0;
+  }
+#endif
   out = fopen("trace.out", "w");
   if (!in || !out || fseek(in, 0, SEEK_END) != 0) return 1;
   uint32_t *settings = zeroed((size_t)ftell(in) + 1, sizeof *settings);
@@ -134,6 +159,5 @@ int qemu_plugin_install(plugin_id id, const void *info, int argc, char **argv) {
   is_thumb = strcmp(*(const char *const *)info, "arm") == 0; /* qemu_info_t.target_name */
   is_xtensa = strcmp(*(const char *const *)info, "xtensa") == 0;
   self = id;
-  qemu_plugin_register_vcpu_tb_trans_cb(id, on_translation);
   return 0;
 }

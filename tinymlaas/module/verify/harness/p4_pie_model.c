@@ -11,7 +11,9 @@
  * Other tasks may change some of the unit's state, because ESP-IDF does not keep it at a task
  * switch. So here q3 and the rounding mode change after every instruction, and an unaligned
  * address, whose meaning is such state too, is a fault. No instruction that reads XACC or SAR is
- * known here. All is one function, which a trace leaves out. */
+ * known here. All is one function, which a trace leaves out.
+ *
+ * ../cycles/vector_unit.h compiles the same model for the host, with its own REPORT and MEMORY. */
 #include "port.h"
 
 struct frame {
@@ -24,6 +26,8 @@ void tinymlaas_traps(void);
 /* As in a user's firmware, this tells a module's library which encoding the chip has. */
 int tinymlaas_pie_version;
 
+#ifndef VECTOR_MODEL
+#define MEMORY(address) (void *)(uintptr_t)(address)
 #ifdef __riscv
 void pie_switch_version(void) {
   tinymlaas_pie_version = tinymlaas_pie_version == 22 ? 21 : 22;
@@ -35,6 +39,7 @@ enum { RAN_4_BYTES = 254, ACCESSED = 255 };
 #define REPORT(what, address) __asm volatile("lbu zero, %1(%0)" : : "r"((address) - (what)), "i"(what))
 #else /* a test of single instructions */
 #define REPORT(what, address)
+#endif
 #endif
 
 #define INLINE static inline __attribute__((always_inline))
@@ -114,7 +119,7 @@ INLINE vector *access(uint32_t *base, uint32_t bytes, uint32_t step) {
   if (address % bytes) port_fail("a vector's address is not aligned:", address, 0, 0);
   REPORT(ACCESSED, address);
   *base += step;
-  return (vector *)(uintptr_t)address;
+  return MEMORY(address);
 }
 
 /* `volatile` keeps the compiler from calling memcpy or memset. */
@@ -295,7 +300,7 @@ uint32_t tinymlaas_run_pie(struct frame *frame) {
   static uint8_t names[1024]; /* by address: a guess, which saves the search */
   const int old = tinymlaas_pie_version == 21;
   for (uint32_t count = 0;; count++, frame->pc += 4) {
-    const uint16_t *const halves = (const uint16_t *)(uintptr_t)frame->pc;
+    const uint16_t *const halves = MEMORY(frame->pc);
     const uint32_t word = halves[0] | (uint32_t)halves[1] << 16;
     if ((word & 0x1B) != 0x1B) return count; /* as in no word of the unit */
     uint8_t *const name = &names[frame->pc / 4 % sizeof names];

@@ -6,7 +6,9 @@
  * (target/xtensa/translate_tie_esp32s3.c). As on the chip, loads and stores ignore the low
  * bits of their address. It runs in exception mode, so it must not trap itself: it has no
  * 64-bit products. All is one function, which a trace leaves out; no_builtin keeps the compiler
- * from calling memcpy. */
+ * from calling memcpy.
+ *
+ * ../cycles/vector_unit.h compiles the same model for the host, with its own REPORT and MEMORY. */
 #include <stdint.h>
 
 struct frame {
@@ -15,7 +17,7 @@ struct frame {
 
 uint32_t tinymlaas_run_pie(struct frame *frame);
 
-#ifndef TK_PIE
+#if !defined(TK_PIE) && !defined(VECTOR_MODEL)
 uint32_t tinymlaas_run_pie(struct frame *frame) {
   (void)frame;
   return 0;
@@ -41,6 +43,7 @@ static struct {
   uint32_t sar_byte;
 } unit;
 
+#ifndef VECTOR_MODEL
 /* trace_plugin.c knows a load of a byte by these offsets, and takes it for what the module did. */
 enum { RAN_3_BYTES = 253, RAN_4_BYTES = 254, ACCESSED = 255 };
 #define REPORT(what, address) \
@@ -48,13 +51,15 @@ enum { RAN_3_BYTES = 253, RAN_4_BYTES = 254, ACCESSED = 255 };
     uint32_t base = (address) - (what); \
     __asm volatile("l8ui %0, %0, %1" : "+r"(base) : "i"(what)); \
   } while (0)
+#define MEMORY(address) (void *)(address)
+#endif
 
 /* Returns the `bytes` at the address in `base`, and then adds `step` to it. */
 INLINE void *access(uint32_t *base, uint32_t bytes, uint32_t step) {
   const uint32_t address = *base & -bytes;
   REPORT(ACCESSED, address);
   *base += step;
-  return (void *)address;
+  return MEMORY(address);
 }
 
 INLINE void copy(vector *to, const vector *from) { LANES(4) to->s32[i] = from->s32[i]; }
@@ -307,7 +312,7 @@ INLINE int rearrange(uint32_t word) {
 __attribute__((no_builtin)) uint32_t tinymlaas_run_pie(struct frame *frame) {
   uint32_t *const a = frame->a;
   for (uint32_t count = 0;; count++) {
-    const uint8_t *const code = (const uint8_t *)frame->pc;
+    const uint8_t *const code = MEMORY(frame->pc);
     const uint32_t word = code[0] | (uint32_t)code[1] << 8 | (uint32_t)code[2] << 16;
     if ((word & 14) == 14) {
       const uint32_t whole = word | (uint32_t)code[3] << 24;

@@ -3,6 +3,7 @@
  * by how much that is too high; ticks_instret.c subtracts it. */
 #define ILLEGAL_INSTRUCTION 2
 #define PC (4 * 32) /* in the frame, which begins with the registers by their numbers */
+#define RAN 0 /* in the place of x0: how many instructions ../cycles/vector_unit.h has run */
 #define ENTERED (4 * 33)
 #define UNCOUNTED 60 /* the trapped instruction, and ours before the first reading and after the second */
 #define SAVED 1, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 24, 25, 26, 27, 28, 29, 30, 31
@@ -11,6 +12,8 @@
   .section .bss.tinymlaas_traps, "aw", @nobits
   .balign 16
   .space 512 /* the stack of p4_pie_model.c */
+  .globl tinymlaas_vector_frame
+tinymlaas_vector_frame:
 .Lframe:
   .space 4 * 34
   .globl tinymlaas_emulating_instructions
@@ -35,9 +38,14 @@ tinymlaas_traps:
   bne t0, t1, .Lfault
   csrr t0, mepc
   sw t0, PC(sp)
+  .globl tinymlaas_run_on_host
+tinymlaas_run_on_host:
+  lw a0, RAN(sp)
+  bnez a0, .Lran
   mv a0, sp
-  call tinymlaas_run_pie
+  jal tinymlaas_run_pie
   beqz a0, .Lfault
+.Lran:
   lw t0, PC(sp)
   csrw mepc, t0
 

@@ -8,8 +8,10 @@
   .section .bss.tinymlaas_registers, "aw", @nobits
   .align 16
   .space 1024 /* the stack of pie_model.c */
-registers: /* its struct frame, and SAR */
-  .space 84
+  .globl tinymlaas_vector_frame
+tinymlaas_vector_frame:
+registers: /* its struct frame, SAR, and how many instructions ../cycles/vector_unit.h has run */
+  .space 88
 
   .section .text.tinymlaas_traps, "ax", @progbits
   .begin no-transform
@@ -126,10 +128,15 @@ vector:
   rsr a2, sar
   s32i a2, a0, 80
   or a1, a0, a0
+  .globl tinymlaas_run_on_host
+tinymlaas_run_on_host:
+  l32i a2, a0, 84
+  bnez a2, 3f
   or a2, a0, a0
   l32r a0, .Lrun_pie
   callx0 a0
   beqz a2, fault /* 0 is also the cause: an illegal instruction */
+3:
   or a0, a1, a1
   l32i a3, a0, 64
   wsr a3, epc1
@@ -143,6 +150,17 @@ vector:
   .align 4
   .globl ticks_start
 ticks_start:
+  /* A plugin finds only memory in which code runs. So run a RET in RAM, and then erase it: QEMU is
+   * slow to write to a page that has code. */
+  l32r a3, .Lregisters
+  movi a2, 0x80
+  s32i a2, a3, 0
+  isync
+  or a4, a0, a0
+  callx0 a3
+  or a0, a4, a4
+  movi a2, 0
+  s32i a2, a3, 0
   l32r a2, .Lvectors
   wsr a2, vecbase
   movi a2, 1

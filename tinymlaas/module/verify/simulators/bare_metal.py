@@ -117,12 +117,8 @@ def _run_program(bench: RunFolder, run_target_index: int, machine: Machine) -> T
     trace = None
     if job.tracing:
         trace = Trace(job.tracing, program, job.target.core, entry, with_capstone=in_unicorn)
-    if in_unicorn:
-        done = unicorn.run_program(
-            bench, machine, program, job.run_targets[run_target_index].counter or b"", trace
-        )
-    else:
-        done = qemu.run_program(bench, machine, program, trace)
+    library = job.run_targets[run_target_index].counter or b""
+    done = (unicorn if in_unicorn else qemu).run_program(bench, machine, program, library, trace)
     if done.returncode != 0:
         lines = [line for line in done.stderr.splitlines() if line and "warning:" not in line]
         line = lines[0] if lines else f"exit status {done.returncode}, no message"

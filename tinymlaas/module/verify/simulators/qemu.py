@@ -4,19 +4,25 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tinymlaas.module.toolchain import elf_image
 from tinymlaas.module.verify.cycles.trace import Trace
 from tinymlaas.module.verify.run_job import RunFolder
 from tinymlaas.system import tool_versions, tools
-from tinymlaas.targets.machines import Machine
+from tinymlaas.targets.machines import Machine, VectorUnit
 
 # QEMU reserves 1 GiB for translated code by default. When this is full, it translates again.
 _TRANSLATION_MIB = 128
+# In harness/traps_*.S and p4_pie_model.c, in the order in which cycles/vector_unit.h takes them.
+_VECTOR_SYMBOLS = ("tinymlaas_run_on_host", "tinymlaas_vector_frame", "tinymlaas_pie_version")
 
 
 def run_program(
-    bench: RunFolder, machine: Machine, program: Path, trace: Trace | None
+    bench: RunFolder, machine: Machine, program: Path, library: bytes, trace: Trace | None
 ) -> tools.CompletedTool:
-    """Run `program` on `machine`; runs in the sandbox."""
+    """Run `program` on `machine`; runs in the sandbox.
+
+    `library` is the plugin for the machine's vector unit, or empty.
+    """
     command = [
         tools.require(machine.emulator, machine.package),
         *machine.arguments,
@@ -26,10 +32,20 @@ def run_program(
         *("-icount", f"shift={machine.clock.shift}", "-kernel", program.name),
     ]
     plugin = trace.prepare() if trace else ()
+    if library and machine.vector_unit:  # this plugin also traces
+        plugin = _prepare_vector_unit(library, machine.vector_unit, program)
     done = bench.run_command([*command, *plugin], machine.name, simulated=True)
     if done.returncode != 0 and "plugin" in done.stderr:  # a QEMU built without plugins
         done = bench.run_command(command, machine.name, simulated=True)
     return done
+
+
+def _prepare_vector_unit(library: bytes, unit: VectorUnit, program: Path) -> tuple[str, ...]:
+    """Write the plugin `library` beside `program`; return QEMU's arguments."""
+    (program.parent / "vector.so").write_bytes(library)
+    bounds = (bound for memory in unit.memories for bound in (memory.start, memory.stop))
+    addresses = (*elf_image.symbol_addresses(program, _VECTOR_SYMBOLS), *bounds)
+    return "-plugin", f"./vector.so,vector={':'.join(f'{address:x}' for address in addresses)}"
 
 
 def version(machine: Machine) -> str:
