@@ -42,6 +42,8 @@ STAGES = {
     "comparing with the reference": "verify",
     "comparing layer by layer": "verify",
     "packing": "pack",
+    "running samples in the reference": "reference",
+    "running samples in the simulator": "simulate",
     "running labelled samples": "judge",
 }
 _SPAN_OF_STORE_REQUEST = {"get": "fetch", "put": "store", "put_if_absent": "store"}

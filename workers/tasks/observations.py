@@ -35,6 +35,8 @@ STAGES = (
     "comparing with the reference",
     "comparing layer by layer",
     "packing",
+    "running samples in the reference",
+    "running samples in the simulator",
     "running labelled samples",
 )
 

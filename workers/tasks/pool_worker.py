@@ -98,6 +98,8 @@ _PERCENT = {
     "running in the simulator": 80,
     "comparing with the reference": 90,
     "packing": 95,
+    "running samples in the reference": 70,
+    "running samples in the simulator": 80,
 }
 _log = logging.getLogger(__name__)
 # The fork server imports these once, so that each task's process starts with them loaded.

@@ -103,7 +103,7 @@ def compare_on_samples(
 
     model = fetch_model_files(job, tools.store)
     compiler = tools.compilers.get(job.compiler)
-    say("running the reference")
+    say("running samples in the reference")
     samples, remarks = _gather_samples(files, archive, job, model)
     try:
         reference = tools.sample_answers.get_or_compute(model, samples) if samples else None
@@ -117,7 +117,7 @@ def compare_on_samples(
             f"{left:,} of {len(samples):,} samples were not compared: the reference refuses them, "
             "or its outputs are not finite"
         )
-    say("running in the simulator")
+    say("running samples in the simulator")
     cache = tools.toolchain_cache
     # The intermediate tensors that stay in the module's arena, and can be compared too.
     view = ArenaView.from_members(archive.members)
