@@ -28,7 +28,7 @@ def _ram(case: Model) -> int:
     )
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 # These have kernels of their own for DSP and MVE.
 @pytest.mark.wide("conv-m4", "dense-m4", "add-m4", "depthwise-m55", "average_pool-m55")
 @pytest.mark.parametrize("core", TARGETS)

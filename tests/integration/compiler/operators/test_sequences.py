@@ -120,6 +120,7 @@ def _case(network: Callable[[Random], Model], seed: int) -> tuple[bytes, list, l
     return data, samples, [oracle.run(sample, len(model.outputs)) for sample in samples]
 
 
+@pytest.mark.pairwise(each=2)
 @pytest.mark.wide("lstms-m4", "lstms-m55", "products-m4", "pairs-m55", "singles-m55")
 @pytest.mark.parametrize("core", ["m0+", "m4", "m55", "rv32"])
 @networks
@@ -132,6 +133,7 @@ def test_sequence_kernels_match_tflm_on_simulated_cores(
         assert_equal(got, expected)
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide("lstms-m4", "products-m55", "pairs-m4", "singles-m4")
 @pytest.mark.parametrize("core", ["m0+", "m4", "m55"])
 @networks

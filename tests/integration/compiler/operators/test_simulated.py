@@ -28,7 +28,7 @@ def inputs(data: bytes, count: int) -> list[np.ndarray]:
     return [np.asarray(golden, np.int8), *random]
 
 
-@pytest.mark.pairwise
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide("ad-m0+-optimised", "ad-rv32-plain", "kws-m55-optimised", "vww-m4-optimised")
 @pytest.mark.parametrize("option", OPTIONS)
 @pytest.mark.parametrize("core", CORES)

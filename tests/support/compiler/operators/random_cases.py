@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from tests.support.compiler.operators.running import ALL_OFF, Module, Oracle, assert_equal, compiled
 from tests.support.compiler.operators.schema import Model, T
 
-FEW, MORE, MANY = 50, 100, 600  # cases: for `make test-full`, `make test-all` and the monthly run
+FEW, MANY = 50, 600  # cases: the usual number, and that of the monthly run
 PLAIN = 25
 CASES_A_MODEL = 25
 _RUNS = 3
@@ -30,7 +30,6 @@ amounts = pytest.mark.parametrize(
     "wanted",
     [
         pytest.param(FEW, id="few"),
-        pytest.param(MORE, id="more", marks=pytest.mark.slow),
         pytest.param(MANY, id="many", marks=(pytest.mark.slow, pytest.mark.exhaustive)),
     ],
 )

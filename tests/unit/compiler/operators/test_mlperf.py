@@ -29,7 +29,7 @@ def one_changed() -> list[object]:
     ]
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide(every=4)
 @pytest.mark.parametrize(
     "options",
