@@ -47,11 +47,11 @@ class VectorUnit:
 
     Attributes:
         model: The source file of the harness that executes them.
-        memories: The addresses of the emulator's one or two blocks of memory.
+        memories: The emulator's one or two blocks of memory, which hold the machine's regions.
     """
 
     model: str
-    memories: tuple[range, ...]
+    memories: tuple[MemoryRegion, ...]
 
 
 @dataclass(frozen=True)
@@ -179,7 +179,7 @@ VIRT_WITH_PIE = replace(
     VIRT_WITH_FPU,
     clock=replace(VIRT.clock, defines=("P4_PIE_MODEL",)),
     support=("traps_riscv.S", "p4_pie_model.c"),
-    vector_unit=VectorUnit("p4_pie_model.c", (range(0x80000000, 0x88000000),)),
+    vector_unit=VectorUnit("p4_pie_model.c", (_ram(0x80000000, 128 * _MIB),)),
 )
 # Of QEMU's Xtensa cores this one is nearest to an ESP32: it has the FPU, MAC16 and loops.
 XTENSA_SIM = Machine(
@@ -192,5 +192,7 @@ XTENSA_SIM = Machine(
     ram=_ram(0x03000000, 64 * _MIB),
     weights=_flash_region(0x01000000, 32 * _MIB, "weights"),
     support=("traps_xtensa.S", "pie_model.c"),
-    vector_unit=VectorUnit("pie_model.c", (range(128 * _MIB), range(0xFE000000, 0xFF000000))),
+    vector_unit=VectorUnit(
+        "pie_model.c", (_ram(0, 128 * _MIB), _flash_region(0xFE000000, 16 * _MIB))
+    ),
 )

@@ -43,7 +43,7 @@ def run_program(
 def _prepare_vector_unit(library: bytes, unit: VectorUnit, program: Path) -> tuple[str, ...]:
     """Write the plugin `library` beside `program`; return QEMU's arguments."""
     (program.parent / "vector.so").write_bytes(library)
-    bounds = (bound for memory in unit.memories for bound in (memory.start, memory.stop))
+    bounds = (block.origin + offset for block in unit.memories for offset in (0, block.length))
     addresses = (*elf_image.symbol_addresses(program, _VECTOR_SYMBOLS), *bounds)
     return "-plugin", f"./vector.so,vector={':'.join(f'{address:x}' for address in addresses)}"
 
