@@ -21,9 +21,11 @@ from tests.integration.farm.jobs.farm_controls import metric, restart
 from tests.support import running
 from tests.support.cli.runner import Cli
 from tests.support.farm import FarmProcess, RunningFarm, farm
+from tests.support.messages import shows
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas import HttpClient, Job
+from tinymlaas.contract.codes import Code
 from tinymlaas.module.signing.own_keyring import add_folder_keys
 from tinymlaas.storage import rights
 
@@ -82,7 +84,7 @@ class Rig:
     def goes_on(self, job: Job, folder: Path) -> None:
         """Wait until `job` has a module that verifies, and no fault is left."""
         assert job.result(120).status == "done"
-        assert [note for note in job.result().notes if "has no image" not in note] == []
+        assert [note for note in job.result().notes if not shows(note, Code.NO_DEVICE_IMAGE)] == []
         job.fetch(folder)
         for process in self.farm.processes():
             until(lambda p=process: not re.search("_fault{.*} 1", p.get("/metrics")[1]), 60)

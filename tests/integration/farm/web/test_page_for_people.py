@@ -33,11 +33,13 @@ from tests.integration.farm.web.keyboard import (
 )
 from tests.support.browser import chromium, console, emulate, requests_of, tree
 from tests.support.cli.runner import Cli
+from tests.support.messages import shows
 from tests.support.stub_compiler import FAST, model
 from tests.support.web.status.evaluations import EVALUATED
 from tests.support.web.status.facts import order
 from tinymlaas import Client
 from tinymlaas.client.reports.page import render_report
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
@@ -569,7 +571,7 @@ def test_example_builds_a_module_that_a_third_party_can_verify(real_page, tmp_pa
     ran = stranger(*command.replace("MODULE.zip", module.name).split()[1:], cwd=tmp_path)
     assert ran.status == 0, ran.err
 
-    assert "did not race" not in text(page)
+    assert not shows(text(page), Code.DID_NOT_RACE)
     page.find_element(By.ID, "explain").click()
     assert "did not race" in shown(page, "race")
 

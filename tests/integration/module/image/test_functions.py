@@ -10,7 +10,9 @@ import pytest
 from onnx import TensorProto, helper, numpy_helper
 
 from tests.support.cli.runner import Cli
+from tests.support.messages import shows
 from tests.support.project.project import DIGITS
+from tinymlaas.contract.codes import Code
 
 
 def model_with_functions(path: Path) -> Path:
@@ -43,7 +45,7 @@ def test_model_with_log_pow_erf_and_sqrt_becomes_a_device_image(
     cli, model = Cli(tmp_path, caches), model_with_functions(tmp_path / "net.onnx")
     compiled = cli("compile", model, "--board", board, "--compiler", "native", "--first")
     assert compiled.status == 0, compiled.err
-    assert "over the air" not in compiled.err
+    assert not shows(compiled.err, Code.NO_DEVICE_IMAGE)
     made = cli("image", f"net-{board}.zip")  # which holds its outputs against the golden ones
     assert made.status == 0, made.err
 
