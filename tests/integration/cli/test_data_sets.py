@@ -27,7 +27,7 @@ def test_a_named_column_of_labels_serves_inspect_compile_and_run(cli: Cli, tmp_p
     lines = [" ".join(line.split()) for line in shown.splitlines()]
     assert {"classes 3: idle, walk, wave", "rate 50 Hz"} <= {*lines}
     assert any(line.startswith("groups 2: 00, 01 (") for line in lines)
-    assert {"shape 192 readings × 3 in each recording", "walk 2 2 2.6"} <= {*lines}
+    assert {"shape 192 readings × 3 (x, y, z) in each recording", "walk 2 2 2.6"} <= {*lines}
 
     (model := tmp_path / "net.onnx").write_bytes(nearest_class())
     order = ("--board", "host", "--compiler", "native", "--first", "--labels", ",".join(CLASSES))

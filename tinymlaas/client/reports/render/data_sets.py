@@ -33,8 +33,7 @@ def list_data_set_facts(data_set: DataSetSummary) -> Iterator[tuple[str, str]]:
     length = (
         f"{median:,}" if shortest == longest else f"{shortest:,} to {longest:,} (median {median:,})"
     )
-    # The columns' roles list the inputs in their order.
-    axes = f" ({', '.join(data_set.axes)})" if data_set.axes and not data_set.columns else ""
+    axes = f" ({', '.join(data_set.axes)})" if data_set.axes else ""
     yield "shape", f"{length} readings × {data_set.width}{axes} in each recording"
     names = defaultdict[tuple[str, str], list[str]](list)
     for column in data_set.columns:
@@ -45,8 +44,10 @@ def list_data_set_facts(data_set: DataSetSummary) -> Iterator[tuple[str, str]]:
             if column_names[_LISTED_COLUMNS:]
             else ""
         )
-        name_list = ", ".join(column_names[:_LISTED_COLUMNS])
-        yield "columns", f"{_ROLES.get(role, role)}: {name_list}{omission_note} ({reason})"
+        name_list = ", ".join(column_names[:_LISTED_COLUMNS]) + omission_note
+        if role == "input" and tuple(column_names) == data_set.axes:
+            name_list = "those in the shape"
+        yield "columns", f"{_ROLES.get(role, role)}: {name_list} ({reason})"
 
 
 def _describe_files(data_set: DataSetSummary) -> str:
