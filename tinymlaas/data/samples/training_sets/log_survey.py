@@ -376,8 +376,9 @@ def _list_uses(
         uses[table.label_column] = ("unused", "hold text")
     elif table.label_column and has_numeric_labels:
         uses[table.label_column] = ("unused", "hold other labels")
-    elif (label := table.label_column or signal.label) and label != NO_COLUMN:
-        uses[label] = ("label", "hold what is to be predicted")
+    elif table.label_column or signal.label in map(table.name_column, range(len(rules))):
+        if (label := table.label_column or signal.label) and label != NO_COLUMN:
+            uses[label] = ("label", "hold what is to be predicted")
     if headings.is_take(table.group_column):
         uses[table.group_column] = ("take", "number the takes")
     elif table.group_column:
