@@ -367,6 +367,7 @@ def _list_uses(
     """
     uses: dict[str, tuple[ColumnRole, str]] = {}
     has_numeric_labels = not table.are_labels_settled and any(x.role == "label" for x in rules)
+    has_named_label = signal.label in map(table.name_column, range(len(rules)))
     for column in data:
         uses[table.name_column(column)] = (
             "input",
@@ -376,9 +377,8 @@ def _list_uses(
         uses[table.label_column] = ("unused", "hold text")
     elif table.label_column and has_numeric_labels:
         uses[table.label_column] = ("unused", "hold other labels")
-    elif table.label_column or signal.label in map(table.name_column, range(len(rules))):
-        if (label := table.label_column or signal.label) and label != NO_COLUMN:
-            uses[label] = ("label", "hold what is to be predicted")
+    elif (label := table.label_column or (has_named_label and signal.label)) and label != NO_COLUMN:
+        uses[label] = ("label", "hold what is to be predicted")
     if headings.is_take(table.group_column):
         uses[table.group_column] = ("take", "number the takes")
     elif table.group_column:
