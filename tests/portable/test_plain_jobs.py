@@ -21,7 +21,7 @@ import pytest
 
 from tinymlaas import sandbox
 from tinymlaas.client.delivery.module_files import write_module
-from tinymlaas.contract.errors import CompilerCrashed, Failure, UsageError
+from tinymlaas.contract.errors import CompilerCrashed, Failure, MachineFault, UsageError
 from tinymlaas.system import files, guardian
 from tinymlaas.system.sandbox_choice import bind_choice, use_sandbox
 
@@ -106,6 +106,13 @@ def test_cancelled_plain_job_ends_with_its_tools() -> None:
         pytest.raises(Failure, match="the job was stopped"),
     ):
         evaluate(code)
+
+
+def test_plain_job_that_begins_after_the_only_kill_is_ended_at_once() -> None:
+    scope = guardian.TaskProcessScope()
+    scope.kill_all()
+    with scope.track_children(), pytest.raises(MachineFault):
+        evaluate("'it ran'")
 
 
 def test_ctrl_c_ends_a_plain_job_with_its_tools() -> None:

@@ -202,6 +202,8 @@ class PlainProcesses:
         process = self._take(modules, context) if reuse else PlainProcess(modules, context)
         try:
             with guardian.on_task_killed(process.kill):
+                if guardian.was_killed():  # before this job had begun
+                    process.kill()
                 yield process
         except BaseException:
             process.close()
