@@ -11,6 +11,7 @@ from onnx import helper
 from tests.support.cli.stateful_models import tally
 from tests.support.compiler.onnx_networks import Net
 from tinymlaas.contract.module.coverage import COVERAGE_PATH
+from tinymlaas.contract.module.module_record import RECORD_PATH
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.example import build_example
@@ -56,8 +57,11 @@ def test_state_is_reported_and_reset_between_samples_but_not_in_a_sequence(cli, 
     assert refused.status == 2
     assert "50" in refused.out + refused.err
 
-    # Earlier versions said nothing of state in the manifest.
-    old = replace(archive, manifest=archive.manifest.model_copy(update={"stateful": False}))
+    # An init is no sign of state: it may only copy weights into RAM.
+    stateless = replace(archive, manifest=archive.manifest.model_copy(update={"stateful": False}))
+    assert not may_keep_state(stateless)
+    # Earlier versions said nothing of state in the manifest, and had no record.
+    old = replace(stateless, members={k: v for k, v in archive.members.items() if k != RECORD_PATH})
     assert may_keep_state(old)
     ran = run_archive(old, [[row[None]] for row in VOTES], cache, sequence=False)
     assert np.array_equal([y[0] for (y,) in ran.outputs], VOTES)

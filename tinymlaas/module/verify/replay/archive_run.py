@@ -41,7 +41,7 @@ from tinymlaas.models.tolerance import widen_tolerances
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path, library_path, simulator_library
 from tinymlaas.module.golden_vectors import Vectors, decode_golden, split_samples
-from tinymlaas.module.record import class_names_of, read_record
+from tinymlaas.module.record import class_names_of, has_record, read_record
 from tinymlaas.module.updatable import CONSTANTS_PATH
 from tinymlaas.module.verify import harness_streams
 from tinymlaas.module.verify.board.links import open_link
@@ -214,11 +214,14 @@ def _reject_source_only_module(archive: Archive) -> None:
 
 
 def may_keep_state(archive: Archive) -> bool:
-    """Return whether a module keeps state; older manifests do not say, but the sources show it.
+    """Return whether a module keeps state.
 
-    The answer is certain for the built-in compilers. Another one's init may have other work too.
+    The manifests of the oldest stored modules do not say, so their sources are searched. That can
+    err towards state, since an init may have other work too.
     """
     manifest = archive.manifest
+    if has_record(archive):  # manifests told of state before there were records
+        return manifest.stateful
     if manifest.stateful or manifest.target.accelerator == GPU or manifest.chip:
         return manifest.stateful
     if isinstance(manifest.front_end, ImageFrontEnd):  # its init clears the pointer to a frame
