@@ -60,8 +60,10 @@ def time_graph(network: Callable[[torch.Tensor], torch.Tensor], sample: np.ndarr
     """Return the microseconds of a CUDA graph that copies in, runs `network`, and copies out."""
     host_input = torch.from_numpy(sample).pin_memory()
     device_input = host_input.cuda()
-    for _ in range(3):  # cuDNN and torch.compile choose their kernels in the first calls
-        host_output = network(device_input).cpu().pin_memory()
+    torch.cuda.synchronize()
+    with torch.cuda.stream(torch.cuda.Stream()):  # PyTorch asks for a warm-up on a side stream
+        for _ in range(3):  # cuDNN and torch.compile choose their kernels in the first calls
+            host_output = network(device_input).cpu().pin_memory()
     graph = torch.cuda.CUDAGraph()
     with torch.cuda.graph(graph):
         device_input.copy_(host_input, non_blocking=True)
@@ -82,6 +84,7 @@ def time_pytorch(network: torch.nn.Module, sample: np.ndarray, precision: str) -
         layout = torch.preserve_format
     torch.backends.cudnn.benchmark = True
     torch.backends.cudnn.allow_tf32 = precision != "float32"
+    torch.backends.cuda.matmul.allow_tf32 = False  # the default, but not in NVIDIA's containers
     network = deepcopy(network).to("cuda", dtype, memory_format=layout)
 
     def infer(x: torch.Tensor) -> torch.Tensor:
@@ -124,6 +127,8 @@ def print_times(folder: Path, names: list[str], api: str, precisions: list[str])
         for dtype in ("float32", "int8")
         if (archive := folder / dtype / f"{name}-gpu.zip").exists()
     }
+    if not archives:
+        raise SystemExit(f"{folder}/float32 and {folder}/int8 have no module of these networks")
     with ThreadPoolExecutor() as threads:  # nvcc takes most of the time
         modules = list(threads.map(lambda archive: load_module(archive, api), archives.values()))
     own_times = {key: time_module(*module) for key, module in zip(archives, modules, strict=True)}
