@@ -2,7 +2,7 @@
 
 The job in the sandbox prints that size, and the caller turns it into a count.
 
-A compile shows the count at most every 15 seconds.
+Each job reports its count at most every 15 seconds.
 """
 
 from __future__ import annotations
