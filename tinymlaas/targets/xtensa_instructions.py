@@ -9,6 +9,8 @@ group of instructions. t, s and r are register numbers, or further bits of the o
 
 from __future__ import annotations
 
+from functools import cache
+
 from tinymlaas.targets.instructions import Instruction, Kind
 from tinymlaas.targets.pie_instructions import decode_pie
 
@@ -37,6 +39,7 @@ _UNARY_FLOATS: dict[int, _Form] = {  # by t
 }
 
 
+@cache  # a trace has a shared kernel's instructions once for each layer
 def decode_xtensa(code: bytes) -> Instruction:
     """Decode the instruction at the start of `code` for the cycle model."""
     if vector := decode_pie(code):

@@ -19,6 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from functools import lru_cache
 
 import numpy as np
 from numpy.typing import NDArray
@@ -212,6 +213,7 @@ def _split_shifts(shifts: _Int64, ending: Ending, *, on_p4: bool) -> tuple[_Int6
     return first, replace(ending, has_first_part=True, masks_first_part=is_short)
 
 
+@lru_cache(maxsize=256)  # the search for less RAM asks for each layer dozens of times
 def _find_shifts(
     quant: Requantisation, channels: int, *, is_signed: bool
 ) -> tuple[_Int64, _Int64] | None:
@@ -234,4 +236,6 @@ def _find_shifts(
     rounding = (levels << shifts) - thresholds - (is_signed & (levels > 0))
     # The sign is found after the rounding, which must therefore leave it as it is.
     expected = (1 << shifts - 1) - 1 if is_signed else rounding[:, :1]
-    return (shifts[:, 0], expected[:, 0]) if levels.size and (rounding == expected).all() else None
+    if not levels.size or (rounding != expected).any():
+        return None
+    return shifts[:, 0], expected[:, 0].copy()  # a view would keep all levels in the cache
