@@ -16,7 +16,7 @@ from tests.support.toolchain.handmade import NAME, body
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.module.toolchain.static_library import build_library
 from tinymlaas.module.verify import run
-from tinymlaas.module.verify.cycles.plugin import get_simulator_library
+from tinymlaas.module.verify.simulators import bare_metal
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import xtensa
 from tinymlaas.targets.p4_pie_instructions import encode_p4_pie
@@ -30,7 +30,7 @@ _CHIPS = [pytest.param(S3, id="s3", marks=_NEEDS_XTENSA), pytest.param(P4, id="p
 
 def use_plugin(monkeypatch: pytest.MonkeyPatch, *, is_used: bool) -> None:
     def add_library(run_target, _library, cache):
-        plugin = get_simulator_library(run_target.where, run_target.target, cache)
+        plugin = bare_metal.get_library(run_target.where, run_target.target, cache)
         return replace(run_target, counter=plugin if is_used else None)
 
     monkeypatch.setattr(run, "_add_runtime", add_library)

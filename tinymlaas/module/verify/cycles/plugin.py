@@ -13,18 +13,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.module.toolchain import object_cache
 from tinymlaas.module.toolchain.cross_compilers import host_compiler
-from tinymlaas.module.verify.run_job import HARNESS_DIR
-from tinymlaas.module.verify.simulators import qemu
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import extras, tools, zig
-from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import record_of
-from tinymlaas.targets.machines import Machine
-from tinymlaas.targets.simulator_choice import UNICORN
 
 _SOURCE = Path(__file__).with_name("trace_plugin.c")
 _HOOKS = _SOURCE.with_name("unicorn_hooks.c")
@@ -45,27 +38,14 @@ def get_trace_plugin(emulator: str, cache: Path | None, source: Path = _SOURCE) 
     return _load_or_compile(source, emulator, host_compiler(), [_define_api(emulator)], cache)
 
 
-def get_simulator_library(
-    machine: Machine, target: CapabilityClass, cache: Path | None
-) -> bytes | None:
-    """Return the library that `machine` loads in every run of code for `target`, if there is one.
-
-    That is Unicorn's hooks, or a plugin for QEMU that executes vector instructions and can trace.
-    Without a C compiler for the host, the harness executes those itself, which is slower.
+def get_vector_plugin(emulator: str, model: Path, cache: Path | None) -> bytes | None:
+    """Return a plugin like `get_trace_plugin`'s that also runs the harness's vector unit `model`.
 
     Raises:
-        ToolchainError: the compiler failed, or Unicorn needs one.
+        ToolchainError: the compiler failed.
     """
-    if machine.emulator == UNICORN:
-        return get_unicorn_hooks(cache)
-    record = record_of(target.core)
-    is_plain_esp32 = record.family is CoreFamily.XTENSA and not record.without_pie
-    if machine.vector_unit is None or is_plain_esp32:
-        return None
-    emulator = qemu.version(machine)
-    model = HARNESS_DIR / machine.vector_unit.model
     flags = [_define_api(emulator), f'-DVECTOR_MODEL="../harness/{model.name}"']
-    included = (_VECTOR_UNIT, model, HARNESS_DIR / "port.h")
+    included = (_VECTOR_UNIT, model, model.with_name("port.h"))
     return _load_or_compile(_SOURCE, emulator, host_compiler(), flags, cache, included)
 
 

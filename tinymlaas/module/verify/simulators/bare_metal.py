@@ -12,14 +12,17 @@ from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.contract.accelerators import ETHOS_U
+from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.module.toolchain import elf_image, linker_scripts
 from tinymlaas.module.toolchain.firmware import FIRMWARE, LinkOverflow
 from tinymlaas.module.toolchain.listing import read_listing
 from tinymlaas.module.toolchain.stack_bound import bound_stack
+from tinymlaas.module.verify.cycles.plugin import get_unicorn_hooks, get_vector_plugin
 from tinymlaas.module.verify.cycles.trace import Trace
 from tinymlaas.module.verify.harness_streams import HarnessOutput
 from tinymlaas.module.verify.machines import CannotSimulate
 from tinymlaas.module.verify.run_job import (
+    HARNESS_DIR,
     NO_STACK,
     JobResult,
     RunFailed,
@@ -28,6 +31,8 @@ from tinymlaas.module.verify.run_job import (
     StackTooDeep,
 )
 from tinymlaas.module.verify.simulators import qemu, unicorn
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.machines import InstructionClock, Machine
 from tinymlaas.targets.simulator_choice import UNICORN, unicorn_version
 
@@ -45,6 +50,24 @@ def sources(machine: Machine) -> tuple[str, ...]:
         machine.clock.source,
         *machine.support,
     )
+
+
+def get_library(machine: Machine, target: CapabilityClass, cache: Path | None) -> bytes | None:
+    """Return the library that `machine` loads in every run of code for `target`, if there is one.
+
+    That is Unicorn's hooks, or a plugin for QEMU that executes vector instructions and can trace.
+    Without a C compiler for the host, the harness executes those itself, which is slower.
+
+    Raises:
+        ToolchainError: the compiler failed, or Unicorn needs one.
+    """
+    if machine.emulator == UNICORN:
+        return get_unicorn_hooks(cache)
+    record = record_of(target.core)
+    is_plain_esp32 = record.family is CoreFamily.XTENSA and not record.without_pie
+    if machine.vector_unit is None or is_plain_esp32:
+        return None
+    return get_vector_plugin(qemu.version(machine), HARNESS_DIR / machine.vector_unit.model, cache)
 
 
 def run_on_machine(job: RunJob) -> JobResult:
