@@ -23,6 +23,7 @@ from tests.unit.prepare.compression.labelled_task import (
     by_onnxruntime,
     request,
 )
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.contract.job.jobs import Inspection
@@ -197,7 +198,8 @@ def test_ending_without_a_gradient_gives_a_note_and_no_student(tmp_path):
     asked, notes = replace(request(model, max_loss=0.05), data=None), []
     compressor = Compressor(asked, load_task(asked, tmp_path), Log())
     assert StudentSearch.create(compressor, Log(), notes) is None
-    assert re.match("no new network was tried: the model ends with .*SLICE", *notes)
+    (note,) = notes
+    assert (Code.NO_NEW_NETWORK.matches(note), "SLICE" in note) == (True, True)
 
 
 def test_model_with_two_inputs_gets_a_note_and_no_student(tmp_path):
@@ -207,7 +209,8 @@ def test_model_with_two_inputs_gets_a_note_and_no_student(tmp_path):
     asked = replace(request(model, max_loss=0.05), calibration=npz(x=X, z=X[::-1]), data=None)
     compressor, notes = Compressor(asked, load_task(asked, tmp_path), Log()), []
     assert StudentSearch.create(compressor, Log(), notes) is None
-    assert re.match("no new network was tried: the model has 2 inputs; --student", *notes)
+    (note,) = notes
+    assert (Code.NO_NEW_NETWORK.matches(note), "2 inputs" in note) == (True, True)
 
 
 @pytest.mark.parametrize("ending", ["softmax", "sigmoid", "none"])
@@ -356,15 +359,25 @@ def tight(**goal):
     return replace(request(wave_classifier(48), **{"instructions": 26_000} | goal), effort=0.04)
 
 
+def accuracy_of_onnx(model):
+    return np.mean(by_onnxruntime(model).argmax(axis=1) == LABELS)
+
+
+@pytest.fixture(scope="module")
+def contest(tmp_path_factory):
+    """A request in which students compete with pruning, its variants as ONNX, and its log."""
+    asked, log = replace(tight(max_loss=0.1), format=ModelFormat.ONNX), Log()
+    return asked, search_variants(asked, tmp_path_factory.mktemp("contest"), log).forms, log
+
+
 @pytest.mark.slow
-def test_student_competes_under_a_time_limit_and_few_samples_are_named_first(tmp_path):
-    log = Log()
-    forms = search_variants(tight(max_loss=0.05), tmp_path, log).forms
+def test_student_competes_under_a_time_limit_and_few_samples_are_named_first(contest):
+    _, forms, log = contest
     student = next(each for each in forms if each.form.student)
     assert student.form.fits
     assert student.form.instructions <= 26_000
-    assert student.form.loss.accuracy == pytest.approx(accuracy(student.model), abs=0.01)
-    assert accuracy(forms[0].model) > 0.9
+    assert student.form.loss.accuracy == pytest.approx(accuracy_of_onnx(student.model), abs=0.01)
+    assert accuracy_of_onnx(forms[0].model) > 0.9
     warned = next(at for at, line in enumerate(log) if line.startswith("only 263 samples"))
     assert warned < log.index("sizing new networks")
 
@@ -388,20 +401,21 @@ def test_best_generated_student_is_as_wide_as_the_time_allows_and_learns(tmp_pat
 
 
 @pytest.mark.slow
-def test_no_student_is_generated_without_a_limit_on_the_loss(tmp_path):
-    assert not any(each.form.student for each in search_variants(tight(), tmp_path).forms)
+@pytest.mark.parametrize("limit", ["time", "loss"])
+def test_no_student_is_tried_unless_both_the_loss_and_a_size_are_limited(
+    limit, tmp_path, monkeypatch
+):
+    monkeypatch.delattr(StudentSearch, "choose_student")
+    asked = tight() if limit == "time" else replace(request(max_loss=0.05), smallest=True)
+    forms = search_variants(replace(asked, effort=0.005, judge=False), tmp_path).forms
+    assert not any(each.form.student for each in forms)
 
 
 @pytest.mark.slow
-def test_no_student_is_generated_if_only_the_loss_is_limited(tmp_path):
-    asked = replace(request(max_loss=0.05), smallest=True, judge=False)
-    assert not any(each.form.student for each in search_variants(asked, tmp_path).forms)
-
-
-@pytest.mark.slow
-def test_students_leave_all_variants_of_pruning_that_can_meet_the_loss(tmp_path, monkeypatch):
-    asked = replace(tight(max_loss=0.1), judge=False)
-    both = search_variants(asked, tmp_path).forms
+def test_students_leave_all_variants_of_pruning_that_can_meet_the_loss(
+    contest, tmp_path, monkeypatch
+):
+    asked, both, _ = contest
     monkeypatch.setattr(StudentSearch, "create", lambda *_: None)
     alone = search_variants(asked, tmp_path).forms
     assert alone[0].form.expected_loss <= 0.1
@@ -439,13 +453,9 @@ def test_fitting_int8_variant_ends_the_search_after_the_first_plan(tmp_path, mon
 
 
 @pytest.mark.slow
-def test_student_is_reproducible_and_runs_as_onnx_with_the_originals_names(tmp_path):
-    asked = replace(tight(max_loss=0.05), format=ModelFormat.ONNX)
-    first, again = (search_variants(asked, tmp_path).forms for _ in range(2))
-    assert first == again
-    student = next(each for each in first if each.form.student)
-    right = np.mean(by_onnxruntime(student.model).argmax(axis=1) == LABELS)
-    assert right == pytest.approx(student.form.loss.accuracy, abs=0.02)
+def test_search_with_students_is_reproducible(contest, tmp_path):
+    asked, forms, _ = contest
+    assert search_variants(asked, tmp_path).forms == forms
 
 
 @pytest.mark.slow
