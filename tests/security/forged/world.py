@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import json
+import os
 import random
-from collections.abc import Iterator, Sequence
+import re
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any
 
 import pytest
@@ -31,6 +33,7 @@ from tinymlaas.module.signing.verify import TrustedKey, VerifiedModule, verify_m
 TVM = pool_builder("tvm")
 TFLM = pool_builder("tflm")
 SIGNER, SECOND, THIRD, STRANGER = (LocalSigner.generate() for _ in range(4))
+_EDGE_BYTES = 4  # the last group of base64 has bits that a lenient decoder ignores
 
 
 def archive_of(**changes: object) -> bytes:
@@ -113,9 +116,31 @@ def sampled_flips(data: bytes, step: int, seed: int) -> Iterator[tuple[int, byte
         yield position, _flipped(data, position, draw.randrange(8))
 
 
-def all_flips(data: bytes) -> Iterator[tuple[int, bytes]]:
-    """Every single bit flipped."""
-    for position in range(len(data)):
+def find_frame(data: bytes, contents: Iterable[bytes]) -> list[int]:
+    """Return the positions in `data` that a parser decides on: all but the inside of `contents`.
+
+    A digest or a signature guards all of that inside alike, so `sampled_flips` is enough there.
+    With EVERY_BIT=1, all positions are returned.
+    """
+    inside = {
+        position
+        for content in contents
+        for match in re.finditer(re.escape(content), data)
+        for position in range(match.start() + _EDGE_BYTES, match.end() - _EDGE_BYTES)
+    }
+    return [at for at in range(len(data)) if at not in inside or os.environ.get("EVERY_BIT")]
+
+
+def find_envelope_frame(data: bytes) -> list[int]:
+    """Return the positions around the payloads of the envelopes in `data`."""
+    payloads = re.findall(rb'"payload":"([^"]+)"', data)
+    assert payloads
+    return find_frame(data, payloads)
+
+
+def all_flips(data: bytes, positions: Iterable[int]) -> Iterator[tuple[int, bytes]]:
+    """Every single bit flipped at each of `positions`."""
+    for position in positions:
         for bit in range(8):
             yield position, _flipped(data, position, bit)
 
