@@ -13,18 +13,13 @@ from tests.support.stub_compiler import FAST, model
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
 
+# One attack for each way in which a job ends, and those on what a worker's process has.
+# test_escape.py tries all attacks on a worker without a farm.
 HOSTILE = {
     "environment": (JobState.FAILED, "contained"),
     "memory_of_others": (JobState.FAILED, "contained"),
-    "command_lines": (JobState.FAILED, "contained"),
-    "tcp": (JobState.FAILED, "contained"),
-    "daemon": (JobState.FAILED, "contained"),
-    "kill_init": (JobState.FAILED, "contained"),
     "kill_all": (JobState.FAILED, "was killed by SIGKILL"),
-    "signal_every_process": (JobState.FAILED, "was killed by SIGTERM"),
     "fork_bomb": (JobState.FAILED, "processes and was stopped"),
-    "output_is_a_symlink": (JobState.FAILED, "is a symbolic link"),
-    "claims_another_action": (JobState.FAILED, "Extra inputs are not permitted"),
     "forged_refusal": (JobState.REJECTED, "your key has expired"),
 }
 
