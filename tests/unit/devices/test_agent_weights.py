@@ -80,6 +80,7 @@ def test_weights_are_never_called_as_code(library: ctypes.CDLL, device: Device) 
     assert library.run_in_place(device._device) == -1
 
 
+@pytest.mark.pairwise
 @pytest.mark.parametrize(
     ("eighths", "encrypted", "before"),  # of the last operation; updates before this one
     [

@@ -42,6 +42,7 @@ def read_status_page(scheduler: FarmProcess) -> str:
         return session.get(scheduler.url, timeout=60).text
 
 
+@pytest.mark.pairwise
 @pytest.mark.parametrize("how", CUTS)
 @pytest.mark.parametrize("role", ROLES)
 @pytest.mark.parametrize("service", SERVICES)
