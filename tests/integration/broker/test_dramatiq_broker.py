@@ -136,7 +136,7 @@ def test_undecodable_task_message_is_dead_lettered(
 
 
 @pytest.mark.slow
-def test_a_worker_survives_a_restart_of_the_broker(
+def test_a_worker_loses_no_task_when_the_broker_is_restarted_and_then_killed_mid_task(
     own_rabbitmq: RabbitMQ, names: Names, tmp_path: Path
 ) -> None:
     url, queue = own_rabbitmq.url, names.pool_queue("p")
@@ -146,10 +146,19 @@ def test_a_worker_survives_a_restart_of_the_broker(
         own_rabbitmq.restart()
         send(url, names, "ok after")
         until(lambda: bool(given(tmp_path, "ok_after")))
+        send(url, names, "sleep 0")
+        until(lambda: bool(given(tmp_path, "sleep_0")))
+        own_rabbitmq.kill()
+        own_rabbitmq.start()
+        until(lambda: bool(list(tmp_path.glob("sleep_0.*.done"))))
+        send(url, names, "ok last")
+        until(lambda: bool(given(tmp_path, "ok_last")))
+        until(lambda: count(url, queue) == 0)
         assert process.poll() is None
         process.terminate()  # killed, it might leave what it has done unacknowledged
         assert process.wait(60) == 0
     assert count(url, queue) == 0
+    assert count(url, names.pool_dead_queue("p")) == count(url, names.pool_retry_queue("p")) == 0
     hands_dead_letters_over(url, names)
 
 
@@ -200,22 +209,3 @@ def exists(url: str, queue: str) -> bool:
     except pika.exceptions.ChannelClosedByBroker:
         return False
     return True
-
-
-@pytest.mark.slow
-def test_no_task_is_lost_when_the_broker_is_killed_mid_task(
-    own_rabbitmq: RabbitMQ, names: Names, tmp_path: Path
-) -> None:
-    url, queue = own_rabbitmq.url, names.pool_queue("p")
-    with worker(url, queue, tmp_path) as process:
-        for turn in range(2):
-            send(url, names, f"sleep {turn}")
-            until(lambda turn=turn: bool(given(tmp_path, f"sleep_{turn}")))
-            own_rabbitmq.kill()
-            own_rabbitmq.start()
-            until(lambda turn=turn: bool(list(tmp_path.glob(f"sleep_{turn}.*.done"))))
-            send(url, names, f"ok {turn}")
-            until(lambda turn=turn: bool(given(tmp_path, f"ok_{turn}")))
-        until(lambda: count(url, queue) == 0)
-        assert process.poll() is None
-    assert count(url, names.pool_dead_queue("p")) == count(url, names.pool_retry_queue("p")) == 0
