@@ -36,7 +36,7 @@ from tinymlaas.system import guardian
 pytestmark = pytest.mark.slow
 
 TOKEN = "the-token-of-tenant-acme"
-JOB = {"board": "rpi-pico", "compiler": "native/portable", "name": "net"}
+JOB = {"board": "host", "compiler": "native/portable", "name": "net"}
 MODEL_WRITERS = {
     "MLflow": files.write_mlflow,
     "ONNX": files.write_onnx,
@@ -68,7 +68,7 @@ class Entrances:
     cli: Cli
 
     def command(self, *arguments: str | Path) -> dict[str, Any]:
-        options = [f"--{name}={value}" for name, value in JOB.items()]
+        options = [f"--{name}={value}" for name, value in JOB.items()] + ["--first"]
         url = self.running.schedulers[0].url
         ran = self.cli(*arguments, *options, "--json", "--farm", url, TINYMLAAS_API_TOKEN=TOKEN)
         assert ran.status == 0, ran.out + ran.err
@@ -77,7 +77,7 @@ class Entrances:
     def post(self, route: str = "jobs?wait=600", /, **fields: Path | str) -> dict[str, Any]:
         """Send a form with curl, a folder as one part for each file; return the job's end."""
         parts = []
-        for name, value in (JOB | fields).items():
+        for name, value in (JOB | {"first": "true"} | fields).items():
             if isinstance(value, str):
                 parts += ["--form-string", f"{name}={value}"]
                 continue
@@ -103,7 +103,7 @@ class Entrances:
 
     def amqp(self, **order: object) -> dict[str, Any]:
         event = {"specversion": "1.0", "type": "tinymlaas.compile.request.v1", "source": "/test"}
-        event |= {"id": uuid.uuid4().hex, "data": JOB | order | {"tenant": "acme"}}
+        event |= {"id": uuid.uuid4().hex, "data": JOB | order | {"tenant": "acme", "first": True}}
         exchange = f"{self.running.environment['TINYMLAAS_QUEUE_PREFIX']}tinymlaas.requests"
         with pika.BlockingConnection(pika.URLParameters(self.running.amqp_url)) as connection:
             channel = connection.channel()
@@ -180,10 +180,12 @@ def test_each_kind_of_samples(kind, send, folder, tmp_path) -> None:
     model = tmp_path / "net.onnx"
     onnx.save(files.make_dense_model(shape), model)
     zipped = files.zip_folder(folder)
-    flags = ["--calibration", folder, "--data", folder, "--int8"]
-    fields = {"calibration": zipped, "data": folder, "int8": "true"}
+    # The model is untrained, so it is at chance on these labels.
+    flags = ["--calibration", folder, "--data", folder, "--int8", "--accept-loss"]
+    fields = {"calibration": zipped, "data": folder, "int8": "true", "accept_loss": "true"}
     samples = send.payload(zipped) | ({"filename": "a.zip"} if kind == "ArrayFolder" else {})
     order = {"calibration": {"samples": samples, "only": True}, "data": samples}
+    order["race"] = {"limits": {"accept_loss": True}}
     if kind == "PictureFolder":
         (tmp_path / "camera.toml").write_text(CAMERA)
         flags += ["--features", tmp_path / "camera.toml"]
