@@ -15,6 +15,8 @@ from tests.support.stub_compiler import install, model
 from tinymlaas import HttpClient
 
 TOKEN = "the-token-of-tenant-default"
+# The phase "coverage" sends thousands of requests: each limit of each field of the document.
+SEARCH = os.environ.get("SCHEMATHESIS_SEARCH", "--phases fuzzing --max-examples 10")
 CHECKS = (
     "not_a_server_error,status_code_conformance,content_type_conformance,"
     "response_headers_conformance,response_schema_conformance"
@@ -42,7 +44,7 @@ def test_no_5xx_and_no_answer_outside_the_schema(tmp_path: Path) -> None:
             [
                 *(Path(sys.executable).with_name("schemathesis"), "run", f"{url}/v1/openapi.json"),
                 *("--header", f"Authorization: Bearer {TOKEN}", "--checks", CHECKS),
-                *("--phases", "coverage,fuzzing", "--max-examples", "25", "--seed", "1"),
+                *(*SEARCH.split(), "--seed", "1"),
                 *("--suppress-health-check", "all", "--request-timeout", "120", "--no-color"),
             ],
             cwd=tmp_path,
