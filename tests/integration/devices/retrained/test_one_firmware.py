@@ -157,7 +157,8 @@ def check_anomaly_threshold(cli: Cli, training: Training, weights: image.Image) 
 
 
 @pytest.mark.wide(f"pipeline-{CORTEX_M}")
-@pytest.mark.parametrize("board", [CORTEX_M, RV32, pytest.param(S3, marks=with_tools)])
+@pytest.mark.pairwise(each=1)  # in this order, the ESP32-S3 gets two int8 architectures
+@pytest.mark.parametrize("board", [CORTEX_M, pytest.param(S3, marks=with_tools), RV32])
 @pytest.mark.parametrize("name", ARCHITECTURES)
 def test_one_firmware_gives_the_outputs_of_three_trainings(
     cli: Cli, cache: Path, tmp_path: Path, name: str, board: str
