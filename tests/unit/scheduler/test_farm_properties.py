@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import random
 import tracemalloc
 
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -164,9 +164,10 @@ def test_priority_counts_among_a_tenants_own_jobs() -> None:
     assert names.index("now") == 6
 
 
-@pytest.mark.parametrize("jobs", [4_000, pytest.param(50_000, marks=pytest.mark.slow)])
-def test_waiting_jobs_take_little_memory(jobs: int) -> None:
+def test_waiting_jobs_take_little_memory() -> None:
     """At most 2 kB for a waiting job and 14 MB for planned jobs: 114 MB for 50,000 jobs."""
+    jobs = int(os.environ.get("WAITING_JOBS", "4000"))
+    usage = []  # after every hundred jobs
     earlier = World()  # the first job of a process builds validators, which belong to no job
     earlier.submit(request("a", "first"))
     earlier.run(until=10)
@@ -182,6 +183,7 @@ def test_waiting_jobs_take_little_memory(jobs: int) -> None:
             if tag % 100 == 0:
                 world.settle()
                 world.replies.clear()  # events are not part of the scheduler's memory
+                usage.append(tracemalloc.get_traced_memory()[0])
         world.settle()
         used, peak = tracemalloc.get_traced_memory()
     finally:
@@ -189,3 +191,4 @@ def test_waiting_jobs_take_little_memory(jobs: int) -> None:
     assert len(world.core) == jobs
     print(f"\n{jobs:,} waiting jobs: {used / 1e6:.1f} MB now, {peak / 1e6:.1f} MB at most")
     assert peak < 14e6 + jobs * 2e3
+    assert usage[-1] - usage[-11] < 1000 * 2e3, "the last thousand only wait"
