@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.front_ends.feature_keys import Features
     from tinymlaas.contract.front_ends.feature_reports import FeatureCheck, WrittenFeatures
     from tinymlaas.contract.front_ends.image_keys import ImageFeatures
+    from tinymlaas.contract.front_ends.scale_front_end import ScaleFeatures
     from tinymlaas.contract.job.client_messages import JobState
     from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
     from tinymlaas.contract.levels import level_of
@@ -90,7 +91,7 @@ __all__ = [
     # What is asked for
     "Options", "Objective", "Activations", "Race", "Limits", "DeviceProfile", "RolloutPlan",
     # Features
-    "Features", "ImageFeatures", "read_features", "compute_features", "read_wav",
+    "Features", "ImageFeatures", "ScaleFeatures", "read_features", "compute_features", "read_wav",
     "check_features", "FeatureCheck", "write_features", "WrittenFeatures",
     "inspect_data", "DataSetSummary",
     # Results

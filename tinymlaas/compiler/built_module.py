@@ -26,7 +26,7 @@ from tinymlaas.compiler.layers import (
     ExternalCallLayer,
     Layer,
 )
-from tinymlaas.compiler.layers.features import FrontEndLayer
+from tinymlaas.compiler.layers.features import FrontEndLayer, ScaleLayer
 from tinymlaas.compiler.layers.finite_checks import find_checked_inputs, find_checked_states
 from tinymlaas.compiler.layers.float32 import FloatLayer, QuantizeRowsLayer
 from tinymlaas.compiler.layers.loop import with_body_layers
@@ -361,4 +361,4 @@ def _needs_exact_floats(layer: Layer) -> bool:
     """Return whether the last bits of a layer's floats decide how later layers round."""
     if isinstance(layer, FrontEndLayer):
         return layer.front_end.has_floats
-    return isinstance(layer, QuantizeRowsLayer)
+    return isinstance(layer, QuantizeRowsLayer | ScaleLayer)

@@ -36,7 +36,7 @@ from tinymlaas.compiler.kernels.convolution.grouped import count_groups
 from tinymlaas.compiler.kernels.convolution.segments import list_tracks
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
-from tinymlaas.compiler.layers.features import FrontEndLayer
+from tinymlaas.compiler.layers.features import FrontEndLayer, ScaleLayer
 from tinymlaas.compiler.layers.float32 import (
     BinaryF32Layer,
     ConvF32Layer,
@@ -52,6 +52,7 @@ from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Fpu, Timing
 from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.module.timing import LINE_BYTES
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import record_of
@@ -99,6 +100,11 @@ _MOTION_AXIS = 400
 _MOTION_LEVEL = 55
 _MOTION_POINT = 53
 _MOTION_STAGE = 3.5
+# Cycles for a scaled value, and for a sample in a section of a filter; on a Cortex-M4 and an M0+.
+_SCALING = 20
+_SCALING_WITHOUT_FPU = 400
+_SECTION = 50
+_SECTION_WITHOUT_LONG_MULTIPLY = 400
 _TILE = 4  # pixels of a convolution that cost about as much as fewer do
 _STRIP_COPY = 0.5  # cycles for each byte that enters a cascade of strips
 _STRIP_OVERLAP = 8  # cycles for each input of a depthwise layer, whose strips overlap
@@ -153,7 +159,7 @@ def estimate_cycles(
             prices = _find_nearest_prices(target, priced)
         else:
             prices = find_prices(target, priced.kind, Tier.FAST if is_winograd else priced.tier)
-        if isinstance(priced.layer, FrontEndLayer):
+        if isinstance(priced.layer, FrontEndLayer | ScaleLayer):
             cycles += estimate_front_end_cycles(priced.layer.front_end, target, built.switches)
             continue
         if isinstance(priced.layer, TreesLayer):
@@ -302,6 +308,8 @@ def estimate_front_end_cycles(
     """Estimate the cycles of the features of one inference; by default, built for latency."""
     from tinymlaas.compiler.kernels.features.core_units import choose_unit  # few need it
 
+    if isinstance(front_end, ScaleFrontEnd):
+        return front_end.work * (_SCALING_WITHOUT_FPU if target.fpu is Fpu.NONE else _SCALING)
     # `work` is the number of multiplications. The other kind of front end is a camera's.
     if not isinstance(front_end, FrontEnd):
         return _PIXELS * front_end.work
@@ -315,7 +323,9 @@ def estimate_front_end_cycles(
         factor = _MICRO[unit] if definition.kind == "micro" else in_float
     if definition.kind != "motion":
         cepstra = _CEPSTRUM * front_end.frames * definition.bands * definition.coefficients
-        return round(factor * (_SOUND * front_end.work + cepstra))
+        section = _SECTION if isa_of(target).long_multiply else _SECTION_WITHOUT_LONG_MULTIPLY
+        filtering = section * front_end.filter_steps
+        return round(factor * (_SOUND * front_end.work + cepstra)) + filtering
     # The window is cut into segments of one FFT's length, which overlap by half.
     segments = (definition.window - definition.fft) // (definition.fft - definition.fft // 2) + 1
     transforms = segments * (_MOTION_POINT + _MOTION_STAGE * log2(definition.fft))

@@ -1,4 +1,4 @@
-"""Finds the integers to which a quantised model rounds its first input, if that is a float."""
+"""Finds the integers in which a quantised model takes its first input, if that has no scale."""
 
 from __future__ import annotations
 
@@ -27,8 +27,15 @@ class _Operator(NamedTuple):
 def find_rounded_input(model: bytes, summary: ModelSummary) -> TensorSpec | None:
     """Return the first input with the type and scale that it gets before any arithmetic.
 
-    The result is None unless that input is a float, and the model begins by quantising it.
+    The result is None unless that input is a float, and the model begins by quantising it; or
+    an integer whose scale only the operators of an ONNX model state.
     """
+    first = summary.inputs[0] if summary.inputs else None
+    if first and first.dtype in _INTEGER_TYPES and summary.format is ModelFormat.ONNX:
+        from tinymlaas.models.onnx.io_scales import io_quantizations
+
+        steps = io_quantizations(model).get(first.name)
+        return first.model_copy(update={"quantization": steps}) if steps else None
     if not (summary.quantised and summary.inputs and summary.inputs[0].dtype is DType.FLOAT32):
         return None
     read = _read_onnx if summary.format is ModelFormat.ONNX else _read_tflite

@@ -17,6 +17,7 @@ from math import prod
 
 from tinymlaas.contract.errors import InvalidModel
 from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.front_ends.sensor import Readings, Sensor
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.models.model import ModelSummary
@@ -87,7 +88,7 @@ def _find_layout(summary: ModelSummary, trained: Readings | None, columns: int) 
         features = summary.front_end.features.definition
         count = summary.front_end.samples
         return Readings(axes=features.axes, count=count, rate=features.sample_rate)
-    if summary.front_end is not None or not spec.size:
+    if isinstance(summary.front_end, ImageFrontEnd) or not spec.size:
         return None
     # A streaming module gets only `hop` new time steps in each call, along the window's axis.
     if (window := window_of(summary.stream, None)) is not None:

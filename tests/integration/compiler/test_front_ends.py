@@ -17,12 +17,15 @@ from tests.support.compiler.signal_front_ends import (
     _SMALL,
     computed,
     end_of,
+    filters,
     kinds,
+    scalings,
     variants,
 )
 from tests.support.feature_libraries import CASES
 from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.models.features.extraction import Extractor
+from tinymlaas.models.features.scaling import Scaler
 from tinymlaas.module.verify.reference.front_ends import make_signals
 
 
@@ -41,7 +44,8 @@ def check(ends: list[FrontEnd], board: str, folder: Path, cache: Path, count: in
         assert len(np.unique(expected)) > 4, end.features
 
 
-@pytest.mark.parametrize("ends", [kinds, variants])
+@pytest.mark.pairwise(each=1)
+@pytest.mark.parametrize("ends", [kinds, variants, filters])
 @pytest.mark.parametrize(
     ("board", "fpu"),
     [
@@ -58,6 +62,29 @@ def check(ends: list[FrontEnd], board: str, folder: Path, cache: Path, count: in
 )
 def test_each_c_front_end_is_bit_exact_with_python(ends, board, fpu, tmp_path, cache) -> None:
     check(ends(fpu=fpu), board, tmp_path, cache)
+
+
+@pytest.mark.parametrize(
+    "board",
+    [
+        "nucleo-l4r5zi",
+        *(pytest.param(x, marks=pytest.mark.slow) for x in ("rpi-pico", "arduino-mega2560")),
+    ],
+)
+def test_each_c_scaling_is_bit_exact_with_python(board, tmp_path, cache) -> None:
+    ends, random, readings = scalings(), np.random.default_rng(0), []
+    for end in ends:
+        mean, std = (
+            np.reshape(x, (-1, 1)) for x in (end.features.mean or 0, end.features.std or 1)
+        )
+        values = mean + std * random.normal(0, 2, (9, *end.split))
+        values[1], values[2], values[3] = np.nan, -np.inf, 3e38
+        readings.append(values.astype("f4").reshape(9, *end.feeds.shape))
+    outputs = computed(ends, board, [*map(list, zip(*readings, strict=True))], tmp_path, cache)
+    for number, (end, values) in enumerate(zip(ends, readings, strict=True)):
+        expected = Scaler(end).scale(values)
+        np.testing.assert_array_equal(np.stack([each[number] for each in outputs]), expected)
+        assert len(np.unique(expected)) > 9
 
 
 @pytest.mark.slow
@@ -96,5 +123,6 @@ def test_front_end_variants_work_with_16_bit_int(board, tmp_path, cache) -> None
         kaldi | {"deltas": 1},
         plain | {"hop": 8, "scale": 9},
         plain | {"hop": 8, "log": "db"},
+        plain | {"hop": 8, "log": "db", "filter_b": [0.2], "filter_a": [1, -0.8]},
     )
     check([end_of(keys, 3, _INT8, fpu=False) for keys in all_keys], board, tmp_path, cache, 8)

@@ -6,6 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
+from scipy import signal
 
 import tinymlaas
 from tests.support.feature_libraries import CASES, KWS, WAKE_WORD
@@ -14,6 +15,7 @@ from tinymlaas.compiler.layers.steps import Program, Value
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.front_ends.features import FrontEnd, front_end
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd, scale_front_end
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.module.toolchain.static_library import build_library
@@ -95,6 +97,48 @@ def kinds(*, fpu: bool) -> list[FrontEnd]:
         end_of(CASES["motion"].keys | {"resolution": [0.001, 0.07, 0.001]}, 2, _FLOAT, fpu=fpu),
         end_of(CASES["micro-wake-word"].keys | stream, 3, _INT16 if fpu else _FLOAT),
         end_of(CASES["micro-8k"].keys | {"scale": 0.3}, 4, _UINT8),
+    ]
+
+
+def filters(*, fpu: bool) -> list[FrontEnd]:
+    """Filters and `remove_dc`, with each kind of features and each way to cut frames."""
+    small = {"sample_rate": 8000, "window": 50, "hop": 20, "bands": 9}
+    band = {"filter_sos": signal.ellip(3, 1, 60, (0.01, 0.6), "bandpass", output="sos")}
+    smooth, stream = {"filter_b": [0.5, 1, 0.5]}, {"continuous": True, "filter_restarts": False}
+    mirrored = _SMALL | {"fft": 32, "hop": 9, "pad": "reflect", "preemphasis": 0.9}
+    kaldi = small | {"kind": "mfcc", "like": "kaldi", "coefficients": 5, "center": True}
+    speech = kaldi | {"like": "python_speech_features", "hop": 70, "pad": "reflect", "samples": 145}
+    plain = {"kind": "spectrogram", "like": "tf.raw_ops", "sample_rate": 8000, "window": 30}
+    micro, centred = small | {"kind": "micro", "high": 3800}, {"remove_dc": True}
+    return [
+        end_of(mirrored | band | centred | {"normalize": "peak"}, 6, _FLOAT, fpu=fpu),
+        end_of(kaldi | smooth | {"normalize": "max"}, 5, _INT16, fpu=fpu),
+        end_of(speech | smooth, 4, _FLOAT, fpu=fpu),
+        end_of(plain | band | stream | {"hop": 11, "preemphasis": 0.5}, 2, _FLOAT, fpu=fpu),
+        end_of(plain | centred | {"hop": 8, "log": "db", "preemphasis": 0.999}, 3, _INT8, fpu=fpu),
+        end_of(micro | band | stream | centred, 2, _INT16),
+        end_of(micro | smooth | {"hop": 70}, 3, _INT16),
+        end_of(micro | centred | {"continuous": True}, 2, _INT16),
+        end_of(CASES["motion"].keys | centred, 1, _FLOAT, fpu=fpu),
+    ]
+
+
+def scalings() -> list[ScaleFrontEnd]:
+    """Scalings of each layout, for each type of a network's input."""
+    axes = {"mean": [101325.3, -4, 0], "std": [12.5, 0.01, 3000]}
+    cases = [
+        (axes, (1, 5, 3), _FLOAT),
+        (axes | {"clip": (-1, 2)}, (1, 3, 5), _FLOAT),
+        (axes | {"layout": "channels-first"}, (1, 12), _INT8),
+        ({"scale": [2, -0.5, 0, 1e-3], "offset": 0.25, "clip": (-3, 9)}, (1, 4), _INT16),
+        ({"scale": 40, "offset": 100}, (1, 7), _UINT8),
+    ]
+    return [
+        scale_front_end(
+            tinymlaas.read_features({"kind": "scale"} | keys),
+            TensorSpec(name="x", shape=shape, dtype=dtype, quantization=quantization),
+        )
+        for keys, shape, (dtype, quantization) in cases
     ]
 
 

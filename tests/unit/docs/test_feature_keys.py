@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 
 from tests.support.project.project import ROOT
-from tinymlaas import Features, ImageFeatures
+from tinymlaas import Features, ImageFeatures, ScaleFeatures
 
 
 def test_every_key_of_a_features_file_is_in_the_reference() -> None:
     page = (ROOT / "docs/reference/front-ends.md").read_text(encoding="utf-8")
     documented = set(re.findall(r"`(\w+)(?:`| = )", page))
-    assert {*Features.model_fields, *ImageFeatures.model_fields} - documented == set()
+    keys = {key for kind in (Features, ImageFeatures, ScaleFeatures) for key in kind.model_fields}
+    assert keys - documented == set()

@@ -65,6 +65,11 @@ def generate_front_end_kernel(source: FeatureSource) -> str:
             "feed the module raw samples"
         )
     definition = features.definition
+    if definition.filter_sos or definition.remove_dc:
+        raise UsageError(
+            "the C front end of TFLM has no filter and no remove_dc. Give these features to "
+            "'tinymlaas compile' as --features instead, and feed the module raw samples"
+        )
     keys = {
         key: getattr(definition, key) for key in ("kind", "tables", *_INTEGER_KEYS, *_FLOAT_KEYS)
     }

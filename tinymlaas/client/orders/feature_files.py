@@ -5,6 +5,7 @@ from __future__ import annotations
 import warnings
 from collections.abc import Mapping, Sequence
 from difflib import get_close_matches
+from functools import lru_cache
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -16,9 +17,12 @@ from tinymlaas.contract.front_ends.feature_keys import Features, known_keys
 from tinymlaas.contract.front_ends.features import parse_features
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.front_ends.image_keys import ImageFeatures
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFeatures
+from tinymlaas.contract.front_ends.sections import MAX_SECTIONS
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.contract.wire import format_error
+from tinymlaas.models import classical_libraries
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
@@ -27,42 +31,116 @@ if TYPE_CHECKING:
     from tinymlaas.models.arrays import Array
 
 MAX_TOML_BYTES = 1 << 16
+_MAX_SCALER_BYTES = 1 << 20
+_MAX_COEFFICIENTS = 2 * MAX_SECTIONS + 1
+_KEY_MODELS = {model.__name__: model for model in (ImageFeatures, ScaleFeatures)}
 
 
 def read_features(
-    source: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str] | bytes,
-) -> Features | ImageFeatures:
+    source: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str] | bytes | Any,
+) -> Features | ImageFeatures | ScaleFeatures:
     """Parse feature-extraction settings from a TOML file, its bytes, or a mapping.
+
+    `source` may also be a fitted scaler of scikit-learn, or the path of a saved one.
 
     Raises:
         UsageError: the file cannot be read, or a key is wrong; says which.
     """
-    if isinstance(source, Features | ImageFeatures):
+    if isinstance(source, Features | ImageFeatures | ScaleFeatures):
         return source
     name = "features"
+    # A server passes on the content of a request, and never a path. So it loads no pickle.
+    folder = None
     if isinstance(source, str | PathLike):
         name = Path(source).name
-        source = read_input(Path(source), "features", MAX_TOML_BYTES)
+        folder = Path(source).parent
+        source = read_input(Path(source), "features", _MAX_SCALER_BYTES)
+        if classical_libraries.is_model_file(source):
+            source = _read_saved_scaler(source, name)
+    elif classical_libraries.is_model(source):
+        source = {"scaler": source}
     try:
         keys = _parse_toml(source) if isinstance(source, bytes) else source
-        return parse_features(dict(keys) if isinstance(keys, Mapping) else keys)
+        if isinstance(keys, Mapping):
+            keys = _factor_filter(_replace_scaler(dict(keys), folder))
+        return parse_features(keys)
     except NotToml as error:
         raise UsageError(f"{name} is not TOML: {error}. Correct the file") from None
     except ValidationError as error:
         raise UsageError(f"{name}: {_describe_unknown_key(error) or format_error(error)}") from None
 
 
+def _replace_scaler(keys: dict[str, Any], folder: Path | None) -> dict[str, Any]:
+    """Replace the key ``scaler`` by its numbers. Only a file in a `folder` may name a path."""
+    if (scaler := keys.pop("scaler", None)) is None:
+        return keys
+    if classical_libraries.is_model(scaler):
+        from tinymlaas.prepare.frameworks.classical.scalers import read_scaler
+
+        numbers = read_scaler(scaler)
+    elif folder is not None and isinstance(scaler, str):
+        data = read_input(folder / scaler, "scaler", _MAX_SCALER_BYTES)
+        numbers = _read_saved_scaler(data, Path(scaler).name)
+    else:
+        raise UsageError(
+            "features: scaler must be a fitted scaler, or its path in a features file on your own "
+            "machine. Elsewhere, give its numbers as mean and std, or as scale and offset"
+        )
+    if conflicts := sorted(keys.keys() & {"mean", "std", "scale", "offset"}):
+        raise UsageError(f"features: the scaler has the numbers, so remove {conflicts[0]}")
+    return numbers | keys
+
+
+@lru_cache(maxsize=4)  # a job reads its features in several steps
+def _read_saved_scaler(data: bytes, name: str) -> dict[str, Any]:
+    from tinymlaas.prepare.frameworks.dispatch import read_scaler_file
+
+    return read_scaler_file(data, name)
+
+
+def _factor_filter(keys: dict[str, Any]) -> dict[str, Any]:
+    """Replace ``filter_b`` and ``filter_a`` by ``filter_sos``.
+
+    The client does that once, since the last bits of a polynomial's roots depend on the machine.
+    """
+    if not keys.keys() & {"filter_b", "filter_a"}:
+        return keys
+    import numpy as np
+
+    from tinymlaas.models.features.filtering import to_sections
+
+    if "filter_sos" in keys:
+        raise UsageError("features: give either filter_sos, or filter_b and filter_a")
+    try:
+        polynomials = keys.pop("filter_b"), keys.pop("filter_a", 1)
+        b, a = (np.atleast_1d(np.asarray(numbers, np.float64)) for numbers in polynomials)
+        if all(x.ndim == 1 and x.size <= _MAX_COEFFICIENTS for x in (b, a)) and b.any() and a[0]:
+            with np.errstate(all="raise", under="ignore"):
+                return keys | {"filter_sos": to_sections(b, a)}
+    except (ArithmeticError, LookupError, TypeError, ValueError):
+        pass
+    raise UsageError(
+        f"features: filter_b and filter_a must be lists of up to {_MAX_COEFFICIENTS} finite "
+        "numbers, as scipy.signal.lfilter takes them. Only filter_a may be left out"
+    )
+
+
 def signal_features(source: Features | Mapping[str, Any] | str | PathLike[str] | bytes) -> Features:
     """Read feature settings with `read_features`, accepting only audio and motion features.
 
     Raises:
-        UsageError: see `read_features`; or they are the features of an image.
+        UsageError: see `read_features`; or they are the features of an image, or a scaling.
     """
     features = read_features(source)
     if isinstance(features, ImageFeatures):
         raise UsageError(
             "features: these describe an image, but this is for audio and motion only; for an "
             "image, call tinymlaas.compute_features"
+        )
+    if isinstance(features, ScaleFeatures):
+        raise UsageError(
+            "features: these only scale, but this is for audio and motion. To scale an array, "
+            "call tinymlaas.compute_features"
         )
     return features
 
@@ -72,10 +150,8 @@ def _describe_unknown_key(error: ValidationError) -> str | None:
     for fault in error.errors():
         if fault["type"] == "extra_forbidden":
             key = str(fault["loc"][0])[:80]
-            image = error.title == ImageFeatures.__name__
-            near = get_close_matches(
-                key, ImageFeatures.model_fields if image else known_keys(), n=1
-            )
+            model = _KEY_MODELS.get(error.title)
+            near = get_close_matches(key, model.model_fields if model else known_keys(), n=1)
             page = "docs/reference/front-ends.md"
             hint = f'did you mean "{near[0]}"?' if near else f"{page} lists the keys"
             return f"unknown key {key!a}; {hint}"
@@ -83,6 +159,11 @@ def _describe_unknown_key(error: ValidationError) -> str | None:
 
 
 def _parse_toml(data: bytes) -> Any:
+    if classical_libraries.is_model_file(data):
+        raise UsageError(
+            "features: a saved scaler is loaded only from a path on your own machine, as it can "
+            'run code. Give its numbers instead, in a TOML file with kind = "scale"'
+        )
     if len(data) > MAX_TOML_BYTES:
         raise UsageError(
             f"the features are larger than {MAX_TOML_BYTES:,} bytes, the limit for their TOML "
@@ -94,7 +175,7 @@ def _parse_toml(data: bytes) -> Any:
 
 
 def compute_features(
-    features: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str],
+    features: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str] | Any,
     signal: ArrayLike | str | PathLike[str],
     *,
     columns: Sequence[str | int] | str | None = None,
@@ -106,6 +187,9 @@ def compute_features(
 
     `signal` may also be the path of a sound file or of a sensor's log, or a DataFrame with a log.
     These are read as by `run`, whose notes, such as which `columns` were used, become warnings.
+
+    For a scaling, `signal` is an array or a table whose first axis counts samples, and the result
+    has its shape.
 
     For an image, `signal` has the bytes of frames, or is the path of a PNG or JPEG file, and the
     result is the model's input. If `features` is the path of a module with a camera, the result is
@@ -132,6 +216,14 @@ def compute_features(
                 "columns do not apply to an image: they select from a sensor's log. Leave them out"
             )
         return _compute_image_features(features, signal, feeds)
+    if isinstance(features, ScaleFeatures):
+        from tinymlaas.data.samples import read_readings
+        from tinymlaas.models.features.scaling import Scaler, fit_to_samples
+
+        readings, notes = read_readings(signal, columns)
+        for note in notes:
+            warnings.warn(note, stacklevel=2)
+        return Scaler(fit_to_samples(features, readings)).scale(readings)
     definition = features.definition
     if recording := read_signal(signal, definition, columns):
         signal = recording.samples

@@ -202,6 +202,7 @@ EXTENT_RULES: dict[type, Callable[[Any], Extents]] = {
     features.FilterBankLayer: _by_shapes,
     features.FourierLayer: _by_shapes,
     features.FrontEndLayer: _by_shapes,
+    features.ScaleLayer: _by_shapes,
     FormulaF32Layer: _broadcast,
     GatherLayer: _gather,
     layers.AddLayer: _by_size,

@@ -10,6 +10,7 @@ from tinymlaas.compiler.layers.float32 import FloatLayer, Floats
 from tinymlaas.compiler.strides import Shape
 from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.tensors import DType
 
 if TYPE_CHECKING:
@@ -68,6 +69,23 @@ class CameraLayer(Layer):
 
 
 @dataclass(frozen=True, eq=False)
+class ScaleLayer(Layer):
+    """Scales real readings into a network's input."""
+
+    front_end: ScaleFrontEnd
+
+    @property
+    def input_shape(self) -> Shape:
+        """The shape of the readings."""
+        return self.front_end.feeds.shape
+
+    @property
+    def output_shape(self) -> Shape:
+        """The shape of the network's input, which is the same."""
+        return self.front_end.feeds.shape
+
+
+@dataclass(frozen=True, eq=False)
 class FrontEndLayer(Layer):
     """Computes a network's input features from raw samples; further outputs are its state."""
 
@@ -85,10 +103,25 @@ class FrontEndLayer(Layer):
 
     @property
     def kept(self) -> int:
-        """The number of raw samples that streaming feature extraction keeps between calls."""
+        """The number of samples that a stream keeps between calls, or a filter between frames."""
         definition = self.front_end.features.definition
+        if definition.filter_sos and not definition.continuous:
+            # Padding mirrors as many samples as the last frame reaches beyond the clip.
+            end = (
+                definition.start + (self.front_end.frames - 1) * definition.hop + definition.window
+            )
+            # The mirror and pre-emphasis each take one more.
+            return max(definition.window, end - self.front_end.samples) + 2
         # Pre-emphasis needs one more sample, the one before. A sample has a number for each axis.
         return (definition.hop - definition.start + bool(definition.preemphasis)) * definition.axes
+
+    @property
+    def filter_words(self) -> int:
+        """The 32-bit words of the kept samples and of the state of a filter; 0 without one."""
+        from tinymlaas.models.features.filtering import STATE_WORDS  # few modules need it
+
+        sections = len(self.front_end.features.definition.filter_sos)
+        return self.kept + STATE_WORDS * sections if sections else 0
 
     @property
     def state_buffers(self) -> tuple[tuple[str, int, DType], ...]:
@@ -99,4 +132,7 @@ class FrontEndLayer(Layer):
         definition = self.front_end.features.definition
         # The "micro" front end also keeps an estimate of the noise in each band.
         noise = [("noise", definition.bands, DType.INT32)] if definition.kind == "micro" else []
-        return (("last samples", self.kept, DType.INT16), *noise) if definition.continuous else ()
+        samples = ("last samples", self.kept, DType.INT16)
+        if definition.filter_sos:
+            samples = ("filtered samples", self.filter_words, DType.INT32)
+        return (samples, *noise) if definition.continuous else ()

@@ -7,8 +7,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.compiler.layers.features import CameraLayer, FrontEndLayer
+from tinymlaas.compiler.layers.features import CameraLayer, FrontEndLayer, ScaleLayer
 from tinymlaas.compiler.packers.registry import packer
+from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 
 
@@ -38,6 +39,20 @@ def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str
         "limits": np.array([conversion.low, conversion.high], types[2]),
         "base": np.array([conversion.base], np.int32),
     }
+
+
+@packer("scaling/1")
+def pack_scaling(layer: ScaleLayer, *, clips: bool) -> dict[str, Array]:
+    """Pack the constants of a `ScalePlan`; its limits only if the kernel `clips`."""
+    from tinymlaas.models.features.scaling import ScalePlan  # few modules need it
+
+    plan = ScalePlan(layer.front_end)
+    arrays = {"centres": plan.centres, "factors": plan.factors, "addends": plan.addends}
+    if clips:
+        arrays["limits"] = plan.limits
+    if layer.front_end.feeds.dtype is not DType.FLOAT32:
+        arrays["integers"] = np.array([plan.base, plan.zero], np.int32)
+    return arrays
 
 
 @packer("pixel-tables/1")

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.compiler.layers.features import CameraLayer, FrontEndLayer
+from tinymlaas.compiler.layers.features import CameraLayer, FrontEndLayer, ScaleLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.contract.front_ends.features import AnyFrontEnd
 from tinymlaas.contract.front_ends.image_front_end import FRAME_POINTER_BYTES, ImageFrontEnd
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.tensors import DType
 
 
@@ -19,6 +20,8 @@ def prepend_feature_extraction(program: Program, front_end: AnyFrontEnd | None) 
         return program
     if isinstance(front_end, ImageFrontEnd):
         return _prepend_camera_step(program, front_end)
+    if isinstance(front_end, ScaleFrontEnd):
+        return _prepend_scaling(program, front_end)
     # The step reads the raw input, and writes the network's first input and its own state buffers.
     # Those start as zeros, and so are `uniform`: one repeated byte.
     layer = FrontEndLayer(front_end)
@@ -35,6 +38,21 @@ def prepend_feature_extraction(program: Program, front_end: AnyFrontEnd | None) 
         {**program.values, **dict(enumerate(new_values, raw_input_id))},
         (step, *program.steps),
         (raw_input_id, *program.inputs[1:]),
+        program.outputs,
+    )
+
+
+def _prepend_scaling(program: Program, front_end: ScaleFrontEnd) -> Program:
+    """Prepend the step that scales readings into the network's first input."""
+    spec = front_end.input
+    readings = max(program.values) + 1
+    takes_missing = program.values[program.inputs[0]].takes_missing
+    value = Value(spec.name, spec.shape, spec.dtype, takes_missing=takes_missing)
+    step = Step(ScaleLayer(front_end), (readings,), program.inputs[:1], "features scale")
+    return Program(
+        {**program.values, readings: value},
+        (step, *program.steps),
+        (readings, *program.inputs[1:]),
         program.outputs,
     )
 

@@ -18,6 +18,7 @@ from tinymlaas.contract.front_ends.feature_names import (
     default_window_and_hop,
     translate_keys,
 )
+from tinymlaas.contract.front_ends.sections import MAX_SECTIONS, Sections, find_filter_fault
 
 Kind = Literal["spectrogram", "log-mel", "mfcc", "micro", "motion"]
 Library = Literal[
@@ -32,21 +33,26 @@ _Number = Annotated[float, Field(ge=-1e6, le=1e6)]
 _Size = Annotated[float, Field(ge=0, le=1e6)]
 _Positive = Annotated[float, Field(ge=1e-9, le=1e6)]
 _Share = Annotated[float, Field(ge=0, le=1)]
+_Section = tuple[Annotated[float, Field(ge=-1e30, le=1e30)], ...]
+_Sections = Annotated[tuple[_Section, ...], Field(min_length=1, max_length=MAX_SECTIONS)]
 
 # The keys that all kinds of features take, and those of each kind, separated by blanks.
-_COMMON_KEYS = "kind sample_rate window hop low high scale offset clip layout samples continuous"
+_COMMON_KEYS = (
+    "kind sample_rate window hop low high scale offset clip layout samples continuous remove_dc"
+)
+_AUDIO_KEYS = "mean std filter_sos filter_restarts"
 _SPECTRUM_KEYS = (
     "like fft window_function periodic center pad preemphasis power log log_floor log_offset "
     "top_db relative arithmetic normalize full_scale subtract_mean deltas delta_window delta_axis "
-    "mean std"
+    + _AUDIO_KEYS
 )
-_MEL_KEYS = f"{_SPECTRUM_KEYS} bands mel_scale mel_norm remove_dc"
+_MEL_KEYS = f"{_SPECTRUM_KEYS} bands mel_scale mel_norm"
 _KEYS_BY_KIND = {
     "spectrogram": _SPECTRUM_KEYS,
     "log-mel": _MEL_KEYS,
     "mfcc": f"{_MEL_KEYS} coefficients lifter energy energy_floor",
     "micro": "bands smoothing_bits even_smoothing odd_smoothing min_signal_remaining pcan "
-    "pcan_strength pcan_offset gain_bits scale_shift tables arithmetic mean std",
+    f"pcan_strength pcan_offset gain_bits scale_shift tables arithmetic {_AUDIO_KEYS}",
     "motion": "fft axes resolution log_floor arithmetic",
 }
 # The libraries that each kind may be `like`.
@@ -191,7 +197,7 @@ class Features(Model):
     normalize: Literal[False, "peak", "max"] | None = omittable(None)
     # The size of the loudest sample in the training code, such as 1 or 32768.
     full_scale: Annotated[float, Field(ge=1e-3, le=1e6)] | None = omittable(None)
-    # For Kaldi: whether each frame's mean is removed.
+    # Whether each frame's mean is removed.
     remove_dc: bool | None = omittable(None)
     # The parameter of the MFCC's liftering.
     lifter: Annotated[float, Field(ge=0, le=1000)] | None = omittable(None)
@@ -211,6 +217,10 @@ class Features(Model):
     mean: _Number | tuple[_Number, ...] | None = omittable(None)
     # See `mean`.
     std: _Positive | tuple[_Positive, ...] | None = omittable(None)
+    # For audio: a filter of the samples, as the rows that `scipy.signal.sosfilt` takes.
+    filter_sos: _Sections | None = omittable(None)
+    # Whether that filter began anew with each clip in training, or ran through whole recordings.
+    filter_restarts: bool | None = omittable(None)
 
     @model_validator(mode="before")
     @classmethod
@@ -234,10 +244,12 @@ class Features(Model):
                 "the features need the library that computed them in training; name it with like = "
                 f"{', '.join(first)} or {last}"
             )
-        if self.like != "kaldi" and (
-            unexpected := sorted(explicit_settings.keys() & {"remove_dc", "energy_floor"})
-        ):
-            raise ValueError(f'{unexpected[0]} needs like = "kaldi": only Kaldi features have it')
+        if self.like != "kaldi" and self.energy_floor is not None:
+            raise ValueError('energy_floor needs like = "kaldi": only Kaldi features have it')
+        if self.filter_sos is None and self.filter_restarts is not None:
+            raise ValueError("filter_restarts needs a filter: give filter_sos, or remove it")
+        if self.filter_sos and (fault := find_filter_fault(self.filter_sos)):
+            raise ValueError(fault)
         for key in _REQUIRED_KEYS.get(self.like or self.kind, ()):
             if key not in explicit_settings:
                 raise ValueError(
@@ -388,6 +400,8 @@ class Definition:
     std: float | tuple[float, ...] = 1.0
     # Each axis's resolution, if they differ.
     by_axis: tuple[float, ...] = ()
+    filter_sos: Sections = ()
+    filter_restarts: bool = True
 
     @property
     def resolutions(self) -> tuple[float, ...]:
@@ -523,6 +537,12 @@ class Definition:
                 self.continuous and whole_clip_advice,
                 "a stream has no whole clip to pad or to find the maximum of: "
                 f"set {whole_clip_advice}, and train with that",
+            ),
+            (
+                self.continuous and self.filter_sos and self.filter_restarts,
+                "a stream's filter runs on from call to call, so its features differ from those "
+                "of clips that were each filtered anew. Filter whole recordings before you cut "
+                "them, train with that, and set filter_restarts = false",
             ),
         )
         return next((text for is_wrong, text in faults if is_wrong), None)

@@ -62,7 +62,7 @@ _DURATIONS = {
     "python_speech_features": {"winlen": ("window", 1.0, 0.5), "winstep": ("hop", 1.0, 0.5)},
 }
 _DEFAULT_SECONDS = {"window": 0.025, "hop": 0.01}
-_LIST_KEYS = ("clip", "resolution", "mean", "std")
+_LIST_KEYS = ("clip", "resolution", "mean", "std", "filter_sos")
 _MAX_NUMBER = 1e9
 
 THEIR_NAMES = (

@@ -17,19 +17,25 @@ from pydantic_core import core_schema
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_schema
+from tinymlaas.contract.front_ends.scale_front_end import (
+    INPUT_DTYPES,
+    ScaleFeatures,
+    ScaleFrontEnd,
+    is_scaling,
+)
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 
-_INPUT_DTYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
 
-
-def parse_features(keys: object) -> Features | ImageFeatures:
-    """Validate the settings `keys` as audio, motion or image features.
+def parse_features(keys: object) -> Features | ImageFeatures | ScaleFeatures:
+    """Validate the settings `keys` as audio, motion or image features, or as a scaling.
 
     Raises:
         ValidationError: a key is wrong.
     """
     from tinymlaas.contract.front_ends.image_keys import ImageFeatures, is_image
 
+    if is_scaling(keys):
+        return ScaleFeatures.model_validate(keys)
     return ImageFeatures.model_validate(keys) if is_image(keys) else _parse_signal_features(keys)
 
 
@@ -56,14 +62,20 @@ class _LazyFeaturesValidator:
             "description": "The keys of a features file: see docs/reference/front-ends.md.",
             **{"type": "object", "properties": keys, "required": [*keys]},
         }
-        return {"anyOf": [signal, image_schema()]} if self._images else signal
+        scaling = {
+            "description": "The keys of a file that only scales: see docs/reference/front-ends.md.",
+            "type": "object",
+            "properties": {"kind": {"type": "string", "const": "scale"}},
+            "required": ["kind"],
+        }
+        return {"anyOf": [signal, image_schema(), scaling]} if self._images else signal
 
 
 if TYPE_CHECKING:
     from tinymlaas.contract.front_ends.feature_keys import Definition, Features
     from tinymlaas.contract.front_ends.image_keys import ImageFeatures
 
-    GivenFeatures = Features | ImageFeatures
+    GivenFeatures = Features | ImageFeatures | ScaleFeatures
     _SignalFeatures = Features
 else:
     GivenFeatures = Annotated[Any, _LazyFeaturesValidator(images=True)]
@@ -131,6 +143,13 @@ class FrontEnd(Model):
         return self.frames * points * work_per_point
 
     @property
+    def filter_steps(self) -> int:
+        """How often one call takes a sample through a section of its filter."""
+        definition = self.features.definition
+        # To find a clip's peak, the filter runs twice.
+        return self.samples * len(definition.filter_sos) * (2 if definition.normalize else 1)
+
+    @property
     def input(self) -> TensorSpec:
         """The module's input tensor: the sensor's raw int16 samples."""
         definition = self.features.definition
@@ -148,16 +167,18 @@ class FrontEnd(Model):
         features = self.features
         definition = self.features.definition
         new = "new " if self.continuous else ""
+        life = "runs on from call to call" if self.continuous else "begins anew with each call"
+        filter_clause = f"; its filter {life}" if definition.filter_sos else ""
         return (
             f"the module takes {self.samples:,} {new}int16 samples at "
             f"{definition.sample_rate:,g} Hz and computes "
             f"{self.frames} × {definition.width} {definition.kind} "
             f"features{f' like {definition.like}' if definition.like else ''}, in "
-            f"{'fixed point' if features.arithmetic == 'fixed' else 'float'}"
+            f"{'fixed point' if features.arithmetic == 'fixed' else 'float'}{filter_clause}"
         )
 
 
-AnyFrontEnd = FrontEnd | ImageFrontEnd
+AnyFrontEnd = FrontEnd | ImageFrontEnd | ScaleFrontEnd
 
 
 def differing_steps(module_front_end: AnyFrontEnd | None) -> tuple[float, ...]:
@@ -179,7 +200,7 @@ def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: b
     """
     definition = features.definition
     name = f"the model's input '{feeds.name[:80]}', {'×'.join(map(str, feeds.shape))},"
-    if feeds.dtype not in _INPUT_DTYPES:
+    if feeds.dtype not in INPUT_DTYPES:
         raise UsageError(
             f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16. Export the "
             "model with an input of one of these types"

@@ -13,11 +13,11 @@ from pydantic_core import core_schema
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.scale_front_end import INPUT_DTYPES
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 FRAME_POINTER_BYTES = 32
 """The arena bytes reserved before the frame. They are zero, or point to an external frame."""
-_INPUT_DTYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
 _LAYOUTS = ("channels-last", "channels-first")
 _MAX_SIDE = 4096
 _WORK = {"nearest": 4, "bilinear": 20}  # the cost of one input value, in multiplications
@@ -166,7 +166,7 @@ def image_front_end(features: ImageFeatures, feeds: TensorSpec) -> ImageFrontEnd
         UsageError: the input is no such image, or can be read as two.
     """
     name = f"the model's input '{feeds.name[:80]}', {'×'.join(map(str, feeds.shape))},"
-    if feeds.dtype not in _INPUT_DTYPES:
+    if feeds.dtype not in INPUT_DTYPES:
         raise UsageError(
             f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16. Export the "
             "model with an input of one of these types"

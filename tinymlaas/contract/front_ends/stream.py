@@ -15,6 +15,7 @@ from pydantic import Field
 from tinymlaas.contract.base import WHOLE, Model, omittable
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import AnyFrontEnd, GivenFeatures
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.contract.text import respell
 
@@ -54,7 +55,8 @@ class StreamRequest(Model):
         """Return the settings for these options, or None if they ask for no stream."""
         if hop is None and state is None:
             return None
-        if not hop or features is None or features.kind == "image":  # callers refuse an image
+        # Callers refuse an image, and scaling leaves the time steps as they are.
+        if not hop or features is None or features.kind in ("image", "scale"):
             return StreamRequest(hop=hop, axis=axis, state=state)
         frame = features.definition.width
         layout = features.layout
@@ -224,7 +226,7 @@ def window_of(stream: Stream | None, front_end: AnyFrontEnd | None) -> Window | 
             frames = frames * window.length // window.hop
         length = max((frames - 1) * definition.hop + definition.span, front_end.samples)
         return Window(inputs=(0,), axis=1, length=length, hop=front_end.samples)
-    if stream is None or window is None or front_end is not None:
+    if stream is None or window is None or not isinstance(front_end, ScaleFrontEnd | None):
         return None
     # The module has no inputs for the state, so the model's positions are mapped to its own.
     return window.model_copy(

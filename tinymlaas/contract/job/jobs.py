@@ -9,6 +9,7 @@ from tinymlaas.contract.digest import Sha256, digest_of
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import AnyFrontEnd, GivenFeatures, front_end
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_front_end
+from tinymlaas.contract.front_ends.scale_front_end import scale_front_end, scale_hops
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import HeaderDetector, window_of
 from tinymlaas.contract.models.evaluation import Meaning
@@ -17,7 +18,7 @@ from tinymlaas.contract.module.anomaly import AnomalyScore
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.requests.wire_options import BuildOptions
 from tinymlaas.contract.results.report import CandidateReport
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.tensors import DType, TensorSpec
 
 
 class Inspection(CodedModel):
@@ -50,7 +51,7 @@ class Inspection(CodedModel):
     converted: bool | None = omittable(None)
     # What the signature calls each input and output, by the tensor's own name.
     signature_names: dict[str, str] = omittable({})
-    # The integers to which the model rounds its first input, if that is a float.
+    # The integers to which the model rounds its first input, if that states no scale itself.
     rounded_input: TensorSpec | None = omittable(None)
 
     def with_features(
@@ -78,6 +79,15 @@ class Inspection(CodedModel):
                     "board's profile"
                 )
             return self._with_front_end(camera)
+        if features.kind == "scale":
+            stream = summary.stream
+            whole = stream.inputs[stream.input_positions[0]] if stream else summary.inputs[0]
+            time_axis = stream.window.axis if stream and stream.window else 0
+            scaling = scale_front_end(features, whole)
+            rounded = self.rounded_input
+            if rounded and (rounded.name, rounded.dtype) == (whole.name, whole.dtype):
+                scaling = scaling.model_copy(update={"steps": rounded.quantization})
+            return self._with_front_end(scale_hops(scaling, summary.inputs[0], time_axis))
         if summary.stream is not None and features.continuous is False:
             raise UsageError(
                 "features: a stream is continuous, and this model is compiled as one: take out "
@@ -98,6 +108,12 @@ class Inspection(CodedModel):
             continuous=has_variables or summary.stream is not None,
             fpu=target is None or target.core.hosted or target.fpu is not Fpu.NONE,
         )
+        if features.filter_restarts is False and not extraction.continuous:
+            raise UsageError(
+                "features: with filter_restarts = false the filter runs through a whole recording, "
+                "but this module takes separate clips. Compile it with --stream, or filter each "
+                "clip by itself in training and remove filter_restarts"
+            )
         # A flat input is one row of all frames, so its hop counts single features and not frames.
         is_flat = window is not None and window.hop == extraction.feeds.size != extraction.frames
         if is_flat and (stream := summary.stream) is not None:
@@ -118,7 +134,8 @@ class Inspection(CodedModel):
         camera = self.summary.front_end
         if not isinstance(camera, ImageFrontEnd):
             return ()
-        camera = camera.model_copy(update={"feeds": self.rounded_input or camera.feeds})
+        if self.rounded_input and camera.feeds.dtype is DType.FLOAT32:
+            camera = camera.model_copy(update={"feeds": self.rounded_input})
         return camera.check_pixel_range(accept_loss=accept_loss)
 
     def _with_front_end(self, extraction: AnyFrontEnd) -> Inspection:

@@ -413,9 +413,10 @@ class CompileOrder(OrderOptions):
     def sensor(self) -> Sensor | None:
         """The columns and rate of the user's recordings; None if the order gives neither.
 
-        The rate is left out for an order with features, since these state their own.
+        The rate is left out for an order with features that state their own.
         """
-        rate = self.rate if self.streaming is not None and self.features is None else None
+        is_open = self.features is None or self.features.kind == "scale"
+        rate = self.rate if self.streaming is not None and is_open else None
         return Sensor.of(self, rate, self.prepared.trained_windows if self.prepared else None)
 
     @property

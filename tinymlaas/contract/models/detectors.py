@@ -8,6 +8,7 @@ from itertools import combinations, pairwise
 from math import ceil
 from typing import TYPE_CHECKING
 
+from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, sizes_by_layout
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
 
@@ -56,7 +57,9 @@ def _find_picture_size(summary: ModelSummary) -> tuple[int, int] | None:
         return None
     has_camera = isinstance(summary.front_end, ImageFrontEnd)
     # Three axes may as well be a sequence, and computed features are a spectrum.
-    if not has_camera and (summary.front_end is not None or len(summary.inputs[0].shape) != 4):
+    if not has_camera and (
+        isinstance(summary.front_end, FrontEnd) or len(summary.inputs[0].shape) != 4
+    ):
         return None
     return size
 

@@ -9,6 +9,7 @@ from pydantic import Field
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.models.evaluation import Interval
 from tinymlaas.contract.tensors import DType, TensorSpec
 
@@ -77,10 +78,11 @@ def find_reconstruction_output(summary: ModelSummary) -> int:
     Raises:
         UsageError: the module has no such output, or is not given what it reconstructs.
     """
-    if summary.stream is not None or summary.front_end is not None:
+    if summary.stream is not None or not isinstance(summary.front_end, ScaleFrontEnd | None):
         raise UsageError(
-            "--anomaly-score cannot be combined with --stream, --state or --features: the score "
-            "compares the model's whole input with its output. Leave out one of them"
+            "--anomaly-score cannot be combined with --stream, --state or --features, other than "
+            "a scaling: the score compares the model's whole input with its output. Leave out one "
+            "of them"
         )
     if len(summary.inputs) != 1 or not _holds_real_values(summary.inputs[0]):
         kinds = ", ".join(spec.dtype.value for spec in summary.inputs[:4]) or "none"

@@ -64,7 +64,7 @@ Samples = Any
 ModelSource = Any
 """A model as `compile` takes one: a file, its bytes, or a framework's object."""
 FeatureKeys = Any
-"""`Features` or `ImageFeatures`, a mapping with their keys, or a TOML file."""
+"""`Features` or `ImageFeatures`, a mapping with their keys, a TOML file, or a fitted scaler."""
 HeadKeys = Any
 """A TOML file that describes a detector's raw heads, or a mapping with its keys."""
 ClassNames = Any

@@ -7,7 +7,7 @@ Other packages import only the names below, from here. The ways in are:
 - `open_batches` and `pack_for_module` open the data that a finished module is run on.
 - `read_for_training` and `summarise_data_set` read a whole data set without a model.
 - `find_recordings` and `Player` read recordings with marked events for a detector.
-- `read_signal`, `read_sound_file` and `read_camera_frame` read one file for its features.
+- `read_signal`, `read_readings`, `read_sound_file` and `read_camera_frame` read a single file.
 
 Inside, each part uses only those above it:
 
@@ -73,6 +73,7 @@ if TYPE_CHECKING:
     from tinymlaas.data.samples.single_files import (
         read_camera_frame,
         read_feature_array,
+        read_readings,
         read_signal,
         read_sound_file,
     )

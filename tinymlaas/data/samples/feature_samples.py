@@ -10,15 +10,22 @@ from dataclasses import replace
 
 import numpy as np
 
+from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import GivenFeatures, front_end
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_front_end
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd, scale_front_end
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.data.samples.formats.file_formats import open_arrays
 from tinymlaas.data.samples.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, load
 from tinymlaas.data.samples.naming import LOGS, PICTURES
 from tinymlaas.data.samples.recordings import load_windows
 from tinymlaas.data.user_files.excerpts import ExcerptReader
+from tinymlaas.models.arrays import Array
+
+# A scaled channel has a root mean square below the first, and a deviation above the second.
+_MAX_SCALED_SIZE = 3
+_MIN_SCALED_SPREAD = 0.03
 
 
 def load_as_features(
@@ -38,6 +45,7 @@ def load_as_features(
     fits, the error of the first is raised, unless the recording has a more specific one.
 
     - Without `features`: whole windows of the network's input, then one long recording.
+    - With a scaling: the same, as readings that are not scaled yet.
     - With features of images: pictures or camera frames, then the network's input itself.
     - With other features: clips of raw signal, then finished features, then one long recording.
 
@@ -85,6 +93,10 @@ def load_as_features(
         return _load_images(
             file, name, tensors, image_front_end(features, tensors.inputs[0]), limit
         )
+    if features.kind == "scale":
+        scaling = scale_front_end(features, tensors.inputs[0])
+        unscaled = replace(tensors, inputs=(scaling.input, *tensors.inputs[1:]))
+        return _scale(load_as_features(file, name, unscaled, None, limit, stream), scaling, name)
     from tinymlaas.models.features.extraction import Extractor
 
     # The flags are only defaults for settings that the user has left open. Each sample is a
@@ -112,6 +124,23 @@ def load_as_features(
     extractor = Extractor(clip_front_end)
     computed = np.stack([extractor([clip])[0] for clip in loaded.inputs[0]])
     return replace(loaded, inputs=[computed, *loaded.inputs[1:]])
+
+
+def _scale(loaded: LoadResult, scaling: ScaleFrontEnd, name: str) -> LoadResult:
+    """Scale the `loaded` readings of the file `name`, and warn if they seem scaled already."""
+    from tinymlaas.models.features.scaling import Scaler, scale_to_reals
+
+    def find_scaled_channels(samples: Array) -> Array:
+        values = np.nan_to_num(samples.astype(np.float64)).reshape(-1, *scaling.split)
+        sizes = np.sqrt((values**2).mean(axis=(0, 1, 3)))
+        return (sizes < _MAX_SCALED_SIZE) & (values.std(axis=(0, 1, 3)) > _MIN_SCALED_SPREAD)
+
+    readings, *others = loaded.inputs
+    before, after = map(find_scaled_channels, (readings, scale_to_reals(scaling, readings)))
+    is_doubtful = before.mean() > 0.5 and after.sum() < before.sum()
+    doubts = [about_file(name, Code.SCALED_TWICE())] if is_doubtful else []
+    inputs = [Scaler(scaling).scale(readings), *others]
+    return replace(loaded, inputs=inputs, remarks=[*loaded.remarks, *doubts])
 
 
 def _load_images(

@@ -109,7 +109,8 @@ class ModelTensors:
         tensors = replace(tensors, is_test=is_test, leaves_out_classes=leaves_out_classes)
         if isinstance(front_end, ImageFrontEnd):
             return replace(tensors, camera=front_end)
-        return replace(tensors, front_end=front_end)
+        # Readings that a module only scales are read as those of a float model.
+        return replace(tensors, front_end=front_end) if isinstance(front_end, FrontEnd) else tensors
 
     def with_windows(self, windows: TrainedWindows | None) -> ModelTensors:
         """Return a copy that cuts recordings as the model's training did, if that is known."""

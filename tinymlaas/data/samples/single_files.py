@@ -81,6 +81,30 @@ def read_signal(
     return Signal(readings[:max_samples] if is_motion else readings[:max_samples, 0], remarks)
 
 
+def read_readings(
+    source: Any, columns: Sequence[str | int] | str | None
+) -> tuple[Array, Sequence[str]]:
+    """Return the numbers of an array, a DataFrame or a file, or its `columns`; and notes.
+
+    Raises:
+        UsageError: it cannot be read, or lacks these columns.
+    """
+    is_path = isinstance(source, str | PathLike)
+    if columns is None:
+        return read_feature_array(Path(source)) if is_path else np.asarray(source), ()
+    if is_path:
+        data = read_input(Path(source), "readings", MAX_TEXT_BYTES)
+        name = Path(source).name
+    elif has_headings(source):
+        table = pack_samples(source, "signal")
+        data = table.data or b""
+        name = table.name
+    else:
+        raise UsageError("columns cannot be chosen from an array: index the array")
+    selected_columns = Options(columns=columns).checked(flag)["columns"]
+    return read_log(data, name, ColumnSelection(len(selected_columns), None, selected_columns))
+
+
 def read_sound_file(
     path: Path, target_rate: float | None, max_samples: int | None = None
 ) -> tuple[Array, int]:

@@ -51,7 +51,7 @@ _HOP_MS = (5, 8, 10, 12.5, 15, 16, 20, 25, 30, 32, 40)
 _LOG_FLOORS = (1e-12, 1e-10, 1e-9, 1e-8, 2.0**-23, 1e-6, 1e-5, 1e-3, 1e-2, 1.0)
 _LIBROSA_RATE = 22050  # what `librosa.load` resamples to, unless it is told otherwise
 _REMOVE_MFCC_KEYS = dict.fromkeys(("coefficients", "lifter", "energy", "energy_floor"))
-_REMOVE_MEL_KEYS = dict.fromkeys(("bands", "mel_scale", "mel_norm", "remove_dc"))
+_REMOVE_MEL_KEYS = dict.fromkeys(("bands", "mel_scale", "mel_norm"))
 # The user's keys that stay when all others are reset to a library's defaults.
 _KEYS_KEPT_BY_PRESETS = (
     "kind",
@@ -62,6 +62,8 @@ _KEYS_KEPT_BY_PRESETS = (
     "scale",
     "offset",
     "clip",
+    "filter_sos",
+    "filter_restarts",
 )
 
 
@@ -93,6 +95,7 @@ def changes(
             {"samples": round(duration * definition.sample_rate)} for duration in sorted(seconds)
         )
     yield from ({key: None} for key in keys)
+    yield dict.fromkeys(("filter_sos", "filter_restarts"))
 
 
 def _width_changes(definition: Definition, width: int) -> Iterator[Keys]:

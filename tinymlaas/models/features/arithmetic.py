@@ -43,6 +43,9 @@ class Arithmetic(Protocol):
     def pre_emphasise(self, now: Array, before: Array, factor: Array) -> Array:
         """Apply the pre-emphasis filter to audio samples: ``now - factor * before``."""
 
+    def pre_emphasise_filtered(self, now: Array, before: Array, factor: Array) -> Array:
+        """Do the same for the integers of a filter, which fixed point takes as its own format."""
+
     def convert_centred_samples(self, differences: Array) -> Array:
         """Convert mean-free samples from units of 1/256 to the number format of the FFT's input."""
 
@@ -94,6 +97,8 @@ class FloatArithmetic:
 
     def pre_emphasise(self, now: Array, before: Array, factor: Array) -> Array:
         return np.asarray(now.astype(np.float32) - factor * before.astype(np.float32))
+
+    pre_emphasise_filtered = pre_emphasise
 
     def convert_centred_samples(self, differences: Array) -> Array:
         return differences.astype(np.float32) * np.float32(1 / 256)
@@ -164,6 +169,9 @@ class Fixed:
 
     def pre_emphasise(self, now: Array, before: Array, factor: Array) -> Array:
         return np.asarray(now.astype(np.int64) * _ONE - factor * before.astype(np.int64))
+
+    def pre_emphasise_filtered(self, now: Array, before: Array, factor: Array) -> Array:
+        return np.asarray(now - self.multiply(before, factor))
 
     def convert_centred_samples(self, differences: Array) -> Array:
         # From 8 bits after the point to 15.

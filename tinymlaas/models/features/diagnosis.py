@@ -18,6 +18,7 @@ from math import inf
 import numpy as np
 from pydantic import ValidationError
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.feature_keys import Definition, Features
 from tinymlaas.contract.front_ends.feature_reports import TOLERANCE, FeatureChange, FeatureCheck
@@ -35,6 +36,7 @@ from tinymlaas.models.features.extraction import extract_features, pad_or_trim
 
 _EXACT = 2e-5  # an error this small is only float32 rounding
 _PROGRESS = 0.98  # a change is pursued only if it shrinks the distance below this fraction
+_MAX_FILTERED_RESIDUAL = 0.5  # of each feature's own line, if a filter may be the cause
 # The search goes on from this many of the best changes to each trial.
 _BRANCHES = 3
 # The budget of a search, counted in FFT points. Each trial costs at least `_MIN_WORK`.
@@ -126,6 +128,7 @@ def diagnose(
         best = search.fit_scale_and_offset(best)
     if best.error > TOLERANCE and not notes:
         notes += _cause_hints(best.result, user_features)
+        notes += _filter_hints(first)
         hardly_closer = first.error < inf and best.result.distance > first.result.distance / 2
         if hardly_closer or best.error == inf:
             best = first  # such settings would only mislead
@@ -381,6 +384,17 @@ def _per_clip_scaling_notes(result: Agreement) -> Iterator[str]:
             f"your code {scaling}, which no feature setting can reproduce: make that the model's "
             "first layer, or train with a fixed mean and std"
         )
+
+
+def _filter_hints(trial: _Trial) -> Iterator[str]:
+    """Yield a hint if the user's code may filter the samples otherwise than the features do."""
+    if trial.result.error is None or trial.found.kind == "motion":
+        return
+    if trial.found.filter_sos:
+        yield Code.FILTER_MAY_DIFFER()
+    # A filter changes each band by about the same factor in all frames.
+    elif trial.result.by_column < min(trial.result.overall, _MAX_FILTERED_RESIDUAL):
+        yield Code.MAY_BE_FILTERED()
 
 
 def _cause_hints(result: Agreement, user_features: Array) -> Iterator[str]:

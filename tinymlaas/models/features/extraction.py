@@ -18,13 +18,16 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.features.conversion import for_frames
+from tinymlaas.models.features.filtering import plan_filter
 from tinymlaas.models.features.image import ImageExtractor
 from tinymlaas.models.features.mel import MelPlan
 from tinymlaas.models.features.micro import MicroPlan
 from tinymlaas.models.features.motion import MotionPlan, clipping_text
+from tinymlaas.models.features.scaling import Scaler
 
 # A plan holds the tables and constants of one kind of features, and computes them. Its `found` is
 # the `Definition` that it was made from.
@@ -93,10 +96,10 @@ def extract_features(definition: Definition, signal: Array) -> Array:
     plan = make_plan(definition)
     clips_per_batch = max(_SAMPLES_PER_BATCH // (samples * definition.axes), 1)
     for first in range(0, len(clips), clips_per_batch):
-        counts = np.pad(
-            _to_sensor_counts(definition, clips[first : first + clips_per_batch]), padding
-        )
-        raw = plan.unscaled(counts, definition.start + history_length, frames)
+        counts = _to_sensor_counts(definition, clips[first : first + clips_per_batch])
+        if definition.filter_sos:
+            counts = np.stack([_filter_samples(definition, clip, None)[0] for clip in counts])
+        raw = plan.unscaled(np.pad(counts, padding), definition.start + history_length, frames)
         features[first : first + clips_per_batch] = _convert_raw_features(plan, raw, None)
     if (
         definition.kind == "motion"
@@ -139,12 +142,24 @@ def _to_sensor_counts(definition: Definition, signal: Array) -> Array:
     return np.asarray(np.round(counts).clip(-32768, 32767), np.int16)
 
 
+def _filter_samples(
+    definition: Definition, counts: Array, state: tuple[int, ...] | None
+) -> tuple[Array, tuple[int, ...]]:
+    """Filter audio [samples] from a `state`, or else from rest; also return the next state."""
+    plan = plan_filter(definition.filter_sos)
+    filtered, state = plan.run(counts, state or plan.rest_state)
+    # TensorFlow Lite Micro's front end is defined only for int16.
+    return plan.to_int16(filtered) if definition.kind == "micro" else filtered, state
+
+
 def _convert_raw_features(plan: Plan, raw: Array, feeds: TensorSpec | None) -> Array:
     return for_frames(plan.found, tuple(plan.units.tolist()), feeds)(raw)
 
 
-def make_extractor(front_end: AnyFrontEnd) -> Extractor | ImageExtractor:
-    """Return the NumPy equivalent of a module's audio, motion or image preprocessing."""
+def make_extractor(front_end: AnyFrontEnd) -> Extractor | ImageExtractor | Scaler:
+    """Return the NumPy equivalent of a module's front end."""
+    if isinstance(front_end, ScaleFrontEnd):
+        return Scaler(front_end)
     if isinstance(front_end, ImageFrontEnd):
         return ImageExtractor(front_end)
     return Extractor(front_end)
@@ -160,7 +175,7 @@ class Extractor:
         self.reset()
 
     def reset(self) -> None:
-        """Clear the sample history and the noise estimate that earlier calls left."""
+        """Clear the samples, the filter's state and the noise estimate that earlier calls left."""
         # The input is [batch, samples] for audio, and [batch, samples, axes] for motion.
         sample_shape = self._front_end.input.shape[2:]
         self._before: Array = np.zeros(
@@ -168,13 +183,19 @@ class Extractor:
         )
         # Only TensorFlow Lite Micro's front end (`MicroPlan`) keeps a noise estimate for each band.
         self._noise = np.zeros((1, self._definition.bands), np.int64)
+        self._filter_state: tuple[int, ...] | None = None
 
     def __call__(self, inputs: Sequence[Array]) -> list[Array]:
         """Compute the network's input features from the raw signal of one call of the module."""
         front_end = self._front_end
         plan = make_plan(self._definition)
         history_length = self._before.shape[1]
-        signal = np.concatenate([self._before, inputs[0]], axis=1)
+        samples = inputs[0]
+        if self._definition.filter_sos:
+            filtered, state = _filter_samples(self._definition, samples[0], self._filter_state)
+            self._filter_state = state if front_end.continuous else None
+            samples = filtered[None]
+        signal = np.concatenate([self._before, samples], axis=1)
         self._before = signal[:, signal.shape[1] - history_length :]
         start = self._definition.start + history_length
         if isinstance(plan, MicroPlan) and front_end.continuous:

@@ -1,5 +1,6 @@
 """Spectrograms, log-mel and MFCC, step for step as ``features/mel.c.j2`` computes them.
 
+The samples may have passed a filter; see `filtering`.
 The steps are pre-emphasis, window, FFT, mel filters, logarithm, DCT (for MFCC) and deltas.
 """
 
@@ -14,13 +15,15 @@ import numpy as np
 from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.features import tables
-from tinymlaas.models.features.arithmetic import ARITHMETICS
+from tinymlaas.models.features.arithmetic import ARITHMETICS, bit_length
+from tinymlaas.models.features.filtering import plan_filter
 from tinymlaas.models.features.fourier import Fourier
 
 # How much each kind of logarithm grows when its argument doubles: the factor to convert from log2.
 PER_OCTAVE = {"db": 10 * log10(2), "ln": log(2), "log10": log10(2)}
 # The lowest floor under an energy, which keeps its logarithm finite.
 MIN_ENERGY = 1e-30
+_MAX_INT32 = 2**31 - 1
 _MAX_DELTA_TAP = 2  # delta filters are divided by this, since stored factors cannot exceed 1
 
 
@@ -48,6 +51,10 @@ class MelPlan:
         self.bands, largest_weight = self._normalised_filters()
         # The value that one count of the signal has in the library that is imitated.
         count_value = definition.full_scale * (1 if definition.normalize else definition.resolution)
+        if definition.filter_sos and not definition.normalize:
+            # Fixed point takes the last 15 bits of a filter's result for a fraction.
+            fraction_bits = 15 if definition.arithmetic == "fixed" else 0
+            count_value *= 2.0 ** (fraction_bits - plan_filter(definition.filter_sos).exponent)
         # Energies are computed without these factors, which the logarithm makes one addend.
         # A `halved` FFT gives twice the spectrum.
         gain = largest_weight * (count_value / (1 + self.fourier.halved)) ** definition.power
@@ -101,6 +108,11 @@ class MelPlan:
         return self.found.energy and self.found.like == "kaldi"
 
     @property
+    def saturates(self) -> bool:
+        """Whether removing a frame's mean can exceed 32 bits, which pre-emphasis has filled."""
+        return bool(self.found.preemphasis) and self.found.arithmetic == "fixed"
+
+    @property
     def levels(self) -> int:
         """The number of log energies in a frame: one per mel band, plus one if `energy` is set."""
         return self.found.bands + int(self.found.energy)
@@ -145,15 +157,24 @@ class MelPlan:
         """Return the factor and the exponent of 2 that normalise each clip."""
         if not self.found.normalize:
             return np.ones(len(signal)), np.zeros(len(signal), np.int64)
-        values = signal.astype(np.float32)
+        values = signal if self.found.filter_sos else signal.astype(np.float32)
         peaks = np.abs((np.abs(values) if self.found.normalize == "peak" else values).max(axis=1))
-        return self.arithmetic.reciprocal(np.where(peaks > MIN_ENERGY, peaks, 1))
+        peaks = np.where(peaks > MIN_ENERGY, peaks, 1)
+        if not self.found.filter_sos or self.found.arithmetic == "float":
+            return self.arithmetic.reciprocal(peaks)
+        # A filtered peak has 15 bits after the point. Its leading 16 bits are enough.
+        dropped_bits = np.maximum(bit_length(peaks) - 16, 0)
+        factors, exponents = self.arithmetic.reciprocal(peaks >> dropped_bits)
+        return factors, exponents + 15 - dropped_bits
 
     def _cut_frames(self, signal: Array, start: int, frames: int) -> Array:
         """Pre-emphasise and pad `signal` [clips, samples]; return [clips, frames, window]."""
         definition = self.found
         before = np.pad(signal, ((0, 0), (1, 0)))[:, :-1]
-        signal = self.arithmetic.pre_emphasise(signal, before, self.emphasis)
+        if definition.filter_sos:
+            signal = self.arithmetic.pre_emphasise_filtered(signal, before, self.emphasis)
+        else:
+            signal = self.arithmetic.pre_emphasise(signal, before, self.emphasis)
         overhang = start + (frames - 1) * definition.hop + definition.window - signal.shape[1]
         padding = ((0, 0), (max(-start, 0), max(overhang, 0)))
         mode: Any = definition.pad if definition.center else "constant"
@@ -170,6 +191,8 @@ class MelPlan:
         fft_arithmetic = self.fourier.arithmetic
         if definition.remove_dc:
             frames = frames - arithmetic.mean(frames, axis=1)
+            if self.saturates:
+                frames = frames.clip(-_MAX_INT32, _MAX_INT32)
         if definition.normalize:
             frames = arithmetic.multiply(frames, factors)
         energy = arithmetic.frame_energies(frames, shifts) if self.frame_energy else None
@@ -236,10 +259,11 @@ def _needs_q30(definition: Definition) -> bool:
     """Return whether fixed point needs factors of 30 bits for the window and the FFT.
 
     The noise of 15 bits is 100 dB below the loudest tone. It shows in the logarithms of single bins
-    and of narrow bands that have no floor to hide it.
+    and of narrow bands that have no floor to hide it, and in the bands that a filter stops.
     """
     narrow = definition.kind == "log-mel" and definition.like in ("kaldi", "python_speech_features")
-    shows_noise = definition.log != "none" and (narrow or definition.kind == "spectrogram")
+    has_quiet_bands = narrow or definition.kind == "spectrogram" or bool(definition.filter_sos)
+    shows_noise = definition.log != "none" and has_quiet_bands
     return shows_noise and definition.arithmetic == "fixed"
 
 

@@ -100,6 +100,11 @@ class MicroPlan:
 
     def _amplitudes(self, windows: Array) -> Array:
         """Return the square root of the energy in each band."""
+        if self.found.remove_dc:
+            # The mean is rounded to a whole sample, with halves upwards.
+            sums = windows.sum(axis=1, keepdims=True, dtype=np.int64)
+            means = (sums + self.found.window // 2) // self.found.window
+            windows = (windows - means).clip(-32768, 32767)
         frames = np.zeros((len(windows), self.found.fft), np.int64)
         # The window has 12 bits after the point. Each frame is then shifted up to fill 16 bits.
         frames[:, : self.found.window] = windows.astype(np.int64) * self.window >> 12

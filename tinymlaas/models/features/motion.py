@@ -85,7 +85,9 @@ class MotionPlan:
         gains = np.tile(self.gains, (len(windows) // self.found.axes, 1))
         logs = np.maximum(arithmetic.log2(sums) + gains, self.floor)
         spread = isqrt(((windows * 256 - _window_means(windows)) ** 2).sum(axis=1, keepdims=True))
-        return np.concatenate([_window_means(windows), spread, logs], axis=1, dtype=logs.dtype)
+        # The other features do not depend on the mean.
+        means = np.zeros_like(spread) if self.found.remove_dc else _window_means(windows)
+        return np.concatenate([means, spread, logs], axis=1, dtype=logs.dtype)
 
 
 def clipping_text(definition: Definition, signal: Array) -> str:

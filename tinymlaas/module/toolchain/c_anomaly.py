@@ -6,8 +6,10 @@ module's input, and a quantised input would hide the very peaks that it clips.
 
 from __future__ import annotations
 
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.module.anomaly import MAX_ANOMALY_SCORE, AnomalyThreshold
 from tinymlaas.contract.module.compiler import Compiled
+from tinymlaas.module.toolchain.c_helpers import c_float_literal
 from tinymlaas.module.toolchain.c_weights import WeightsInUse
 from tinymlaas.module.weights_image import Threshold
 
@@ -24,7 +26,7 @@ static inline float {name}_reconstruction_error(const float *sample, const void 
   const {upper}_OUTPUT{number}_TYPE *copy = (const {upper}_OUTPUT{number}_TYPE *)output;
   float sum = 0.0f, block = 0.0f;
   for (uint32_t i = 0; i < {upper}_INPUT0_ELEMENTS; i++) {{
-    const float difference = sample[i] - {real}(copy[i]);
+    const float difference = {expected} - {real}(copy[i]);
     block += difference * difference;
     if (i % 256u == 255u) {{
       sum += block;
@@ -33,6 +35,17 @@ static inline float {name}_reconstruction_error(const float *sample, const void 
   }}
   const float mean = (sum + block) / (float){upper}_INPUT0_ELEMENTS;
   return mean < {highest:g}f ? mean : {highest:g}f;
+}}
+"""
+
+_SCALED = """
+/* Element i of `sample` as the module scales it, which is what the network reconstructs. */
+static inline float {name}_scaled_element(const float *sample, uint32_t i) {{
+  static const float constants[][3] = {{
+{rows}  }};
+  const float *const channel = constants[i / {after}u % {channels}u];
+  const float value = (sample[i] - channel[0]) * channel[1] + channel[2];
+  return {result};
 }}
 """
 
@@ -85,7 +98,9 @@ def anomaly_code(
     in_use = in_use or WeightsInUse(name)
     input_spec = compiled.inputs[0].spec
     reconstruction = compiled.outputs[number].spec
-    return (_ANOMALY + (_ONLY_LINKED if in_use.can_change else _SCORE)).format(
+    scaling = compiled.front_end
+    scaled_code = _scaled_code(name, scaling) if isinstance(scaling, ScaleFrontEnd) else ""
+    return scaled_code + (_ANOMALY + (_ONLY_LINKED if in_use.can_change else _SCORE)).format(
         name=name,
         upper=name.upper(),
         number=number,
@@ -93,8 +108,26 @@ def anomaly_code(
         exceeding=threshold.false_alarms.value,
         samples=threshold.samples,
         highest=MAX_ANOMALY_SCORE,
+        expected=f"{name}_scaled_element(sample, i)" if scaled_code else "sample[i]",
         element=f"{name}_quantise_input0" if input_spec.quantization else "",
         real=f"{name}_dequantise_output{number}" if reconstruction.quantization else "",
         no_answer=_NO_ANSWER.format(name=name, upper=name.upper()) if compiled.stateful else "",
         reset=f" || {name}_reset() != 0" if compiled.stateful else "",
     )
+
+
+def _scaled_code(name: str, scaling: ScaleFrontEnd) -> str:
+    """Return the C function ``<name>_scaled_element``."""
+    from tinymlaas.models.features.scaling import ScalePlan  # few modules need it
+
+    plan = ScalePlan(scaling.unquantised)
+    constants = zip(
+        plan.centres.tolist(), plan.factors.tolist(), plan.addends.tolist(), strict=True
+    )
+    rows = "".join(f"      {{{', '.join(map(c_float_literal, row))}}},\n" for row in constants)
+    result = "value"
+    if scaling.features.clip:
+        low, high = map(c_float_literal, scaling.features.clip)
+        result = f"value < {low} ? {low} : value > {high} ? {high} : value"
+    _, channels, after = scaling.split
+    return _SCALED.format(name=name, rows=rows, channels=channels, after=after, result=result)

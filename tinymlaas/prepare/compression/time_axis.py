@@ -16,6 +16,7 @@ from math import isqrt, prod
 import numpy as np
 
 from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.graph import FLOAT, Shape
@@ -66,6 +67,8 @@ def find_time_layout(
     `module` has the model's stream and front end, which settle the question if there are any.
     """
     front_end, stream = (module.front_end, module.stream) if module else (None, None)
+    if isinstance(front_end, ScaleFrontEnd):  # it says nothing about time
+        front_end = None
     if len(network.inputs) != 1 or network.dtypes[network.inputs[0]] != FLOAT:
         return None
     if front_end is not None and not isinstance(front_end, FrontEnd):

@@ -6,10 +6,11 @@ the converted model. No framework is imported before one of its models is given.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from tinymlaas.contract.errors import CompilerCrashed, InvalidModel, MachineFault, UsageError
 from tinymlaas.models import classical_libraries
@@ -24,6 +25,8 @@ from tinymlaas.system.sandbox_choice import use_sandbox
 
 if TYPE_CHECKING:
     from tinymlaas.contract.tensors import InputShapes
+
+_Loaded = TypeVar("_Loaded")
 
 
 @dataclass(frozen=True)
@@ -78,20 +81,13 @@ def convert_file(
     )
     if converter is None:
         return None
-    if not is_linux() and not (named_by_user and name.lower().endswith(converter.suffixes)):
-        advice = "give the path of that file itself, not of its folder or ZIP file"
-        if named_by_user:
-            advice = f"give it as a file whose name ends in {' or '.join(converter.suffixes)}"
-        raise UsageError(
-            f"{name}: is {converter.kind}, which can run code when it is loaded, and this system "
-            f"has no sandbox: if you trust it, {advice}"
-        )
+    _check_trust(converter, name, named_by_user=named_by_user)
     converter.require_libraries(data)
     if not is_linux() and not converter.parsed_natively:  # a pickle may need the user's classes
         return converter.convert(data, name, samples())
     try:
         with nullcontext() if is_linux() else use_sandbox(False):
-            return _convert_in_subprocess(converter, data, name, samples())
+            return _call_in_subprocess(converter.convert, data, name, samples())
     except (CompilerCrashed, MachineFault) as error:
         if not converter.parsed_natively:
             raise
@@ -100,16 +96,43 @@ def convert_file(
         ) from None
 
 
-def _convert_in_subprocess(
-    converter: FileConverter, data: bytes, name: str, samples: UserSamples
-) -> Conversion:
+def read_scaler_file(data: bytes, name: str) -> dict[str, Any]:
+    """Return the features that a saved scaler of scikit-learn stands for, as their keys.
+
+    Raises:
+        UsageError: a library is missing, or the file is not trusted or holds no such scaler.
+    """
+    # skops' files and pickles are the last two kinds.
+    converter = next((x for x in _FILE_CONVERTERS[-2:] if x.recognises(data)), None)
+    if converter is None:
+        raise UsageError(f"features: {name} is no saved scaler: write one with joblib.dump")
+    _check_trust(converter, name, named_by_user=True)
+    converter.require_libraries(data)
+    load = files.read_scaler_file
+    keys = _call_in_subprocess(load, data, name) if is_linux() else load(data, name)
+    return dict(json.loads(keys))
+
+
+def _check_trust(converter: FileConverter, name: str, *, named_by_user: bool) -> None:
+    """Refuse a file that can run code where there is no sandbox, unless its name shows that."""
+    if not is_linux() and not (named_by_user and name.lower().endswith(converter.suffixes)):
+        advice = "give the path of that file itself, not of its folder or ZIP file"
+        if named_by_user:
+            advice = f"give it as a file whose name ends in {' or '.join(converter.suffixes)}"
+        raise UsageError(
+            f"{name}: is {converter.kind}, which can run code when it is loaded, and this system "
+            f"has no sandbox: if you trust it, {advice}"
+        )
+
+
+def _call_in_subprocess(load: Callable[..., _Loaded], *arguments: object) -> _Loaded:
     from tinymlaas import sandbox
     from tinymlaas.sandbox.configuration import configure_sandbox
 
     configure_sandbox()
     step = sandbox.WorkKind.QUANTISE
     activity = "converting the model"
-    return sandbox.call(converter.convert, data, name, samples, step=step, what=activity)
+    return sandbox.call(load, *arguments, step=step, what=activity)
 
 
 def _convert_keras_model(model: object, example: object, samples: UserSamples) -> Conversion:

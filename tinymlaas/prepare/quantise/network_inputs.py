@@ -66,9 +66,11 @@ class CollectedInputs:
 
 def history_in_calls(stream: Stream | None, front_end: AnyFrontEnd | None) -> int | None:
     """Return how many recent calls affect a streaming module's output; None if all do."""
-    # The "micro" front end, TensorFlow Lite Micro's, keeps a running estimate of the noise.
-    estimates_noise = front_end and front_end.continuous and front_end.features.kind == "micro"
-    if estimates_noise or (stream and stream.state):
+    if stream and stream.state:
+        return None
+    # A filter has a state, and TensorFlow Lite Micro's front end a running estimate of the noise.
+    features = front_end.features if front_end and front_end.continuous else None
+    if features and (features.kind == "micro" or features.filter_sos):
         return None
     window = window_of(stream, front_end)
     if window is None:

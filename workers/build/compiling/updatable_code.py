@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.module_record import UpdatableCode
@@ -85,5 +86,8 @@ def describe_code(
 
 
 def _has_floats(summary: ModelSummary) -> bool:
-    in_features = isinstance(summary.front_end, FrontEnd) and summary.front_end.has_floats
+    front_end = summary.front_end
+    in_features = isinstance(front_end, ScaleFrontEnd) or (
+        isinstance(front_end, FrontEnd) and front_end.has_floats
+    )
     return in_features or any(use.dtype is DType.FLOAT32 for use in summary.operators)

@@ -17,6 +17,7 @@ from contextlib import suppress
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.module.anomaly import (
     ENOUGH_SAMPLES,
@@ -32,6 +33,7 @@ from tinymlaas.data.samples import ModelTensors, read_samples
 from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.models import input_columns
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.features.scaling import scale_to_reals
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.quantising import quantised, to_real_values
 from tinymlaas.module.verify.reference import budget
@@ -76,6 +78,8 @@ def compute_threshold(
         np.arange(count) * len(real_inputs) // count
     ]  # from all over the file: it may be sorted
     samples = [[sample] for sample in quantised(real_inputs, summary.inputs[0])]
+    if isinstance(summary.front_end, ScaleFrontEnd):  # the network reconstructs what it is given
+        real_inputs = scale_to_reals(summary.front_end, real_inputs)
     vectors = reference_for_user_samples(model, samples).vectors
     if vectors.samples != count:
         raise UsageError(

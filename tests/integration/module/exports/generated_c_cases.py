@@ -161,6 +161,8 @@ def _front_ends() -> Iterator[Case]:
         "signal": (with_fpu, [(M4, ""), (M55, ""), (S3, ""), (M0, _UPDATABLE), (M55, _UPDATABLE)]),
         "fixed-point signal": (without_fpu, _fixed_and_updatable([M0])),
         "signal with deltas": (variants, [(M4, _UPDATABLE), (M55, "")]),
+        "filtered signal": (signal_front_ends.filters(fpu=False), [(M0, "")]),
+        "scaling": (signal_front_ends.scalings(), _fixed_and_updatable([M4])),
         "camera": (cameras, _fixed_and_updatable([M4])),
     }
     for name, (front_ends, builds) in groups.items():

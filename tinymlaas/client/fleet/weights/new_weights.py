@@ -43,6 +43,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.front_ends.feature_keys import Features
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
 from tinymlaas.contract.job.order import CompileOrder
@@ -309,6 +310,11 @@ def _as_first_job(module: Archive, record: ModuleRecord, user_options: Options) 
         raise UsageError("the module was compiled without --detector: leave it out")
     if user_options.features is not None and manifest.front_end is None:
         raise UsageError("the module was compiled without --features: leave it out")
+    if user_options.features is not None and record.anomaly_threshold is not None:
+        raise UsageError(
+            "the module's header computes the anomaly score with its scaling, so new weights "
+            "cannot change that. Train with the module's scaler, and leave --features out"
+        )
     first_parameters = _first_step(record)
     quantiser_options: dict[str, Any] = {
         x: first_parameters[x] for x in QUANTISER_OPTIONS if x in first_parameters
@@ -377,7 +383,9 @@ def _describe_classes(new: ModuleRecord, first: ModuleRecord, *, is_named: bool)
 def _warn_of_kept_normalisation(module: Archive) -> tuple[str, ...]:
     """Return a note if the module's features keep a normalisation fitted to earlier samples."""
     features = module.manifest.front_end.features if module.manifest.front_end else None
-    is_fitted = isinstance(features, Features) and (features.mean or features.std)
+    is_fitted = isinstance(features, ScaleFeatures) or (
+        isinstance(features, Features) and (features.mean or features.std)
+    )
     return (Code.KEEPS_NORMALISATION(),) if is_fitted else ()
 
 

@@ -7,10 +7,11 @@ from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from tinymlaas.client.orders.feature_files import signal_features
+from tinymlaas.client.orders.feature_files import read_features, signal_features
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.feature_keys import Definition, Features
 from tinymlaas.contract.front_ends.feature_reports import FeatureCheck
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFeatures
 from tinymlaas.contract.python_interface import python_interface
 
 if TYPE_CHECKING:
@@ -39,17 +40,25 @@ def check_features(
     """
     import numpy as np
 
-    from tinymlaas.data.samples import read_feature_array
+    from tinymlaas.data.samples import read_feature_array, read_readings
     from tinymlaas.models.features.diagnosis import diagnose
+    from tinymlaas.models.features.scale_diagnosis import diagnose_scaling
 
-    feature_settings = signal_features(features)
-    definition = feature_settings.definition
+    def read_expected() -> Array:
+        if isinstance(expected, str | PathLike):
+            return read_feature_array(Path(expected))
+        return np.asarray(expected)
+
+    settings = read_features(features)
     notes = list[str]()
-    clip_at, rate = _load_clip(clip, definition, columns, notes)
-    expected_array = (
-        read_feature_array(Path(expected)) if isinstance(expected, str | PathLike) else expected
-    )
-    report = diagnose(feature_settings, clip_at, rate, np.asarray(expected_array))
+    if isinstance(settings, ScaleFeatures):
+        readings, remarks = read_readings(clip, columns)
+        notes += remarks
+        report = diagnose_scaling(settings, readings, read_expected())
+    else:
+        settings = signal_features(settings)
+        clip_at, rate = _load_clip(clip, settings.definition, columns, notes)
+        report = diagnose(settings, clip_at, rate, read_expected())
     return report.model_copy(update={"notes": (*notes, *report.notes)})
 
 

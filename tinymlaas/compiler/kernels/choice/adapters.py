@@ -26,7 +26,7 @@ from tinymlaas.compiler.kernels.dense import specialised as dense
 from tinymlaas.compiler.kernels.depthwise import specialised as depthwise
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer, Layer
 from tinymlaas.compiler.layers.classical import TreesLayer
-from tinymlaas.compiler.layers.features import CameraLayer, FourierLayer, FrontEndLayer
+from tinymlaas.compiler.layers.features import CameraLayer, FourierLayer, FrontEndLayer, ScaleLayer
 
 
 @dataclass(frozen=True, eq=False, kw_only=True)
@@ -144,6 +144,13 @@ def front_end(layer: FrontEndLayer, function: str, context: KernelContext) -> Ke
     from tinymlaas.compiler.kernels.features.generic import front_end_kernel
 
     return front_end_kernel(layer, function, context)
+
+
+def scaling(layer: ScaleLayer, function: str, context: KernelContext) -> KernelCode:
+    """Return the kernel that scales readings."""
+    from tinymlaas.compiler.kernels.features.scale import scale_kernel
+
+    return scale_kernel(layer, function, context)
 
 
 def camera(layer: CameraLayer, function: str, context: KernelContext) -> KernelCode:

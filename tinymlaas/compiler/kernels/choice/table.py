@@ -607,6 +607,7 @@ KERNELS: dict[type[Layer], list[Kernel]] = {
     ],
     # Features of signals and images.
     features.FrontEndLayer: [Kernel(GENERIC, adapters.front_end)],
+    features.ScaleLayer: [Kernel(GENERIC, adapters.scaling)],
     features.CameraLayer: [Kernel(GENERIC, adapters.camera)],
     features.FourierLayer: [Kernel(GENERIC, adapters.fourier)],
     features.FilterBankLayer: [Kernel(GENERIC, banded_products.filter_bank)],

@@ -34,6 +34,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.features.arithmetic import ARITHMETICS
 from tinymlaas.models.features.conversion import InputConversion, for_frames
 from tinymlaas.models.features.extraction import Plan, make_plan
+from tinymlaas.models.features.filtering import plan_filter
 from tinymlaas.models.features.fourier import Fourier
 from tinymlaas.models.features.mel import MelPlan
 from tinymlaas.models.features.motion import MotionPlan
@@ -68,6 +69,12 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
     frame_stride, delta_stride, feature_stride = front_end.strides
     template, scratch, library = _choose_template(plan, front_end.frames)
     core_unit = core_units.choose_unit(definition, context.traits)
+    # Scratch goes on with the micro front end's copy of a frame, and then with a clip's filter.
+    copy_offset = scratch
+    if definition.kind == "micro" and (definition.remove_dc or definition.filter_sos):
+        scratch += 2 * definition.fft
+    filter_offset = scratch
+    scratch += 0 if front_end.continuous else 4 * layer.filter_words
 
     # The template calls these three to write a number, an energy and a table in fixed point or as
     # floats.
@@ -107,6 +114,10 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         "frames": front_end.frames,
         "samples": front_end.samples,
         "kept": layer.kept,
+        "filter": plan_filter(definition.filter_sos) if definition.filter_sos else None,
+        "filter_offset": filter_offset,
+        "filter_words": layer.filter_words,
+        "copy_offset": copy_offset,
         "outputs": 1 + len(layer.state_buffers),
         "conversions": conversions(0),
         "conversion": stored(prefix, plan.units, "column")
@@ -139,7 +150,7 @@ def front_end_kernel(layer: FrontEndLayer, prefix: str, context: KernelContext) 
         template, layer, prefix, number=number, energy=energy, factors=factors, **values
     )
     # A continuous front end keeps samples from one call to the next.
-    if front_end.continuous:
+    if front_end.continuous and not definition.filter_sos:
         library += ("nn_samples_mve.h" if core_unit == "mve" else "nn_samples.h",)
     code = core_units.add_requirements(code, core_unit)
     code = replace(code, constants=(*code.constants, *packed))

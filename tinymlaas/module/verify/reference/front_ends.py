@@ -9,9 +9,11 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from tinymlaas.contract.front_ends.features import AnyFrontEnd
+from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.float_limits import FLOAT_MAX
 from tinymlaas.models.reference import Reference
 
 # The range of a sound's amplitude, as powers of two. The loudest sounds are clipped to int16.
@@ -54,7 +56,29 @@ def to_network_inputs(
     return list(map(make_extractor(front_end), samples))
 
 
-def make_signals(front_end: AnyFrontEnd, random: np.random.RandomState, count: int) -> Array:
+def find_readings(front_end: ScaleFrontEnd, fed: Array, random: np.random.RandomState) -> Array:
+    """Return readings that a module scales to about the network's inputs `fed`.
+
+    For integers they lie anywhere within a step, and beyond the ends of the range, so that the
+    module's rounding and clipping are tested too.
+    """
+    from tinymlaas.models.features.scaling import ScalePlan
+
+    plan = ScalePlan(front_end)
+    values = fed.astype(np.float64).reshape(-1, *front_end.split)
+    if fed.dtype.kind != "f":
+        low, high = plan.limits
+        steps = values - plan.base
+        beyond = np.where(steps <= low, -high, np.where(steps >= high, high, 1))
+        values = steps + beyond * random.random_sample(values.shape)
+    factors = np.where(plan.factors, plan.factors, 1)[:, None]
+    readings = plan.centres[:, None] + (values - plan.addends[:, None]) / factors
+    return readings.clip(-FLOAT_MAX, FLOAT_MAX).astype(np.float32).reshape(fed.shape)
+
+
+def make_signals(
+    front_end: FrontEnd | ImageFrontEnd, random: np.random.RandomState, count: int
+) -> Array:
     """Generate test signals for `count` module calls: sounds of varying level, and pauses.
 
     Noise of one level has the same features every time, and would show little of a network.

@@ -19,6 +19,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.front_ends.stream import Stream
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.coverage import MAX_WATCHED_CLASSES
@@ -30,7 +31,7 @@ from tinymlaas.module.golden_vectors import stack
 from tinymlaas.module.verify.reference import budget
 from tinymlaas.module.verify.reference.activity import WatchedTensors
 from tinymlaas.module.verify.reference.decisions import classify, guess_scores_output
-from tinymlaas.module.verify.reference.front_ends import make_signals
+from tinymlaas.module.verify.reference.front_ends import find_readings, make_signals
 from tinymlaas.module.verify.reference.hints import Hints, Tracer
 from tinymlaas.module.verify.reference.inner_tensors import InnerTensors, plan_inner_tensors
 from tinymlaas.module.verify.reference.input_search import NEVER, InputSearch
@@ -118,6 +119,8 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         InvalidModel: its outputs are not those that it declares.
     """
     summary = files.summary
+    if isinstance(summary.front_end, ScaleFrontEnd):
+        return _scaled_test_vectors(files, summary.front_end, effort)
     if summary.front_end is not None and summary.front_end.continuous:
         return _signal_test_vectors(files, summary.front_end, effort)
     if summary.stream is not None:
@@ -151,6 +154,26 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         searched += episodes.calls
     needed = len(selection.golden) + selection.needed if hints.all_leaves else NEVER
     return replace(runner.run_checked(samples), needed=needed, searched=searched)
+
+
+def _scaled_test_vectors(
+    files: ModelFiles, scaling: ScaleFrontEnd, effort: Effort
+) -> GoldenVectors:
+    """Find test inputs for the network alone, and turn them into the readings behind them."""
+    of_network = generate_vectors(replace(files, summary=files.summary.network()), effort)
+    generator = InputGenerator(files.summary, find_input_hints(files))
+    fed, *others = of_network.inputs
+    inputs = [find_readings(scaling, fed, generator.random), *others]
+    samples = [[array[index, ...] for array in inputs] for index in range(len(fed))]
+    runner = _ReferenceRunner(files, generator, samples[0], effort, sequence=True)
+    vectors = runner.run_checked(samples)
+    remark = vectors.remark or of_network.remark
+    # The scaling's rounding may take an input that lay at a tree's threshold to another leaf.
+    needed = of_network.needed
+    answers = zip(vectors.answers.outputs, of_network.answers.outputs, strict=True)
+    if files.summary.trees and not all(np.array_equal(a[:needed], b[:needed]) for a, b in answers):
+        needed = NEVER
+    return replace(vectors, needed=needed, searched=of_network.searched, remark=remark)
 
 
 def _signal_test_vectors(files: ModelFiles, front_end: FrontEnd, effort: Effort) -> GoldenVectors:

@@ -13,6 +13,7 @@ from math import prod
 
 import numpy as np
 
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
@@ -187,7 +188,7 @@ class InputGenerator:
         if self._threshold_flat_indices.size and random.randint(2):
             picks = random.randint(self._threshold_flat_indices.size, size=point.size)
             point[self._threshold_flat_indices[picks]] = self._threshold_values[picks]
-        if (front_end := self._summary.front_end) is not None:
+        if not isinstance(front_end := self._summary.front_end, ScaleFrontEnd | None):
             point[: front_end.input.size] = make_signals(front_end, random, 1).ravel()
         return self._randomise_discrete_elements(point)
 

@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file, fields_of
+from tinymlaas.contract.front_ends.scale_front_end import ScaleFrontEnd
 from tinymlaas.contract.front_ends.stream import scores_index, window_of
 from tinymlaas.contract.models.box_layout import BoxLayout
 from tinymlaas.contract.models.evaluation import (
@@ -109,7 +110,7 @@ def evaluate_outputs(
         actual = [output[is_judged] for output in actual]
         expected = None if expected is None else [output[is_judged] for output in expected]
     inferred_meanings = infer_meanings(actual if expected is None else expected, context)
-    if not clip_ends and manifest.front_end is None and window is None:
+    if not clip_ends and isinstance(manifest.front_end, ScaleFrontEnd | None) and window is None:
         context = with_estimated_overlap(context, loaded.samples)
     evaluation = evaluate(expected, actual, context, limits, inferred_meanings)
     return evaluation.model_copy(update={"left_out": left_out or None})
@@ -200,6 +201,10 @@ def _autoencoder_inputs(
     front_end = manifest.front_end
     samples = loaded.samples
     spec = tensors.inputs[0] if front_end is None else front_end.feeds
+    if isinstance(front_end, ScaleFrontEnd):  # as the header does, before the input clips a peak
+        from tinymlaas.models.features.scaling import scale_to_reals
+
+        return scale_to_reals(front_end, np.stack([samples[call][0] for call in calls]))
     if front_end is not None:
         from tinymlaas.models.features.extraction import make_extractor
 

@@ -20,6 +20,7 @@ from tinymlaas.models import classical_libraries
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.zip_formats import is_skops_file
 from tinymlaas.prepare.frameworks.classical import old_pickles
+from tinymlaas.prepare.frameworks.classical.scalers import read_scaler
 from tinymlaas.prepare.frameworks.conversion import Conversion, UserSamples
 
 # The last line of a whole file; LightGBM's src/boosting/gbdt_model_text.cpp and its Python package.
@@ -57,6 +58,19 @@ def convert_file(data: bytes, name: str, samples: UserSamples) -> Conversion:
     return replace(
         conversion, notes=(*conversion.notes, *notes), is_reusable=not _holds_users_code(model)
     )
+
+
+def read_scaler_file(data: bytes, name: str) -> str:
+    """Load a saved scaler, which may run code, and return the keys of `read_scaler` as JSON."""
+    try:
+        with warnings.catch_warnings(action="ignore"), suppress_output():
+            scaler = _unpickle(data)
+    except Exception as error:  # a pickle can raise anything
+        raise UsageError(
+            f"features: {name} cannot be loaded ({first_line(error)}). Where it loads, write its "
+            'numbers into a TOML file with kind = "scale"'
+        ) from None
+    return json.dumps(read_scaler(scaler))
 
 
 class _PackageLister(pickle.Pickler):
