@@ -9,6 +9,7 @@ import contextlib
 import contextvars
 import threading
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future
 from typing import TypeVar
 
 from tinymlaas.system import guardian
@@ -61,28 +62,26 @@ def run_all(steps: Sequence[Callable[[], _Result]]) -> list[_Result]:
     This thread works from the first step on, and idle processors from the last one back. So the
     error that is raised is that of the first failing step, however many processors there are.
     """
-    locks = [threading.Lock() for _ in steps]
-    results: dict[int, _Result] = {}
+    claims = [threading.Lock() for _ in steps]
+    futures = [Future[_Result]() for _ in steps]
 
-    def run_once(index: int, *, wait: bool) -> None:
-        if locks[index].acquire(blocking=wait):
+    def run_unless_begun(index: int) -> None:
+        if claims[index].acquire(blocking=False):
             try:
-                if index not in results:
-                    results[index] = steps[index]()
-            finally:
-                locks[index].release()
+                futures[index].set_result(steps[index]())
+            except BaseException as error:  # the caller's thread raises it, in its turn
+                futures[index].set_exception(error)
 
-    def run_later_steps(current: int) -> Callable[[], None]:
-        def run() -> None:
-            for index in reversed(range(current + 1, len(steps))):
-                run_once(index, wait=False)
+    def run_from_last() -> None:
+        for index in reversed(range(1, len(steps))):
+            run_unless_begun(index)
 
-        return run
-
+    results = []
     with contextlib.ExitStack() as side_work:
-        for current in range(len(steps)):
+        for index, future in enumerate(futures):
             # A processor may have become idle during the former step.
-            for _ in steps[current + 1 :]:
-                side_work.enter_context(run_beside(run_later_steps(current)))
-            run_once(current, wait=True)
-    return [results[index] for index in range(len(steps))]
+            for _ in steps[index + 1 :]:
+                side_work.enter_context(run_beside(run_from_last))
+            run_unless_begun(index)
+            results.append(future.result())
+    return results

@@ -62,7 +62,10 @@ def test_steps_run_once_each_and_beside_each_other() -> None:
 
 @pytest.mark.parametrize("has_idle_processor", [False, True])
 def test_the_first_failing_step_is_reported(has_idle_processor: bool) -> None:
+    failures = []
+
     def fail(name: str) -> None:
+        failures.append(name)
         raise MachineFault(name)
 
     with (
@@ -70,6 +73,7 @@ def test_the_first_failing_step_is_reported(has_idle_processor: bool) -> None:
         pytest.raises(MachineFault, match="second"),
     ):
         run_all([lambda: None, partial(fail, "second"), partial(fail, "third")])
+    assert failures.count("second") == 1
 
 
 def test_a_sandbox_job_that_begins_after_the_only_kill_is_ended_at_once() -> None:

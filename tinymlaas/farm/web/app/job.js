@@ -118,6 +118,7 @@ function progress(job, race) {
   if (job.position) parts.push(`${job.position} before it`);
   if (job.candidates_total) parts.push(`${job.candidates_done} of ${job.candidates_total} builds are finished`);
   else if (job.stage) parts.push(job.line?.endsWith(job.stage) ? job.line : job.stage);
+  parts.push(...textsOf(job, "not-yet-verified"));
   return parts.join("; ");
 }
 
