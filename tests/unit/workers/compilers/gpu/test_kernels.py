@@ -28,7 +28,11 @@ CASES = [*weighted.CASES, *single.CASES, *sums.CASES, state.lstm]
 
 def draw_model(case: Case, count: int) -> Model:
     """Return one model of so many cases at most, without those that compute in int16."""
-    models = draw(case, 2 * count)[::-1]
+    models = [
+        model
+        for model in draw(case, 2 * count)[::-1]
+        if model.tensors[model.inputs[0]].dtype != "int16"
+    ]
     if case is weighted.matmul:
         models = [model for model in models if model.tensors[0].dtype == "int8"]
     return merged(models[:count])
