@@ -35,6 +35,15 @@ MAX_ERROR = {
 }
 
 
+@pytest.fixture
+def cli(cli: Cli, tmp_path_factory: pytest.TempPathFactory) -> Cli:
+    """All journeys share a store, so those that differ only in their delivery build once."""
+    folder = tmp_path_factory.getbasetemp() / "journeys"
+    cli.environment["TINYMLAAS_STORE"] = str(folder / "store")
+    cli.environment["TINYMLAAS_KEYS"] = str(folder / "keys")
+    return cli
+
+
 def name_journey(journey: Journey) -> str:
     words = [choice.name.lower() for choice in journey.choices]
     words += [flag for flag in ("long_memory", "through_tflm") if getattr(journey, flag)]
