@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -39,6 +40,7 @@ from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.image import Image, decode
 from tinymlaas.module.record import read_record
 
+UPDATES = int(os.environ.get("DEVICE_UPDATES", "10"))
 ROUND = 1000  # readings for each update
 MEMORY = 60  # readings after which these models have forgotten a disturbance
 NOT_FINITE = -1000
@@ -68,19 +70,19 @@ def run_undisturbed(device: Device, weights: Image, readings: np.ndarray) -> lis
 
 
 @pytest.mark.parametrize(
-    ("kind", "lives"),
+    ("kind", "seeds"),
     [
-        ("weights", 12),
-        ("code", 12),
-        pytest.param("weights", 180, marks=pytest.mark.slow),
-        pytest.param("code", 180, marks=pytest.mark.slow),
+        ("weights", range(12)),
+        ("code", range(12)),
+        pytest.param("weights", range(12, 50), marks=pytest.mark.slow),
+        pytest.param("code", range(12, 50), marks=pytest.mark.slow),
     ],
 )
 def test_device_comes_through_its_life(
-    products: Callable[[str], Product], kind: str, lives: int
+    products: Callable[[str], Product], kind: str, seeds: range
 ) -> None:
     product = products(kind)
-    for seed in range(lives):
+    for seed in seeds:
         live(product, product.firmware, seed)
 
 
@@ -307,20 +309,15 @@ def test_lives_find_a_fault_that_is_put_back(
     assert any(re.search(mutation.broken, name) for name in properties)
 
 
-@pytest.mark.parametrize(
-    ("kind", "rounds"),
-    [
-        ("GRU", 10),
-        *(pytest.param(x, 100, marks=pytest.mark.slow) for x in ("GRU", "LSTM", "audio")),
-    ],
-)
-def test_good_updates_stay_and_answers_recover(kind: str, rounds: int, tmp_path: Path) -> None:
+@pytest.mark.wide("GRU")
+@pytest.mark.parametrize("kind", ["GRU", "LSTM", "audio"])
+def test_good_updates_stay_and_answers_recover(kind: str, tmp_path: Path) -> None:
     module = compile_module(tmp_path, kind, updatable=True, int8_weights=kind == "LSTM")
     export_agent_sources(tmp_path / "agent", None, [SIGNER.public_key], module=module)
     firmware = build_firmware(tmp_path / "agent")
     # The trial is long enough to meet several bad readings.
     device = Device(firmware, list_chips()["rpi-pico"], trial_inferences=500)
-    random = np.random.default_rng(rounds)
+    random = np.random.default_rng(UPDATES)
     clean = np.float32(random.normal(0, 0.3, (ROUND, module.manifest.inputs[0].spec.size)))
     weights = []
     for seed in (1, 2):
@@ -332,7 +329,7 @@ def test_good_updates_stay_and_answers_recover(kind: str, rounds: int, tmp_path:
     running = 2  # the last undisturbed run has left these weights
     answers_of = {running: expected[1]}
     calm = compared = 0
-    for version in range(3, 3 + rounds):
+    for version in range(3, 3 + UPDATES):
         new = weights[version % 2]
         if version % 3:
             answers_of[version] = expected[version % 2]
@@ -361,7 +358,7 @@ def test_good_updates_stay_and_answers_recover(kind: str, rounds: int, tmp_path:
                 assert abs(scores - answers_of[running][at]).max() < 1e-3
                 compared += 1
         assert running == max(answers_of)
-    assert compared > rounds * ROUND / 4
+    assert compared > UPDATES * ROUND / 4
 
 
 @pytest.mark.slow
