@@ -49,15 +49,15 @@ def _answers(model: bytes, inputs: np.ndarray) -> np.ndarray:
 
 
 def _compile(cli: Cli, board: str) -> Path:
-    ran = cli("compile", DIGITS, "--board", board, "--updatable", "-o", "out")
+    one_variant = ("--option", "objective=latency")
+    ran = cli("compile", DIGITS, "--board", board, "--updatable", *one_variant, "-o", "out")
     assert ran.status == 0, ran.err
     (module,) = (cli.home / "out").glob("*.zip")
     return module
 
 
-@pytest.mark.parametrize(
-    "board", ["nucleo-l4r5zi", "lpc55s69-evk", "xiao-esp32c3", "esp32-devkitc", "xiao-esp32s3"]
-)
+# retrained/test_one_firmware.py has RV32 and the ESP32-S3.
+@pytest.mark.parametrize("board", ["nucleo-l4r5zi", "lpc55s69-evk", "esp32-devkitc"])
 def test_one_firmware_gives_the_outputs_of_each_set_of_weights(
     cli: Cli, cache: Path, tmp_path: Path, board: str
 ) -> None:
