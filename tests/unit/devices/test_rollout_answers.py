@@ -517,7 +517,8 @@ def test_simulated_devices_at_rest_hold_only_a_model_that_changes_their_answer(
 
 @pytest.mark.slow
 def test_default_rollouts_meet_their_targets_in_the_simulation() -> None:
+    """Fleets of 500 devices take most of the benchmark's time, so only the benchmark has them."""
     benchmark = subprocess.run(
-        [sys.executable, ROOT / "benchmarks/default_rollouts.py"], check=False
+        [sys.executable, ROOT / "benchmarks/default_rollouts.py", "--largest=20"], check=False
     )
     assert benchmark.returncode == 0
