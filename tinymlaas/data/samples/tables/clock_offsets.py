@@ -102,9 +102,9 @@ def find_shifts(
 def refuse_disjoint_spans(spans: Sequence[SensorSpan]) -> ClockMismatch:
     """Return the error for corrected `spans` that have no readings at a common time."""
     base = spans[_find_base(spans)]
-    others = [span for span in spans if span is not base]
-    apart = [span for span in others if span.first >= base.last or span.last <= base.first]
-    return _refuse(Code.SENSORS_DO_NOT_OVERLAP, spans, apart or others)
+    other_spans = [span for span in spans if span is not base]
+    apart = [span for span in other_spans if span.first >= base.last or span.last <= base.first]
+    return _refuse(Code.SENSORS_DO_NOT_OVERLAP, spans, apart or other_spans)
 
 
 def _find_base(spans: Sequence[SensorSpan]) -> int:
