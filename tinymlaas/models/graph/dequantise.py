@@ -60,6 +60,16 @@ def to_float(graph: Graph, *, activations: bool = False) -> tuple[Graph, int]:
     return result, 0 if activations else sum(x.affine is not None for x in reals)
 
 
+def list_dynamic_range_operators(graph: Graph) -> list[Operator]:
+    """Return the operators of which only the weights are quantised."""
+    return [
+        operator
+        for operator in graph.operators
+        if any(x.affine for x in operator.inputs[1:])
+        and not any(x.affine for x in (*operator.inputs[:1], *operator.outputs))
+    ]
+
+
 def _dequantise_tensor(x: Tensor, *, activations: bool) -> Tensor:
     """Return a copy of `x`, as float32 if it is quantised. An empty tensor becomes a constant."""
     data = np.zeros(x.shape, x.dtype) if x.data is None and 0 in x.shape else x.data

@@ -8,7 +8,9 @@ from typing import Any
 import numpy as np
 from ai_edge_litert import schema_py_generated as schema
 
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.graph import from_tflite
+from tinymlaas.models.graph.dequantise import list_dynamic_range_operators
 from tinymlaas.models.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import pack, unpack
@@ -23,7 +25,16 @@ _ERFC_TERMS = (1.061405429, -1.453152027, 1.421413741, -0.284496736, 0.254829592
 
 
 def rewrite_for_tosa(data: bytes, *, for_riscv: bool) -> bytes:
-    """Return a TFLite file with the same results, in forms that are translated rightly."""
+    """Return a TFLite file with the same results, in forms that are translated rightly.
+
+    Raises:
+        UnsupportedModel: a layer is dynamic-range quantised, which has no such form.
+    """
+    if operators := list_dynamic_range_operators(from_tflite.read(data)):
+        raise UnsupportedModel(
+            f"{operators[0].name} #{operators[0].origin.index} is dynamic-range quantised, and "
+            "IREE would not round its inputs as LiteRT does. Use --compiler native"
+        )
     rewriter = _Rewriter(data, for_riscv)
     rules: dict[str, Callable[[Any], None]] = {
         "AVERAGE_POOL_2D": rewriter.separate_activation,

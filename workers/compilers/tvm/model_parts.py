@@ -18,7 +18,8 @@ from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.models.graph import Operator, Tensor, from_tflite
+from tinymlaas.models.graph import from_tflite
+from tinymlaas.models.graph.dequantise import list_dynamic_range_operators
 from tinymlaas.models.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import operator_name
@@ -149,12 +150,12 @@ class TfliteParts:
         from tinymlaas.workers.compilers.tvm.tflite_to_relax import import_tflite
 
         # TVM cannot compile these. Say why our own kernels refused each, where that is known.
-        if _dynamic_range_operators(data):
+        if list_dynamic_range_operators(from_tflite.read(data)):
             layers = [step.layer for step in self.lower_with_placeholders({}).steps]
             reasons_by_index = {
                 layer.index: layer.reason for layer in layers if isinstance(layer, DelegatedLayer)
             }
-            dynamic_operators = _dynamic_range_operators(self.data)
+            dynamic_operators = list_dynamic_range_operators(from_tflite.read(self.data))
             dynamic_operators = [
                 operator
                 for operator in dynamic_operators
@@ -186,21 +187,6 @@ Parts = OnnxParts | TfliteParts
 def open_model_parts(data: bytes, fmt: ModelFormat, switches: Switches) -> Parts:
     """Wrap an ONNX or TFLite model file so that its subgraphs can be compiled with TVM."""
     return OnnxParts(data, switches) if fmt is ModelFormat.ONNX else TfliteParts(data, switches)
-
-
-def _dynamic_range_operators(data: bytes) -> list[Operator]:
-    """Return the operators of which only the weights are quantised. TVM compiles none of them."""
-    graph = from_tflite.read(data)
-
-    def quantised(tensors: Sequence[Tensor]) -> bool:
-        return any(x.affine for x in tensors)
-
-    return [
-        operator
-        for operator in graph.operators
-        if quantised(operator.inputs[1:])
-        and not quantised((*operator.inputs[:1], *operator.outputs))
-    ]
 
 
 def _is_our_bug(error: BaseException) -> bool:
