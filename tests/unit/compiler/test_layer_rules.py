@@ -37,7 +37,7 @@ WITHOUT_MACS: Exemptions = {
     "it does a fixed amount of work for each element": (
         "Add Elementwise Lut Softmax SoftmaxS16 ReluS16 SigmoidS16 LogSoftmax L2Normalisation "
         "ElementChain Quantize Dequantize Requantize QuantizeRows Bilinear Unquantised Camera "
-        "BinaryF32 ActivationF32 SoftmaxF32 LayerNorm LayerNormF32 KerasLayerNorm FormulaF32"
+        "BinaryF32 ActivationF32 SoftmaxF32 LayerNorm LayerNormF32 KerasLayerNorm FormulaF32 Scale"
     ),
     "it only adds or compares": (
         "Pool PoolS16 PoolF32 UnsignedAverage Reduce ReduceF32 Trees Detection NonMaxSuppression"
@@ -49,7 +49,7 @@ WITHOUT_MACS: Exemptions = {
 WITHOUT_STREAM_RULE: Exemptions = {
     "it is made when streams are planned, or later": (
         "History FrontEnd Camera RowFused Strips Banded BandedF32 LayerNorm LayerNormF32 "
-        "KerasLayerNorm ElementChain FormulaF32 ActivatedF32"
+        "KerasLayerNorm ElementChain FormulaF32 ActivatedF32 Scale"
     ),
     "it is another compiler's code": "Delegated ExternalCall",
     "each of its steps depends on all earlier ones": "Lstm RecurrentF32 Svdf Loop",

@@ -125,7 +125,9 @@ def _factor_filter(keys: dict[str, Any]) -> dict[str, Any]:
     )
 
 
-def signal_features(source: Features | Mapping[str, Any] | str | PathLike[str] | bytes) -> Features:
+def signal_features(
+    source: Features | ImageFeatures | Mapping[str, Any] | str | PathLike[str] | bytes,
+) -> Features:
     """Read feature settings with `read_features`, accepting only audio and motion features.
 
     Raises:

@@ -159,6 +159,7 @@ def scale_front_end(
     channels = features.channels
     sizes = [size for size in feeds.shape if size != 1]
     ends = {"channels-last": sizes[::-1], "channels-first": sizes}
+    layouts: list[str]
     if channels in (1, feeds.size):  # both layouts mean the same
         layouts = [features.layout or "channels-last"]
     elif len(sizes) == 1:

@@ -56,10 +56,11 @@ class StreamRequest(Model):
         if hop is None and state is None:
             return None
         # Callers refuse an image, and scaling leaves the time steps as they are.
-        if not hop or features is None or features.kind in ("image", "scale"):
+        signal = None if features is None or features.kind == "image" else features
+        if not hop or signal is None or signal.kind == "scale":
             return StreamRequest(hop=hop, axis=axis, state=state)
-        frame = features.definition.width
-        layout = features.layout
+        frame = signal.definition.width
+        layout = signal.layout
         return StreamRequest(hop=hop, axis=axis, state=state, frame=frame, layout=layout)
 
 

@@ -81,11 +81,11 @@ class Inspection(CodedModel):
             return self._with_front_end(camera)
         if features.kind == "scale":
             stream = summary.stream
-            whole = stream.inputs[stream.input_positions[0]] if stream else summary.inputs[0]
+            model_input = stream.inputs[stream.input_positions[0]] if stream else summary.inputs[0]
             time_axis = stream.window.axis if stream and stream.window else 0
-            scaling = scale_front_end(features, whole)
+            scaling = scale_front_end(features, model_input)
             rounded = self.rounded_input
-            if rounded and (rounded.name, rounded.dtype) == (whole.name, whole.dtype):
+            if rounded and (rounded.name, rounded.dtype) == (model_input.name, model_input.dtype):
                 scaling = scaling.model_copy(update={"steps": rounded.quantization})
             return self._with_front_end(scale_hops(scaling, summary.inputs[0], time_axis))
         if summary.stream is not None and features.continuous is False:

@@ -133,13 +133,14 @@ def _scale(loaded: LoadResult, scaling: ScaleFrontEnd, name: str) -> LoadResult:
     def find_scaled_channels(samples: Array) -> Array:
         values = np.nan_to_num(samples.astype(np.float64)).reshape(-1, *scaling.split)
         sizes = np.sqrt((values**2).mean(axis=(0, 1, 3)))
-        return (sizes < _MAX_SCALED_SIZE) & (values.std(axis=(0, 1, 3)) > _MIN_SCALED_SPREAD)
+        spreads = values.std(axis=(0, 1, 3))
+        return np.asarray((sizes < _MAX_SCALED_SIZE) & (spreads > _MIN_SCALED_SPREAD))
 
-    readings, *others = loaded.inputs
+    readings, *other_inputs = loaded.inputs
     before, after = map(find_scaled_channels, (readings, scale_to_reals(scaling, readings)))
     is_doubtful = before.mean() > 0.5 and after.sum() < before.sum()
     doubts = [about_file(name, Code.SCALED_TWICE())] if is_doubtful else []
-    inputs = [Scaler(scaling).scale(readings), *others]
+    inputs = [Scaler(scaling).scale(readings), *other_inputs]
     return replace(loaded, inputs=inputs, remarks=[*loaded.remarks, *doubts])
 
 

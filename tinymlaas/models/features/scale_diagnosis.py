@@ -62,13 +62,14 @@ def diagnose_scaling(features: ScaleFeatures, readings: Array, expected: Array) 
 
 def _fit_numbers(front_end: ScaleFrontEnd, readings: Array, expected: Array) -> list[Keys]:
     """Return the change that fits a line through each channel, if there are enough readings."""
-    ours, theirs = (
+    raw_rows, scaled_rows = (
         values.reshape(-1, *front_end.split).swapaxes(2, 3).reshape(-1, front_end.split[1])
         for values in (readings.astype(np.float64), expected)
     )
-    if len(ours) < _MIN_READINGS:
+    if len(raw_rows) < _MIN_READINGS:
         return []
     scale, offset = (
-        tuple(float(f"{number:.9g}") for number in numbers) for numbers in fit_line(ours, theirs, 0)
+        tuple(float(f"{number:.9g}") for number in numbers)
+        for numbers in fit_line(raw_rows, scaled_rows, 0)
     )
     return [{"mean": None, "std": None, "scale": scale, "offset": offset}]

@@ -92,7 +92,7 @@ class Scaler:
         plan = self._plan
         dtype = self._front_end.feeds.dtype
         with np.errstate(over="ignore", invalid="ignore"):
-            values = readings.astype(np.float32).reshape(-1, *self._front_end.split)
+            values: Array = readings.astype(np.float32).reshape(-1, *self._front_end.split)
             values = (values - plan.centres[:, None]) * plan.factors[:, None]
             values = (values + plan.addends[:, None]).clip(*plan.limits).reshape(readings.shape)
             if dtype is DType.FLOAT32:

@@ -106,7 +106,7 @@ def test_feature_lengths_use_the_unit_in_their_key_name(keys, lengths) -> None:
         (KALDI | {"log": "none"}, "need a logarithm"),
         (KALDI | {"relative": True}, "energy cannot be combined"),
         (KWS | {"continuous": True}, "set normalize = false"),
-        (SPEECH | {"remove_dc": True}, 'needs like = "kaldi"'),
+        (SPEECH | {"energy_floor": 1}, 'needs like = "kaldi"'),
         (PLAIN | {"like": "kaldi"}, 'like = "librosa", .* or "tf.raw_ops"'),
         (PLAIN | {"bands": 40}, "bands is not a setting of the kind spectrogram"),
         (PLAIN | {"low": 70, "high": 80}, "no bin of the FFT"),

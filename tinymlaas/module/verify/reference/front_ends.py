@@ -56,11 +56,17 @@ def to_network_inputs(
     return list(map(make_extractor(front_end), samples))
 
 
-def find_readings(front_end: ScaleFrontEnd, fed: Array, random: np.random.RandomState) -> Array:
+def find_readings(
+    front_end: ScaleFrontEnd,
+    fed: Array,
+    random: np.random.RandomState,
+    thresholds: Sequence[tuple[Array, Array]] = (),
+) -> Array:
     """Return readings that a module scales to about the network's inputs `fed`.
 
     For integers they lie anywhere within a step, and beyond the ends of the range, so that the
-    module's rounding and clipping are tested too.
+    module's rounding and clipping are tested too. A float that lies next to a tree's threshold
+    stays on its side; `thresholds` are those of the network's `Hints`.
     """
     from tinymlaas.models.features.scaling import ScalePlan
 
@@ -73,7 +79,17 @@ def find_readings(front_end: ScaleFrontEnd, fed: Array, random: np.random.Random
         values = steps + beyond * random.random_sample(values.shape)
     factors = np.where(plan.factors, plan.factors, 1)[:, None]
     readings = plan.centres[:, None] + (values - plan.addends[:, None]) / factors
-    return readings.clip(-FLOAT_MAX, FLOAT_MAX).astype(np.float32).reshape(fed.shape)
+    if thresholds and fed.dtype.kind == "f":
+        # The hints have the floats on both sides. A complex number pairs a place with its value.
+        neighbours = np.concatenate([places + 1j * floats for places, floats in thresholds])
+        places = np.arange(fed[0].size).reshape(front_end.split)
+        is_above, is_below = (
+            np.isin(places + 1j * np.nextafter(values.astype(np.float32), end), neighbours)
+            for end in np.array([-FLOAT_MAX, FLOAT_MAX], np.float32)
+        )
+        rounding = np.finfo(np.float32).eps * (abs(readings) + 3 * abs(values / factors))
+        readings += rounding * np.sign(factors) * (is_above.astype(int) - is_below)
+    return np.asarray(readings.clip(-FLOAT_MAX, FLOAT_MAX), np.float32).reshape(fed.shape)
 
 
 def make_signals(

@@ -160,15 +160,17 @@ def _scaled_test_vectors(
     files: ModelFiles, scaling: ScaleFrontEnd, effort: Effort
 ) -> GoldenVectors:
     """Find test inputs for the network alone, and turn them into the readings behind them."""
-    of_network = generate_vectors(replace(files, summary=files.summary.network()), effort)
+    network = replace(files, summary=files.summary.network())
+    of_network = generate_vectors(network, effort)
+    thresholds = find_input_hints(network).thresholds if files.summary.trees else []
     generator = InputGenerator(files.summary, find_input_hints(files))
-    fed, *others = of_network.inputs
-    inputs = [find_readings(scaling, fed, generator.random), *others]
+    fed, *other_inputs = of_network.inputs
+    inputs = [find_readings(scaling, fed, generator.random, thresholds), *other_inputs]
     samples = [[array[index, ...] for array in inputs] for index in range(len(fed))]
     runner = _ReferenceRunner(files, generator, samples[0], effort, sequence=True)
     vectors = runner.run_checked(samples)
     remark = vectors.remark or of_network.remark
-    # The scaling's rounding may take an input that lay at a tree's threshold to another leaf.
+    # No float32 reading may be scaled into a very narrow leaf.
     needed = of_network.needed
     answers = zip(vectors.answers.outputs, of_network.answers.outputs, strict=True)
     if files.summary.trees and not all(np.array_equal(a[:needed], b[:needed]) for a, b in answers):

@@ -35,9 +35,11 @@ from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
+from tinymlaas.contract.front_ends.scale_front_end import scale_front_end
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.features.extraction import Extractor
 from tinymlaas.models.features.image import preprocess
+from tinymlaas.models.features.scaling import Scaler
 
 _INTEGERS = ("int8", "int16")
 _USUAL_TYPES = (*_INTEGERS, "float32")
@@ -583,6 +585,13 @@ def _camera(sides: Sides) -> HandMadeProgram:
     return HandMadeProgram(_only_front_end(front_end), compute)
 
 
+def _scaling(sides: Sides) -> HandMadeProgram:
+    keys = {"kind": "scale", "mean": np.arange(sides.depth) / 4, "std": 0.02}
+    feeds = TensorSpec(name="x", shape=(1, sides.width, sides.depth), dtype="int8")
+    front_end = scale_front_end(tinymlaas.read_features(keys | {"layout": "channels-last"}), feeds)
+    return HandMadeProgram(_only_front_end(front_end), Scaler(front_end).scale)
+
+
 def _history(sides: Sides) -> HandMadeProgram:
     fresh = Value("fresh", (sides.height, sides.depth), DType.INT8)
     shape = (sides.height, INFERENCES * sides.depth)
@@ -623,6 +632,7 @@ SERIES = (
     Series("features of TFLM's micro front end", partial(_signal, _MICRO), ()),
     Series("features in fixed point", partial(_signal, _MFCC, fpu=False), ()),
     Series("camera", _camera, ()),
+    Series("scaling", _scaling, ()),
     Series("history", _history, ()),
     Series("external call", _external_call, ()),
 )

@@ -37,7 +37,7 @@ def test_a_stored_conversion_is_reused_unless_it_has_the_users_code(
         calls.append(name)
         return files.convert_file(data, name, samples)
 
-    monkeypatch.setattr(dispatch, "_convert_in_subprocess", convert_here)
+    monkeypatch.setattr(dispatch, "_call_in_subprocess", convert_here)
     pipeline = make_pipeline(*map(FunctionTransformer, steps), DecisionTreeClassifier())
     data = pickle.dumps(pipeline.fit(X, X[:, 0] > 0))
 
