@@ -56,7 +56,7 @@ COSTLY_UNIT_FILES = {
     "farm/web/api": "requests sign_in",
     "farm/web/status": "pages reproduction",
     "models": "file_check integer_interpreter mlperf_tiny summary",
-    "models/features": "diagnosis libraries motion_axes variants",
+    "models/features": "diagnosis filters libraries motion_axes scaling variants",
     "models/graph": "accumulators other_format quantised_conversion",
     "models/graph/from_onnx": (
         "classical decompositions dynamic early_rounding exported_forms int8_operators "

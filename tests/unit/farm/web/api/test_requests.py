@@ -11,9 +11,11 @@ from datetime import UTC, datetime
 from typing import Any
 from unittest.mock import Mock
 
+import joblib
 import numpy as np
 import pytest
 from openapi_spec_validator import OpenAPIV31SpecValidator
+from sklearn.preprocessing import StandardScaler
 
 from tests.support.farms.http_requests import get, spoken
 from tests.support.http_api import SECONDS, Http
@@ -461,3 +463,24 @@ def test_messages_spell_options_as_the_calling_client_does(
     assert note.startswith(warning)
     assert http.reason("POST", "/v1/jobs", 400, **form) == advice
     assert http("GET", "/v1/jobs/j", 200, headers=headers).json()["reasons"] == [advice]
+
+
+def test_a_scaler_and_a_filter_reach_the_order_as_numbers(tmp_path) -> None:
+    joblib.dump(StandardScaler().fit([[0, 10], [2, 30]]), tmp_path / "scaler.joblib")
+    orders = []
+
+    def submit(model: Any, features: Any, **_: Any) -> None:
+        order = make_farm_order("acme", model, Options(board="host", features=features))[0]
+        orders.append(order.model_validate_json(order.model_dump_json(), strict=True))
+        raise UsageError("far enough")
+
+    url = served(Mock(submit=submit))
+    with pytest.raises(UsageError, match="far enough"):
+        HttpClient(url, ACME).submit(b"x", "host", features=tmp_path / "scaler.joblib")
+    toml = 'kind = "micro"\nsample_rate = 16000\nfilter_b = [0.5, 0.5]\n'
+    for file in (toml, (tmp_path / "scaler.joblib").read_bytes()):
+        files = MODEL | {"features": ("scaler.joblib", file)}
+        Http(url, ACME)("POST", "/v1/jobs", 400, files=files, data={"board": "host"})
+    scaling, audio = (order.features for order in orders)  # the server loads no pickle
+    assert (scaling.mean, scaling.std) == ((1, 20), (1, 10))
+    assert audio.filter_sos == ((0.5, 0.5, 0, 1, 0, 0),)
