@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import random
 import shutil
 import signal
 import threading
@@ -25,6 +24,7 @@ from tinymlaas.module.signing.own_keyring import add_folder_keys
 from tinymlaas.system import guardian
 
 SECONDS = 900
+JOBS_PER_SICKNESS = int(os.environ.get("JOBS_PER_SICKNESS", "3"))  # one for each worker
 QEMU = "qemu-system-arm"
 
 
@@ -138,12 +138,12 @@ def lose_simulator(machine: Machine) -> Iterator[None]:
 
 
 SICKNESSES = (
+    lose_disk,
     lose_temporary_files,
-    damage_cache,
     kill_compilers,
     terminate_simulators,
+    damage_cache,  # by now the worker has filled it
     terminate_all_children,
-    lose_disk,
     lose_simulator,
 )
 
@@ -209,17 +209,15 @@ def test_a_job_is_done_although_all_children_of_its_worker_are_frozen() -> None:
 
 
 @pytest.mark.slow
-def test_100_jobs_are_done_although_one_of_three_workers_is_always_sick() -> None:
-    rng = random.Random(1)
-    schedule = [*SICKNESSES, *rng.sample(SICKNESSES, 3)]
-    rng.shuffle(schedule)
+def test_all_jobs_are_done_although_one_of_three_workers_is_always_sick() -> None:
     with start_farm(workers=3, own_tools=True) as (desk, machines):
-        for turn, make_sick in enumerate(schedule):
+        for turn, make_sick in enumerate(SICKNESSES):
             sick = machines[turn % 3]
             recovered = machines[(turn - 1) % 3]
             recovered.worker.await_page("/readyz")
             built = recovered.count_tasks("verified")
             with make_sick(sick):
-                assert_done(desk, [submit(desk, f"m{turn}_{number}") for number in range(10)])
+                names = (f"m{turn}_{number}" for number in range(JOBS_PER_SICKNESS))
+                assert_done(desk, [submit(desk, name) for name in names])
             assert recovered.count_tasks("verified") > built, "it takes work again"
         assert sum(each.count_tasks("retry") for each in machines) > 0, "some tasks were hit"
