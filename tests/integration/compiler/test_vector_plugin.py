@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -28,14 +27,6 @@ _NEEDS_XTENSA = pytest.mark.skipif(
 _CHIPS = [pytest.param(S3, id="s3", marks=_NEEDS_XTENSA), pytest.param(P4, id="p4")]
 
 
-def use_plugin(monkeypatch: pytest.MonkeyPatch, *, is_used: bool) -> None:
-    def add_library(run_target, _library, cache):
-        plugin = bare_metal.get_library(run_target.where, run_target.target, cache)
-        return replace(run_target, counter=plugin if is_used else None)
-
-    monkeypatch.setattr(run, "_add_runtime", add_library)
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("target", _CHIPS)
 def test_outputs_counts_and_trace_are_the_same(
@@ -45,8 +36,8 @@ def test_outputs_counts_and_trace_are_the_same(
     _, compiled = compile_for(model.to_bytes(), target, tmp_path, {})
     library = build_library(job_files.read(tmp_path / "out"), compiled, "net", target, cache=cache)
     figures = []
-    for is_used in (True, False):
-        use_plugin(monkeypatch, is_used=is_used)
+    for get_library in (bare_metal.get_library, lambda *_: None):
+        monkeypatch.setattr(bare_metal, "get_library", get_library)
         result = run.run_module(
             library,
             "net",
@@ -65,9 +56,8 @@ def test_outputs_counts_and_trace_are_the_same(
 
 @pytest.mark.parametrize("target", _CHIPS)
 def test_a_store_beside_the_memory_is_a_fault_of_the_module(
-    target: CapabilityClass, cache: Path, monkeypatch: pytest.MonkeyPatch
+    target: CapabilityClass, cache: Path
 ) -> None:
-    use_plugin(monkeypatch, is_used=True)
     if target == S3:
         code = encode_pie("ee.vst.128.ip q0, a3, 0")
     else:  # the first sample has this encoding

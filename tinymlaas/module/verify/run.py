@@ -35,7 +35,7 @@ from tinymlaas.module.toolchain.listing import can_disassemble
 from tinymlaas.module.toolchain.stack_bound import can_bound_stack
 from tinymlaas.module.verify import harness_streams, repeats
 from tinymlaas.module.verify.avr_chips import SIMAVR, Chip
-from tinymlaas.module.verify.cycles.plugin import get_trace_plugin, get_unicorn_hooks
+from tinymlaas.module.verify.cycles.plugin import get_trace_plugin
 from tinymlaas.module.verify.cycles.trace import TraceRequest
 from tinymlaas.module.verify.harness_streams import RESET, SHOW, Commands, HarnessOutput, Sample
 from tinymlaas.module.verify.machines import CannotSimulate, machines_for
@@ -331,8 +331,7 @@ def _run_targets(target: CapabilityClass, cache: Path | None) -> Iterator[RunTar
             parts = _build_harness(
                 target, bare_metal.sources(machine), machine.clock.defines, cache
             )
-            hooks = get_unicorn_hooks(cache) if machine.emulator == UNICORN else None
-            yield RunTarget(machine, target, parts, hooks)
+            yield RunTarget(machine, target, parts, bare_metal.get_library(machine, target, cache))
 
 
 def _add_runtime(run_target: RunTarget, library: bytes, cache: Path | None) -> RunTarget:

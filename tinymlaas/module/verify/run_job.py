@@ -136,7 +136,8 @@ class RunTarget:
     where: Machine | Chip | None
     target: CapabilityClass
     parts: Files  # the harness's object files
-    counter: bytes | None = None  # the library with which qemu-user or Unicorn counts instructions
+    # The library with which qemu-user or Unicorn counts instructions, or QEMU runs vector ones.
+    counter: bytes | None = None
 
 
 @dataclass(frozen=True)
