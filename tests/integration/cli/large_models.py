@@ -38,11 +38,12 @@ def by_onnxruntime(model: bytes, samples: np.ndarray) -> np.ndarray:
 
 
 def compressed(cli: Cli, model: bytes, *arguments: str) -> dict:
-    """Compile, and return the winner's report with the job's `module` and `notes`."""
+    """Compile, and return the winner's report with the job's `module` and `note_codes`."""
     (cli.home / "net.onnx").write_bytes(model)
     ran = cli("compile", "net.onnx", *arguments, "--json")
     assert ran.status == 0, ran.err
     chosen = ran.json["candidates"][ran.json["chosen"]]
     assert chosen["compression"]
     assert chosen["status"] == "verified"
-    return chosen | {"module": ran.json["module"], "notes": ran.json["notes"]}
+    note_codes = [entry["code"] for entry in ran.json["codes"]]
+    return chosen | {"module": ran.json["module"], "note_codes": note_codes}

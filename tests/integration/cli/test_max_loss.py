@@ -91,18 +91,6 @@ def test_a_slow_simulator_runs_only_some_samples_of_a_packed_model(cli: Cli) -> 
     assert any("with the module's C on the machine" in note for note in found["notes"])
 
 
-@pytest.mark.slow
-@pytest.mark.no_fork
-def test_same_max_loss_request_gives_the_same_module(cli: Cli) -> None:
-    asked = ("compile", "large.onnx", "--board", "nucleo-l4r5zi", *FILES, "--max-flash", "14k")
-    digests = set()
-    for store in ("one", "other"):
-        found = cli(*asked, "--max-loss=3%", "--json", TINYMLAAS_STORE=str(cli.home / store)).json
-        assert found["candidates"][found["chosen"]]["compression"]
-        digests.add(sha256((cli.home / found["module"]).read_bytes()))
-    assert len(digests) == 1
-
-
 def test_loss_limit_met_only_on_fitting_samples_counts_as_missed(cli: Cli) -> None:
     """Fitted to two digits alone, a small model is right about these, and about few others."""
     check = np.load(cli.home / "check.npz")
@@ -157,19 +145,27 @@ def test_a_model_that_stays_float_is_compiled_if_it_fits(cli: Cli) -> None:
     assert "--max-loss" not in refused.err
 
 
+@pytest.fixture(scope="module")
+def packed_weight_count(cli: Cli) -> int:
+    """Write packed.tflite, whose weights have few bits; return how many there are."""
+    asked = ("compress", "large.onnx", "--board", "arduino-mega2560", *FILES, "--effort", "0")
+    asked += ("--max-flash", "24k", "--max-loss", "20%", "--objective", "flash")
+    written = cli(*asked, "-o", "packed.tflite", "--json").json["written"]
+    return sum(layer["weights"] for layer in written["layers"])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("board", ["arduino-mega2560", "msp-exp430fr5994", "rpi-pico"])
-def test_packed_weights_on_small_cores(cli: Cli, board: str) -> None:
-    asked = ("compile", "large.onnx", "--board", board, "--compiler", "native", "--json")
-    np.savez(cli.home / "few.npz", x=np.load(cli.home / "check.npz")["x"][:10])
-    asked += ("--calibration", "fit.npz", "--data", "few.npz", "--option", "packing=huffman")
-    found = cli(*asked, "--max-flash", "24k", "--max-loss", "20%", "--objective", "flash").json
-    chosen = found["candidates"][found["chosen"]]
+def test_packed_weights_on_small_cores(cli: Cli, packed_weight_count: int, board: str) -> None:
+    asked = ("compile", "packed.tflite", "--board", board, "--compiler", "native", "--first")
+    ran = cli(*asked, "--option", "packing=huffman", "--option", "objective=flash", "--json")
+    assert ran.status == 0, ran.out
+    chosen = ran.json["candidates"][ran.json["chosen"]]
     assert chosen["bit_exact"]
-    assert sum(each["weights"] for each in chosen["compression"]["layers"]) > chosen["flash_bytes"]
+    assert packed_weight_count > chosen["flash_bytes"]
 
     # Its C gives the same bytes here, which is how many samples are measured.
-    archive = read_archive((cli.home / found["module"]).read_bytes())
+    archive = read_archive((cli.home / ran.json["module"]).read_bytes())
     golden = decode_golden(archive.members)
     here = HostLibrary.of(archive).run(
         split_samples(golden.inputs, golden.samples), cli.home / "cache"

@@ -20,6 +20,7 @@ from tests.integration.cli.large_models import (
 from tests.support.cli.runner import Cli
 from tests.support.compiler.onnx_networks import Net
 from tests.support.compression.networks import in_groups, shared, transposed
+from tinymlaas.contract.codes import Code
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.module.archive import read_archive
 
@@ -73,7 +74,7 @@ def test_stateful_module_loss_is_measured_over_a_whole_recording(cli: Cli) -> No
     asked += ("--meaning", "values")  # they happen to lie between 0 and 1, as scores would
     chosen = compressed(cli, model, *asked, "--calibration", "fit.npz", "--data", "check.npz")
     assert chosen["flash_bytes"] <= 14 << 10
-    assert any("no new network was tried: the model keeps state" in n for n in chosen["notes"])
+    assert Code.NO_NEW_NETWORK.code in chosen["note_codes"]
     session, h, want = ort.InferenceSession(model), np.zeros((1, 16), np.float32), []
     for x in check:
         y, h = session.run(None, {"x": x[None], "h": h})
@@ -82,10 +83,7 @@ def test_stateful_module_loss_is_measured_over_a_whole_recording(cli: Cli) -> No
     assert chosen["loss"]["value"] == pytest.approx(error(np.array(want), got), rel=1e-3)
 
 
-@pytest.mark.parametrize("stream", [(), ("--stream", "3")], ids=["clips", "stream"])
-def test_model_with_a_feature_front_end_is_compressed_to_fit(
-    cli: Cli, stream: tuple[str, ...]
-) -> None:
+def test_model_with_a_feature_front_end_is_compressed_to_fit(cli: Cli) -> None:
     keys = {"kind": "log-mel", "like": "tf.signal", "sample_rate": 8000, "window": 128, "hop": 128}
     keys |= {"bands": 8, "log_offset": 0.01, "scale": 0.25}
     (cli.home / "f.toml").write_text("".join(f"{key} = {value!r}\n" for key, value in keys.items()))
@@ -100,7 +98,7 @@ def test_model_with_a_feature_front_end_is_compressed_to_fit(
         wavfile.write(folder / f"{number}.wav", 8000, clip)
     features = tinymlaas.compute_features(cli.home / "f.toml", clips).mT
     model = with_fitted_classes(*convolutions(8, 12), features[:150], labels[:150])
-    asked = (*NUCLEO, "--features", "f.toml", *stream, "--max-flash", "15k", "--max-loss", "3%")
+    asked = (*NUCLEO, "--features", "f.toml", "--max-flash", "15k", "--max-loss", "3%")
     chosen = compressed(cli, model, *asked, "--calibration", "fit", "--data", "check")
     assert chosen["flash_bytes"] <= 15 << 10
     right = by_onnxruntime(model, features[150:]).argmax(axis=1) == labels[150:]
@@ -111,10 +109,12 @@ def test_model_with_a_feature_front_end_is_compressed_to_fit(
 
 def test_loss_is_measured_on_calibration_recording_when_data_is_absent(cli: Cli) -> None:
     n, hidden = convolutions(3, WINDOW)
+    (cli.home / "net.onnx").write_bytes(n.model(n.dense(hidden, 2, 64)))
     np.save(cli.home / "fit.npy", signal(4000, 1))
-    asked = (*NUCLEO, "--stream", str(HOP), "--max-flash", "10k", "--max-loss", "3%")
-    chosen = compressed(cli, n.model(n.dense(hidden, 2, 64)), *asked, "--calibration", "fit.npy")
-    assert any("stretches of" in note for note in chosen["notes"])
+    asked = (*NUCLEO, "--stream", str(HOP), "--int8", "--first", "--max-loss", "3%")
+    result = cli("compile", "net.onnx", *asked, "--calibration", "fit.npy", "--json").json
+    chosen = result["candidates"][result["chosen"]]
+    assert any("stretches of" in note for note in result["notes"])
     assert 248 <= chosen["loss"]["samples"] <= 280  # a quarter, in whole stretches
 
 

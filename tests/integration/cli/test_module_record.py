@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 
 import tinymlaas
+from tests.integration.cli.large_models import with_fitted_classes
 from tests.support.cli.recorded_modules import (
     INT8,
     MOVED,
@@ -24,8 +25,10 @@ from tests.support.cli.recorded_modules import (
     write_forest,
 )
 from tests.support.cli.runner import Cli, Ran
+from tests.support.compiler.onnx_networks import Net
 from tests.support.compression.networks import wave_classifier, waves
 from tests.support.models.tflite.unusual_files import signed
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.module import image
 
@@ -43,20 +46,24 @@ def classes_of(ran: Ran) -> list[int]:
     return np.reshape(succeed(ran).json["outputs"], (-1, 3)).argmax(1).tolist()
 
 
+def list_codes(ran: Ran) -> list[str]:
+    return [entry["code"] for entry in ran.json.get("codes", ())]
+
+
 RIGHT = (X[:20] @ W[:, :3]).argmax(1).tolist()
 
 
 def test_a_copied_module_knows_its_columns_and_one_without_them_says_so(cli: Cli) -> None:
     write_files(cli.home)
     plain = compile_module(cli, "net.onnx", *QUICK, "-o", "plain")
-    assert "read by position: flow, load, speed, temp" in cli("run", plain, "later.csv").err
+    assert Code.READ_BY_POSITION.code in list_codes(cli("run", plain, "later.csv", "--json"))
     done = succeed(cli("compile", "net.onnx", *QUICK, "--data", "fit.csv", "--json")).json
     winner, module = done["candidates"][done["chosen"]], cli.home / done["module"]
     assert (winner["cached"], winner["built_digest"]) == (True, sha256(plain.read_bytes()))
     assert winner["module_digest"] == sha256(module.read_bytes())
     copy, empty = send_away(cli, module)
     ran = cli("run", copy, "later.csv", "--json", **empty)
-    assert (classes_of(ran), "by position" in ran.err) == (RIGHT, False)
+    assert (classes_of(ran), Code.READ_BY_POSITION.code in list_codes(ran)) == (RIGHT, False)
 
 
 # The outputs of net.onnx, the arguments, and the facts that the record must have.
@@ -95,12 +102,12 @@ def write_model(cli: Cli, name: str) -> None:
 
 def use_module(cli: Cli, module: Path, samples: str, **more: str) -> list[object]:
     """Return what `run`, `export`, `image` and `harness` make of a module."""
-    run = cli.run_unforked if more else cli  # what a copy gives is compared with the original's
+    run = cli.run_unforked if more else cli  # a copy's files are compared with the original's
     out = module.parent / "made"
-    ran = succeed(run("run", module, samples, "--json", **more)).json
+    ran = succeed(cli("run", module, samples, "--json", **more)).json
     succeed(run("export", module, "--as", "cmake", "-o", out, **more))
     succeed(run("harness", module, "-o", out / "harness", **more))
-    succeed(run("image", module, "--version", "1", "-o", module.parent / "m.tmi", **more))
+    succeed(cli("image", module, "--version", "1", "-o", module.parent / "m.tmi", **more))
     made = image.decode((module.parent / "m.tmi").read_bytes())
     files = {p.relative_to(out): p.read_bytes() for p in out.rglob("*") if p.is_file()}
     return [ran, files, made.meaning, made.task]
@@ -206,19 +213,22 @@ def test_a_quantised_module_is_audited_from_the_users_files(cli: Cli) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["compressed", "distilled"])
 def test_a_compressed_module_is_rebuilt_from_the_users_files(cli: Cli, step: str) -> None:
-    (cli.home / "net.onnx").write_bytes(wave_classifier())
-    (cli.home / "small.onnx").write_bytes(wave_classifier(8, fitted=False))
-    np.savez(cli.home / "fit.npz", x=waves(200, 1)[0])
-    np.savez(cli.home / "check.npz", **dict(zip(("x", "labels"), waves(100, 2), strict=True)))
+    labels = (X @ W[:, :3]).argmax(1)
+    for name, width in (("net.onnx", 128), ("small.onnx", 8)):
+        net = Net(1, 4)  # without an axis of time, for which new networks would be trained too
+        hidden = net("Relu", net.dense("x", width, 4))
+        (cli.home / name).write_bytes(with_fitted_classes(net, hidden, X, labels))
+    np.savez(cli.home / "fit.npz", x=X[:200])
+    np.savez(cli.home / "check.npz", x=X[200:], labels=labels[200:])
     files = ("--calibration", "fit.npz", "--data", "check.npz")
     files += ("--student", "small.onnx") * (step == "distilled")
     goal = () if step == "distilled" else ("--fastest",)
     module = compile_module(cli, "net.onnx", *QUICK[:4], *files, "--max-loss", "20%", *goal)
     (made,) = record_of(module)["origin"]["steps"]
-    assert made["kind"] == "distilled" or step == "compressed"
+    assert made["kind"] == step
     copy, empty = send_away(cli, module)
     rebuilt = succeed(
         cli.run_unforked("rebuild", copy, "--model", "net.onnx", *files, "--json", **empty)
     )
-    assert rebuilt.json["repeated"] == [made["kind"]]
+    assert rebuilt.json["repeated"] == [step]
     assert "is not the model" in cli("rebuild", copy, "--model", "small.onnx", **empty).err

@@ -55,7 +55,7 @@ CASES: dict[str, tuple[Callable[[], bytes], str]] = {
         lambda: signed(train="ADD", infer="MUL"),
         f"net.tflite {ONE_BUILD} --signature infer",
     ),
-    "shape": (lambda: classifier("batch"), f"net.onnx {ONE_BUILD} --shape x=2,24"),
+    "shape": (lambda: classifier("batch"), f"net.onnx {ONE_BUILD} --shape x=2,24 --int8-weights"),
     "anomaly": (
         autoencoder,
         f"net.onnx {ONE_BUILD} --calibration 'in/my samples.npz' --anomaly-score",
@@ -65,20 +65,17 @@ CASES: dict[str, tuple[Callable[[], bytes], str]] = {
         "net.onnx --board cortex-m4 --clock 80MHz --flash-size 100k --ram-size 20k "
         "--compiler native --objective flash=2,ram=1 --max-ram 8k",
     ),
-    "section": (classifier, f"net.onnx {ONE_BUILD} --weights-section .qspi"),
-    "box-layout": (classifier, f"net.onnx {ONE_BUILD} --box-layout yolov8"),
+    "section": (
+        classifier,
+        f"net.onnx {ONE_BUILD} --weights-section .qspi --box-layout yolov8 --leave-out-classes "
+        "--average-channels",
+    ),
     "heads": (lambda: draw_raw_detector(0).file, f"net.onnx {ONE_BUILD} --heads in/heads.toml"),
     "updatable": (classifier, f"net.onnx {ONE_BUILD} --updatable --capacity 8k"),
-    "int8-weights": (classifier, f"net.onnx {ONE_BUILD} --int8-weights"),
-    "reading": (classifier, f"net.onnx {ONE_BUILD} --leave-out-classes --average-channels"),
-    "compressed": (
-        classifier,
-        f"net.onnx {ONE_BUILD} --calibration 'in/my samples.npz' --max-loss 20% --max-flash 8k",
-    ),
     "student": (
         classifier,
         f"net.onnx {ONE_BUILD} --calibration 'in/my samples.npz' --max-loss 20% "
-        "--student in/small.onnx",
+        "--max-flash 8k --student in/small.onnx",
     ),
 }
 QUICK = ("int16", "section")

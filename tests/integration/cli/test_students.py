@@ -1,12 +1,17 @@
 """Students in `tinymlaas compile`: the fastest module, behind features, and as a stream."""
 
+import math
+from pathlib import Path
+
 import numpy as np
+import onnx
 import pytest
 
 import tinymlaas
 from tests.integration.cli.large_models import NUCLEO, compressed, convolutions, with_fitted_classes
 from tests.support.cli.runner import Cli
 from tests.support.compression.networks import wave_classifier, waves
+from tinymlaas.contract.codes import Code
 from tinymlaas.module.archive import read_archive
 
 pytestmark = pytest.mark.slow
@@ -21,8 +26,8 @@ def test_given_student_replaces_a_model_that_fits_and_the_report_draws_it(cli: C
     chosen = compressed(cli, wave_classifier(), *NUCLEO, *FILES, "--student", "small.onnx", *shown)
     assert chosen["compression"]["layers"][0]["channels"] == 8
     assert cli("run", chosen["module"], "check.npz", "--json").json["accuracy"] > 0.95
-    assert any("a new network, which learnt" in note for note in chosen["notes"])
-    assert any("350 samples are few" in note for note in chosen["notes"])
+    assert {Code.NEW_NETWORK.code, Code.FEW_STUDENT_SAMPLES.code} <= set(chosen["note_codes"])
+    assert chosen["compression"]["student"]["samples"] == 350
     assert "a new network of" in (cli.home / "r.html").read_text()
     assert (cli.home / "p.png").read_bytes().startswith(b"\x89PNG")
 
@@ -42,12 +47,16 @@ def write_tones(cli: Cli) -> bytes:
     return with_fitted_classes(*convolutions(8, 16), features[:200], labels[:200])
 
 
+def count_constants(model: Path) -> int:
+    return sum(math.prod(constant.dims) for constant in onnx.load(model).graph.initializer)
+
+
 def test_compress_writes_a_stream_behind_features_that_compiles_in_time(cli: Cli) -> None:
     (cli.home / "tones.onnx").write_bytes(write_tones(cli))
     module = ("--features", "f.toml", "--stream", "4", "--max-time", "0.45ms", "--effort", "0.02")
     done = cli("compress", "tones.onnx", *FILES, *module, "-o", "small.onnx")
     assert done.status == 0, done.err
-    assert "Layers of the compressed model '8-bit'" not in done.out
+    assert count_constants(cli.home / "small.onnx") < count_constants(cli.home / "tones.onnx") / 2
     command = done.out.splitlines()[-1].split()[2:]
     assert {"--features", "--stream", "--max-time"} <= set(command)
     compiled = cli(*command, "--data", "check.npz", "--json")
@@ -64,5 +73,5 @@ def test_fastest_stream_behind_features_learns_from_varied_recordings(cli: Cli) 
     stream = read_archive((cli.home / chosen["module"]).read_bytes()).manifest.stream
     layers = chosen["compression"]["layers"]
     assert stream.macs < 3 * sum(each["weights"] for each in layers), "a hop computes few steps"
-    assert any(note.startswith("the features take about") for note in chosen["notes"])
+    assert Code.FEATURES_TIME.code in chosen["note_codes"]
     assert "Time against loss" in (cli.home / "r.html").read_text()
