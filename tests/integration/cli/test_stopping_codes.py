@@ -1,4 +1,4 @@
-"""Each code that stops ends a command with an error, on this machine and on a farm."""
+"""Each code that stops ends a command with an error, and a farm stops its jobs likewise."""
 
 from __future__ import annotations
 
@@ -30,8 +30,36 @@ from tinymlaas.contract.levels import LEVELS
 from tinymlaas.targets import catalog
 
 TOKEN = "the-token-of-tenant-acme"
-LOSSES = (Code.DOUBTFUL_LOSS, Code.LIKELY_LOSS, Code.UNPROVEN_DAMAGE, Code.QUANTISED_AT_CHANCE)
+# A loss with labels, one without them, and samples that show nothing.
+LOSSES = (Code.DOUBTFUL_LOSS, Code.UNPROVEN_DAMAGE, Code.QUANTISED_AT_CHANCE)
 QUICK_CODES = (Code.DOUBTFUL_LOSS, Code.BLIND_CAMERA)
+# No form can provoke these: they need a module of an earlier job.
+CODES_OF_MODULES = {
+    Code.WEIGHTS_BREAK_LIMIT,
+    Code.LIMIT_UNCHECKED,
+    Code.WORSE_THAN_FORMER,
+    Code.WEIGHTS_TOO_SLOW,
+    Code.OTHER_UNITS,
+    Code.NO_NORMAL_CLASS,
+}
+# Only a job's quantising or training finds these, so the command on this machine has run the same
+# code as a farm. DOUBTFUL_LOSS and BELOW_MIN_ACCURACY stand for them there.
+CODES_OF_RESULTS = {
+    Code.LIKELY_LOSS,
+    Code.UNPROVEN_DAMAGE,
+    Code.QUANTISED_AT_CHANCE,
+    Code.LEARNT_NOTHING,
+    Code.TOO_FEW_TO_TEST,
+    Code.MOSTLY_FALSE_ALARMS,
+}
+FORM_CODES = [code for code in CASES if code not in CODES_OF_MODULES | CODES_OF_RESULTS]
+# A code for each command that uses a farm: `compile`, `train`, `train --for` and `image`.
+COMMAND_CODES = (
+    Code.DOUBTFUL_LOSS,
+    Code.TEST_OVERLAPS_TRAINING,
+    Code.OTHER_UNITS,
+    Code.WORSE_THAN_FORMER,
+)
 # The options of `train` that the HTTP API takes in its field `training`.
 TRAINING_FIELDS = ("effort", "window", "untested", "table")
 
@@ -77,7 +105,6 @@ def post_job(http: Http, home: Path, command: tuple[str, ...]) -> Any:
         fields["classes"] = fields.pop("labels")
     if verb == "train":
         goal = {name: json.loads(fields.pop(name)) for name in TRAINING_FIELDS if name in fields}
-        goal |= {"normal": fields.pop("normal")} if "normal" in fields else {}
         fields["training"] = json.dumps(goal)
     if fields["board"].endswith(".toml"):
         fields["device"] = catalog.get(fields.pop("board")).model_dump_json()
@@ -107,15 +134,20 @@ def test_code_stops_a_command_on_this_machine(code: Code, cli: Cli) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("code", CASES, ids=lambda code: code.code)
+@pytest.mark.parametrize("code", COMMAND_CODES, ids=lambda code: code.code)
+def test_code_stops_a_command_on_a_farm(code: Code, cli: Cli, farm_url: str) -> None:
+    cli.environment |= {"TINYMLAAS_API_URL": farm_url, "TINYMLAAS_API_TOKEN": TOKEN}
+    assert_command_stops(cli, CASES[code](cli), code)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("code", FORM_CODES, ids=lambda code: code.code)
 def test_code_stops_a_job_on_a_farm(code: Code, cli: Cli, farm_url: str) -> None:
     cli.environment |= {"TINYMLAAS_API_URL": farm_url, "TINYMLAAS_API_TOKEN": TOKEN}
     case = CASES[code](cli)
-    assert_command_stops(cli, case, code)
-    if case.command[0] in ("compile", "train") and "--for" not in case.command:
-        job = post_job(Http(farm_url, TOKEN), cli.home, case.command)
-        assert (job["status"], code.code in list_stops(job)) == (case.state, True), job["reasons"]
-        assert not job.get("module")
+    job = post_job(Http(farm_url, TOKEN), cli.home, case.command)
+    assert (job["status"], code.code in list_stops(job)) == (case.state, True), job["reasons"]
+    assert not job.get("module")
 
 
 @pytest.mark.slow
