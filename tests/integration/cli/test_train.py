@@ -201,7 +201,9 @@ def test_arrays_of_normal_windows_give_a_detector(
         monkeypatch.setenv(name, value)
     tones = make_tones(1800)
     x, is_low = tones["x"].transpose(0, 2, 1), tones["labels"] == 0
-    module = tinymlaas.train(x[is_low], BOARD, cli.home, groups=tones["groups"][is_low], rate=50)
+    quick = {"compiler": "native", "first": True, "effort": 0.1}
+    groups = tones["groups"][is_low]
+    module = tinymlaas.train(x[is_low], BOARD, cli.home, groups=groups, rate=50, **quick)
     normal, anomaly = module.result.training.classes
     others = make_tones(300, seed=1)["x"][::3].transpose(0, 2, 1)
     assert np.mean(module.predict(others) == normal) > 0.9

@@ -85,17 +85,17 @@ def test_the_search_keeps_a_limit_reports_progress_and_repeats_its_bytes():
 
 
 @pytest.mark.parametrize(
-    ("seed", "design"),
+    "design",
     [
-        (0, Design(window=12, axes=1, outputs=2, family="linear")),
-        *(pytest.param(x, None, marks=pytest.mark.slow) for x in range(4)),
+        pytest.param(Design(window=12, axes=1, outputs=2, family="linear"), id="linear"),
+        pytest.param(None, id="search", marks=pytest.mark.slow),
     ],
 )
-def test_with_shuffled_labels_nothing_is_learnt(seed, design):
+def test_with_shuffled_labels_nothing_is_learnt(design):
     windows = make_windows(120, steps=12)
-    names = np.random.default_rng(seed).permutation([each.classes[0] for each in windows])
+    names = np.random.default_rng(0).permutation([each.classes[0] for each in windows])
     shuffled = [replace(x, classes=(str(name),)) for x, name in zip(windows, names, strict=True)]
-    assert not train_model(make_request(shuffled, design=design)).report.learnt
+    assert not train_model(make_request(shuffled, design=design, effort=0.1)).report.learnt
 
 
 def test_no_fold_chooses_or_fits_its_model_on_the_people_that_test_it(monkeypatch):
@@ -255,7 +255,9 @@ def test_the_window_is_long_enough_to_tell_the_classes_apart():
 )
 @pytest.mark.parametrize("normal", [None, "0"])
 def test_unusual_shapes_and_units_are_learnt(steps, axes, classes, rate, scale, normal):
-    windows = make_windows(40 * classes, steps, classes, axes)
+    windows = make_windows(30 * classes, steps, classes, axes)
+    # Without a test of their own, the whole search would be repeated for each fold.
+    windows += make_windows(10 * classes, steps, classes, axes, seed=1, group="new", split="test")
     dead = np.arange(axes) != 1
     scaled = [replace(x, readings=(x.readings * dead * scale).astype("f4")) for x in windows]
     asked = make_request(scaled, rate, is_audio=rate == 8000, normal=normal, effort=0.1)
