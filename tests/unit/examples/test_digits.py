@@ -88,7 +88,7 @@ def test_gradients_are_those_of_finite_differences(trainer):
             assert found[name][place] == pytest.approx(slope, rel=1e-4, abs=1e-7), name
 
 
-def test_one_training_epoch_learns_and_is_reproducible(trainer, held_out):
+def test_exported_model_gives_the_trainers_answers_and_the_same_bytes(trainer, held_out):
     params = trainer.initial(np.random.default_rng(4))
     images = held_out[0][:8]
     expected = trainer.forward(params, images.astype("f4") / np.float32(16))
