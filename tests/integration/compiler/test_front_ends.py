@@ -44,7 +44,6 @@ def check(ends: list[FrontEnd], board: str, folder: Path, cache: Path, count: in
         assert len(np.unique(expected)) > 4, end.features
 
 
-@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize("ends", [kinds, variants, filters])
 @pytest.mark.parametrize(
     ("board", "fpu"),
