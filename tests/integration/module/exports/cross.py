@@ -66,7 +66,7 @@ class Cross:
         sketch = "-Os" in flags and core not in without
         language = ("-xc++", "-std=gnu++11", "-fno-exceptions") if sketch else ()
         run(*command, *language, "-c", "main.c", cwd=folder)
-        return self._link_and_run([*folder.glob("*.o"), *self.start_up], name, folder)
+        return self.link_and_run([*folder.glob("*.o"), *self.start_up], name, folder)
 
     def compiler(self, kind: str) -> Sequence[str]:
         """Return a compiler with the flags of the core alone: all else is its own default."""
@@ -96,7 +96,8 @@ class Cross:
             run(*command, *more, "-c", source, "-o", self.shared / f"{number}.o")
         return sorted(self.shared.glob("*.o"))
 
-    def _link_and_run(self, objects: list[Path], name: str, folder: Path) -> str:
+    def link_and_run(self, objects: list[Path], name: str, folder: Path) -> str:
+        """Return what the program of `objects` prints in the core's simulator."""
         core = self.target.core
         linker = [*self.compiler(toolchain_for(core).compiler), "-o", "app", *objects]
         if core is Core.WASM32:

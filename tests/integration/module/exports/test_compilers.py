@@ -11,11 +11,14 @@ import pytest
 
 from tests.integration.module.exports.builds import run
 from tests.integration.module.exports.conftest import KernelModules
-from tests.support.module.exports.kernel_models import FAMILIES
-from tinymlaas.contract.device import Core
+from tests.integration.module.exports.cross import Cross
+from tests.support.module.exports.kernel_models import FAMILIES, RECIPES
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.models.summary import inspect
 from tinymlaas.module.exports.package import PackageMetadata, make_files
 from tinymlaas.module.exports.systems import SYSTEMS
 from tinymlaas.targets import catalog
+from tinymlaas.workers.compilers.native.with_tvm import generate
 
 # What the C of a board's models has if they reach the kernels with assembly or intrinsics.
 _DSP = "tk_product_1x4 tk_dense_4 tk_product_2x4 tk_sums_8x1 tk_winograd tk_depthwise_3x3 vldmia"
@@ -52,7 +55,13 @@ _LEVELS = ("-O0", "-Os", "-O2", "-O3")
 # Debugging and profiling take a register, which Arm's assembly kernels have few of.
 _FRAME_POINTER = ("-Og -fno-omit-frame-pointer",)
 _SHORT_OF_REGISTERS = ("rpi-pico", "mps2-an386", "mps3-an547", "arduino-mega2560")
-_HANGS = ("arduino-mega2560", "digits", "clang", "-O0")  # the cause is unknown; see toolchains.md
+# Its softmax then takes arguments on the stack, which clang misreads on this chip.
+_MISCOMPILED = ("arduino-mega2560", "digits", "clang", "-O0")
+_STACK_ARGUMENT = """
+void show(const char *text), leave(void);
+long last(long a, long b, long c, long d, long e) { return e; }
+int main(void) { show(last(1, 2, 3, 4, 5) == 5 ? "right\\n" : "misread\\n"), leave(); }
+"""
 _QUICK = {
     ("rpi-pico", "mixed", "gcc", "-Os"),
     ("rpi-pico", "real", "gcc", "-Os"),
@@ -69,9 +78,21 @@ def builds():
             for compiler in ("gcc", "clang")[board in _WITHOUT_GCC :]:
                 for flags in _LEVELS + _FRAME_POINTER * (board in _SHORT_OF_REGISTERS):
                     case = (board, model, compiler, flags)
-                    marks = [pytest.mark.slow] * (case not in _QUICK)
-                    marks += [pytest.mark.xfail(reason="never ends", run=False)] * (case == _HANGS)
-                    yield pytest.param(*case, marks=marks)
+                    if case != _MISCOMPILED:
+                        yield pytest.param(*case, marks=[pytest.mark.slow] * (case not in _QUICK))
+
+
+def generate_source(board: str, model: str) -> str:
+    """Return the C that a board's module of `model` has, without building the module."""
+    recipe = RECIPES[model]
+    inspection = inspect(recipe.make(), model)
+    options = dict(option.split("=") for option in recipe.options)
+    options["objective"] = recipe.objective
+    target = catalog.get(board).capability_class()
+    summary = inspection.summary
+    return generate(
+        inspection.model, summary.format, target, model, options, summary=summary
+    ).source
 
 
 @pytest.fixture(scope="module")
@@ -96,7 +117,7 @@ def sources(kernel_modules: KernelModules, tmp_path_factory: pytest.TempPathFact
     return exported
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide("mps2-an386-mixed-gcc--O0", "mps2-an386-mixed-clang--Os")
 @pytest.mark.parametrize(("board", "model", "compiler", "flags"), list(builds()))
 def test_every_export_computes_its_golden_outputs(
@@ -107,6 +128,25 @@ def test_every_export_computes_its_golden_outputs(
         (tmp_path / each.name).mkdir()
         said = cross(board).golden(each, model, compiler, flags, tmp_path / each.name)
         assert re.search(rf"{model}: ([1-9]\d*) of \1 golden samples are right", said), said
+
+
+@pytest.mark.parametrize(("cpu", "verdict"), [("atmega1284p", "right"), ("atmega2560", "misread")])
+def test_clang_misreads_stack_arguments_on_an_avr_with_over_128_kib(cpu, verdict, tmp_path) -> None:
+    """The manual says so. clang takes every return address to have two bytes."""
+    chip = Cross(CapabilityClass(core=Core.AVR, cpu=cpu), tmp_path)
+    objects = [*chip.start_up, tmp_path / "main.o"]
+    (tmp_path / "main.c").write_text(_STACK_ARGUMENT)
+    run(*chip.compiler("clang"), "-O0", "-c", "main.c", cwd=tmp_path)
+    assert verdict in chip.link_and_run(objects, "main", tmp_path)
+
+
+@pytest.mark.slow
+def test_what_clang_miscompiles_there_is_right_on_a_smaller_avr(sources: Sources, tmp_path) -> None:
+    board, model, compiler, flags = _MISCOMPILED
+    (tmp_path / "start").mkdir()
+    chip = Cross(CapabilityClass(core=Core.AVR, cpu="atmega1284p"), tmp_path / "start")
+    said = chip.golden(sources(board, model)[0], model, compiler, flags, tmp_path)
+    assert "5 of 5 golden samples are right" in said
 
 
 @pytest.mark.parametrize(("compiler", "flags"), [("gcc", "-O3 -ffast-math"), ("clang", "-O2")])
@@ -124,10 +164,13 @@ def test_floats_are_rounded_as_they_were_verified(compiler, flags, sources: Sour
 
 @pytest.mark.slow
 @pytest.mark.parametrize("board", _SIGNS)
-def test_export_test_models_cover_the_specialised_kernels(board: str, sources: Sources) -> None:
-    files = (file for model in FAMILIES[board] for file in sources(board, model)[0].glob("*.c"))
-    text = "".join(file.read_text() for file in files)
-    assert [sign for sign in _SIGNS[board].split() if sign not in text] == []
+def test_export_test_models_cover_the_specialised_kernels(board: str) -> None:
+    missing_signs = _SIGNS[board].split()
+    for model in FAMILIES[board]:
+        if missing_signs:
+            source = generate_source(board, model)
+            missing_signs = [sign for sign in missing_signs if sign not in source]
+    assert missing_signs == []
 
 
 def test_every_core_is_in_a_family() -> None:

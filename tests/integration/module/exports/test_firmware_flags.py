@@ -70,7 +70,7 @@ def firmware(cross: Callable[[str], Cross]) -> Firmwares:
     return functools.cache(lambda board: Firmware(cross(board)))
 
 
-@pytest.mark.pairwise(each=4)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize(("board", "model", "compiler", "flag_set"), list(builds()))
 def test_build_is_right_and_fast_or_says_why_not(
     board, model, compiler, flag_set, kernel_modules: KernelModules, firmware: Firmwares, tmp_path

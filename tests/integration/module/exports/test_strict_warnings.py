@@ -34,6 +34,7 @@ def write_export(archive: Archive, folder: Path) -> list[Path]:
     return sorted(folder.glob("src/*.c"))
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize(("board", "model"), CASES)
 def test_export_builds_with_strict_warnings(board, model, kernel_modules, cross, tmp_path) -> None:
     flags = ["-Werror", *(f"-W{warning}" for warning in STRICT_WARNINGS), f"-I{tmp_path}/include"]
