@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from tests.fuzz import stack as random_graphs
+from tests.support.pairwise import list_seeds
 from tests.support.toolchain.handmade import NAME, STACK, TARGETS, body
 from tinymlaas.module.verify import run
 from tinymlaas.module.verify.run_job import StackUse
@@ -48,6 +49,7 @@ def measure(module, core: str, cache, *values: int, **more) -> StackUse:
     ).stack
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize("route", ["gcc", pytest.param("zig", marks=pytest.mark.slow)])
 @pytest.mark.parametrize("core", CORES)
 @pytest.mark.parametrize("path", RARE_PATHS)
@@ -76,9 +78,7 @@ def test_a_bound_that_a_run_exceeds_is_dropped(cache) -> None:
     assert stack.stated >= 200
 
 
-@pytest.mark.parametrize(
-    "seed", [pytest.param(seed, marks=[pytest.mark.slow] * (seed > 3)) for seed in range(40)]
-)
+@pytest.mark.parametrize("seed", list_seeds(quick=4, usual=12, long=40))
 def test_no_run_of_a_random_graph_exceeds_its_bound(seed: int, cache) -> None:
     stack = random_graphs.measure_case(seed, cache)
     assert stack is None or stack.bound is not None

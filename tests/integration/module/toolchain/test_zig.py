@@ -16,6 +16,7 @@ from tests.support.cli import spoken_words, streamed_signal
 from tests.support.cli.runner import Cli
 from tests.support.models import mlperf
 from tests.support.optional import needs
+from tests.support.pairwise import choose_count
 from tests.support.project.project import DIGITS
 from tests.support.toolchain import gcc_beside_zig
 from tests.support.toolchain.handmade import DENSE, INTEGER, M4F, NAME, TARGETS, body, unpacked
@@ -31,8 +32,9 @@ BARE_METAL = {name: each for name, each in TARGETS.items() if name.startswith(("
 BARE_METAL["rv32imafc"] = CapabilityClass(
     core=Core.RV32IMAFC, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD, memory=M4F.memory
 )
-
-
+# A core of each instruction set and calling convention. zig builds a runtime for each core.
+_ABIS = ("m0plus", "m4f", "m4f-softfp", "m55f", "rv32imc", "rv32imafc")
+_BY_VARIETY = list(dict.fromkeys([*_ABIS, *BARE_METAL]))
 STANDALONE = routes.ROUTES[1]
 words, scores = spoken_words.words, streamed_signal.scores  # fixtures
 
@@ -79,7 +81,7 @@ def test_zigs_libraries_link_into_gcc_firmware_without_a_warning(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("core", BARE_METAL)
+@pytest.mark.parametrize("core", _BY_VARIETY[: choose_count(len(_ABIS), long=len(BARE_METAL))])
 def test_either_toolchain_runs_the_library_of_the_other(core: str, cache, monkeypatch) -> None:
     target = BARE_METAL[core]
     for module in (INTEGER, DENSE):
@@ -171,14 +173,14 @@ def test_another_compiler_is_skipped_with_the_way_on(cli: Cli) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("first", range(0, 300, 50))
-@pytest.mark.exhaustive(every=6)
-def test_random_graphs_get_the_same_verdict_on_both_routes(first: int) -> None:
-    judged = list(routes.judge_on_both_routes(range(first, first + 50)))
+def test_random_graphs_get_the_same_verdict_on_both_routes() -> None:
+    count = choose_count(2 * len(routes.TARGETS), long=300)
+    judged = list(routes.judge_on_both_routes(range(count)))
     assert [each for each in judged if each[1].kind != each[2].kind] == []
-    assert sum(by_zig.kind == cases.RIGHT for _, _, by_zig in judged) >= 40
+    assert sum(by_zig.kind == cases.RIGHT for _, _, by_zig in judged) >= 0.8 * count
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.skipif(not mlperf.FOLDER.is_dir(), reason=mlperf.MISSING)

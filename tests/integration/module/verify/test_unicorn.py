@@ -99,6 +99,7 @@ def assert_same_work(ours, theirs):
     assert abs(theirs.cycles - ours.cycles) <= MAX_JUMP_CYCLES * false_jumps
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide("m7-float", "rv32imc-integer")
 @pytest.mark.parametrize("kind", ["integer", "float"])
 @pytest.mark.parametrize("core", [c for c in CORES if not re.match("m55|avr|host", c)])
@@ -115,8 +116,8 @@ def test_unicorn_and_qemu_agree_on_a_trace_of_every_sample(cache, monkeypatch):
     assert_simulators_agree(monkeypatch, *given, cache=cache, trace_all=True)
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
-@pytest.mark.pairwise
 @pytest.mark.parametrize("toolchain", ["gcc", "zig"])
 @pytest.mark.parametrize("model", ["mixed", "real", "kws"])
 @pytest.mark.parametrize(

@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.compiler.wide_networks import wide_layers
+from tests.support.pairwise import choose_count
 from tests.support.workers.build.networks import five_layers
 from tests.support.workers.build.planted import forest
 from tinymlaas import sandbox
@@ -239,16 +240,26 @@ def test_boards_share_the_steps_of_tvm_too(cache: Path, calls: Counter[str]) -> 
 MODELS = {"digits": DIGITS.read_bytes, "wide layers": wide_layers, "forest": forest}
 
 
+def draw_targets(rng: random.Random) -> list[CapabilityClass]:
+    """Return three memory maps each of two kinds of core; in the long form, those of all boards."""
+    maps_by_core: dict[CapabilityClass, list[CapabilityClass]] = {}
+    for target in dict.fromkeys(board.capability_class() for board in catalog.all_boards()):
+        if family_of(target.core) in (CoreFamily.CORTEX_M, CoreFamily.RV32):
+            maps_by_core.setdefault(target.without_memory(), []).append(target)
+    groups = [rng.sample(maps, len(maps)) for maps in maps_by_core.values()]
+    rng.shuffle(groups)
+    groups.sort(key=lambda maps: len(maps) < 3)  # a core with few boards has little to share
+    chosen_groups = groups[: choose_count(2, long=len(groups))]
+    return [target for maps in chosen_groups for target in maps[: choose_count(3, long=len(maps))]]
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("model", MODELS)
 @pytest.mark.no_fork
 def test_every_board_gets_the_same_module_from_a_filled_store_as_from_an_empty_one(
     model: str, cache: Path, calls: Counter[str]
 ) -> None:
-    every = dict.fromkeys(board.capability_class() for board in catalog.all_boards())
-    families = (CoreFamily.CORTEX_M, CoreFamily.RV32)
-    targets = [each for each in every if family_of(each.core) in families]
-    random.Random(model).shuffle(targets)
+    targets = draw_targets(random.Random(model))
     builder = Builder(MODELS[model](), cache)
     shared = [builder.build(target) for target in targets]
     print(f"{len(targets)} memory maps: {dict(calls)}")
