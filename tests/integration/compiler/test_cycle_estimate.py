@@ -19,6 +19,7 @@ from tinymlaas.prepare.training.windows import WindowPool
 from tinymlaas.targets import catalog, speed
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide("wake_word-flash-nucleo-l4r5zi")
 @pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico", "nucleo-h743zi", "lpc55s69-evk"])
 @pytest.mark.parametrize("objective", ["latency", "flash"])

@@ -26,6 +26,7 @@ def verified_kernels(model: bytes, board: str, asked: Options, folder: Path, cac
     return {each.kernels for each in result.candidates if each.status is CandidateStatus.VERIFIED}
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide(f"transformer-{M4}-gcc")
 @pytest.mark.parametrize(
     ("board", "toolchain"),

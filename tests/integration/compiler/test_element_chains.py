@@ -174,6 +174,7 @@ def test_helium_chains_compile_where_registers_are_short(flags, tmp_path):
     compile_source(toolchain, all_flags, built.write(tmp_path).name, "model.o", tmp_path)
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("core", [*_CORES, "m3", "m7", "m33"])
 @pytest.mark.parametrize("first", [100, 120, 140])
@@ -181,6 +182,7 @@ def test_more_random_chains_equal_tflm(core, first, tmp_path):
     assert compare_random_graphs(range(first, first + 20), core, tmp_path)[1] == set()
 
 
+@pytest.mark.pairwise
 @pytest.mark.slow
 @pytest.mark.parametrize("core", _CORES)
 @pytest.mark.parametrize("peak", [0.01, 8, 10.66, 10.7, 900])

@@ -28,12 +28,14 @@ WAYS = [
 ]
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize(("core", "options"), WAYS)
 @pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.slow) for n in (1, 2))])
 def test_fpu_convolutions_and_pools_match_onnxruntime(seed, core, options, tmp_path):
     assert "_sliding" in check(convolutions(seed), CORES[core], options, tmp_path)
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize(("core", "options"), WAYS)
 @pytest.mark.parametrize(
     "size", [1, 7, *(pytest.param(n, marks=pytest.mark.slow) for n in (2, 26))]

@@ -18,6 +18,7 @@ _NOT_SWEPT = {"ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE", "EX
 _NOT_SWEPT |= {"RESHAPE", "SQUEEZE", "PADV2", "SPLIT", "SPLIT_V", "UNPACK", "FILL"}
 # GREATER and SELECT_V2 stand for these, which share their template.
 _NOT_SWEPT |= {*COMPARISONS, "SELECT"}
+_SWEPT_IN_FLOAT = {"RELU6"}  # the sweep's layers change their scale, which this one may not
 
 
 def _sweep(*options: str) -> list[dict]:
@@ -34,16 +35,18 @@ def test_groups_pools_and_resizing_are_right_and_near_their_limits() -> None:
     assert [row for row in rows if not row["right"] or row["cycles"] > 4 * row["limit"]] == []
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
-@pytest.mark.parametrize("core", ["m0+", "m4", "m55", "rv32"])
-def test_sweep_has_every_operator_and_number_type_and_all_are_right(core: str) -> None:
-    rows = _sweep(f"--cores={core}", "--shapes=odd")
+@pytest.mark.parametrize("dtype", ["int8", "int16", "float32", "uint8"])
+@pytest.mark.parametrize("core", ["m4", "m55", "rv32", "m0+"])
+def test_sweep_has_every_operator_and_number_type_and_all_are_right(core: str, dtype: str) -> None:
+    rows = _sweep(f"--cores={core}", f"--types={dtype}", "--shapes=odd")
+    assert {row["dtype"] for row in rows} == {dtype}
     swept = {row["layer"].split()[0] for row in rows}
-    assert {
-        *COMMON_OPERATORS[DType.INT8],
-        *C_KERNEL_ONLY_OPERATORS[DType.INT8],
-    } - swept == _NOT_SWEPT
-    assert {row["dtype"] for row in rows} == {"int8", "int16", "uint8", "float32"}
+    if dtype == "int8":
+        operators = {*COMMON_OPERATORS[DType.INT8], *C_KERNEL_ONLY_OPERATORS[DType.INT8]}
+        assert operators - swept == _NOT_SWEPT | _SWEPT_IN_FLOAT
+    assert dtype != "float32" or swept >= _SWEPT_IN_FLOAT
     assert [row for row in rows if not row["right"]] == []
 
 

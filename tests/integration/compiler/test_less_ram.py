@@ -7,6 +7,7 @@ import pytest
 from tests.integration.compiler.cores import shared, slow_but
 from tests.integration.compiler.measuring import measure
 from tests.support.compiler.memory.tall_networks import Network
+from tests.support.pairwise import choose_count
 from tinymlaas.workers.compilers.native import plugin as native
 
 M4 = "nucleo-l4r5zi"
@@ -18,10 +19,11 @@ BOARDS = (
     "arduino-mega2560",
     "msp-exp430fr5994",
 )
+# Networks 5 and 10 are too large for their boards even so. The first six seeds have each board.
+_SEEDS = (0, 1, 2, 3, 4, 11, *range(6, 10), *range(12, 18))
 
 
-# Networks 5 and 10 are too large for their boards even so.
-@pytest.mark.parametrize("seed", slow_but(0, [n for n in range(18) if n not in (5, 10)]))
+@pytest.mark.parametrize("seed", slow_but(0, _SEEDS[: choose_count(len(BOARDS), long=len(_SEEDS))]))
 def test_row_strips_run_on_every_kind_of_core(seed, cache):
     data = Network(200 + seed).model.to_bytes()
     found = measure(native, data, BOARDS[seed % len(BOARDS)], cache, objective="ram")

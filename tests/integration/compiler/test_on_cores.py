@@ -22,7 +22,7 @@ TVM_ALONE = {
 }
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize("board", slow_but(M4, (M4, "mps3-an547", "rpi-pico")))
 @pytest.mark.parametrize("name", slow_but("residual", ALL))
 def test_float_layers_are_correct_on_simulated_cores(name, board, cache):

@@ -68,6 +68,7 @@ def runs():
             yield pytest.param(kind, core, marks=marks + [pytest.mark.shared] * (kind == "large"))
 
 
+@pytest.mark.pairwise(each=2)
 @pytest.mark.parametrize(("kind", "core"), list(runs()))
 def test_kernels_compile_without_warnings(kind, core, tmp_path):
     target, toolchain = CORES[core], toolchain_for(CORES[core].core)

@@ -26,6 +26,7 @@ pytestmark = pytest.mark.skipif(
 )
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("run", [run_on_p4, run_on_s3])
 @pytest.mark.parametrize(("first", "options"), [(0, {}), (10, {"weights": "ram"}), (1040, {})])

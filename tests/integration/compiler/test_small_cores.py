@@ -83,7 +83,9 @@ def test_float_weights_stay_in_flash(name, cache):
 def test_random_layers_equal_tflm_in_the_kernels_for_avr(case, tmp_path):
     """On this machine, by their plain C."""
     rng = np.random.default_rng(0)
-    for number, model in enumerate(draw(case, 25)):
+    cases = draw(case, 25)
+    for number in range(5):  # all of them in one module would exceed an AVR's addresses
+        model = merged(cases[number::5])
         data, inputs = model.to_bytes(), [values(rng, model.tensors[n]) for n in model.inputs]
         module = compiled(data, tmp_path / str(number), target=AVR)
         assert_equal(module.run(inputs), Oracle(data).run(inputs, len(model.outputs)))
@@ -114,7 +116,7 @@ def chain(seed: int) -> bytes:
 
 
 @pytest.mark.parametrize("seed", slow_but(0, range(24)))
-@pytest.mark.exhaustive(every=3)
+@pytest.mark.exhaustive(every=5)
 def test_row_by_row_execution_is_bit_exact_in_less_ram(seed, tmp_path):
     data = with_integer_io(chain(seed), "m", {}).model
     whole, rows = (

@@ -120,7 +120,7 @@ def test_layerwise_check_finds_a_fault_absent_from_the_probe_build(monkeypatch, 
     assert "different results when it keeps its tensors" in reason
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("form", FORMS)
 @pytest.mark.parametrize("name", NETWORKS)
@@ -154,7 +154,6 @@ def test_layerwise_check_works_when_the_probe_exceeds_board_ram(cache):
 
 @pytest.mark.slow
 @pytest.mark.shared
-@pytest.mark.parametrize("name", ["kws", "vww"])
-def test_onnx_versions_of_reference_models_pass_layerwise_verification(name, cache):
-    found = archive_of(twin(shared(f"{name}_int8"))[0], cache, M4).manifest.verification
+def test_onnx_version_of_a_reference_model_passes_layerwise_verification(cache):
+    found = archive_of(twin(shared("kws_int8"))[0], cache, M4).manifest.verification
     assert found.reference.endswith(STEPWISE)

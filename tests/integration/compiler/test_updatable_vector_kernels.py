@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import cycle, islice
 
 import numpy as np
 import pytest
@@ -13,6 +14,7 @@ from tests.support.compiler.kernels import random_layers, reference, windows
 from tests.support.compiler.kernels import unusual_layers as unusual
 from tests.support.compiler.operators.running import HOST
 from tests.support.compiler.xtensa_tools import ESP32, with_tools
+from tests.support.pairwise import choose_count
 from tests.support.updatable import build_updatable, program_of, run_with_weights_of
 from tinymlaas.compiler.kernels.choice import worth
 from tinymlaas.compiler.layers import DepthwiseS16Layer, PoolLayer, ScalingS16
@@ -82,20 +84,24 @@ def make_cases(layers, rng):
 
 
 def check(chip, makers, trainings, seed, monkeypatch, runner=None):
-    """Build layers for `chip`, and run that code with the values of each of the `trainings`."""
+    """Build layers for `chip`, and run that code with other values.
+
+    The layers take turns with the `trainings`. In the long form, each layer meets each training.
+    """
     monkeypatch.setattr(kernel_choice, "is_worth_fast_kernel", lambda *_: True)
     monkeypatch.setattr(worth, "_MIN_SIMD_MACS_ON_HOST", 0)
     monkeypatch.setattr(worth, "_MIN_SIMD_MACS", 0)
     rng = np.random.default_rng(seed)
     layers = [retrain(make(rng), after_relu, rng) for make in makers]
     built = build_updatable(program_of(make_cases(layers, rng)), CHIPS[chip])
-    for training in trainings:
-        cases = make_cases([retrain(each, training, rng) for each in layers], rng)
+    for turn in range(len(trainings))[:: choose_count(4, long=1)]:
+        turns = zip(layers, islice(cycle(trainings), turn, None), strict=False)
+        cases = make_cases([retrain(layer, training, rng) for layer, training in turns], rng)
         assert build_updatable(program_of(cases), CHIPS[chip]).source == built.source
         sample = [x for _, inputs, _ in cases for x in inputs]
         ran = run_with_weights_of(built, program_of(cases), runner or CHIPS[chip], [sample])
         pairs = enumerate(zip(ran.outputs[0], cases, strict=True))
-        assert [n for n, (got, case) in pairs if not np.array_equal(got, case[2])] == [], training
+        assert [n for n, (got, case) in pairs if not np.array_equal(got, case[2])] == [], turn
     return built.source
 
 

@@ -12,6 +12,7 @@ import pytest
 from tests.integration.compiler.hosted.cross_runs import build_program, run_program
 from tests.support.compiler.float_branches import MANY_CHANNELS, Branches, draw_branches
 from tests.support.optional import optional
+from tests.support.pairwise import choose_count
 from tinymlaas.compiler.layers.formulas import ActivatedF32Layer, FormulaF32Layer
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
@@ -78,6 +79,7 @@ def test_each_kind_of_layer_agrees_with_onnxruntime(tmp_path):
     check(draw_branches(0), tmp_path, Core.X86_64, "-O1")
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(1, 7))
 @pytest.mark.parametrize("core", [Core.X86_64, *OTHER_CORES])
@@ -85,6 +87,7 @@ def test_random_layers_agree_with_onnxruntime_on_every_core(core, seed, tmp_path
     check(draw_branches(seed), tmp_path, core)
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("flag", ["-DNN_NO_VECTORS", "-DNDEBUG"])
 @pytest.mark.parametrize("seed", [7, 8])
@@ -93,7 +96,7 @@ def test_kernels_have_no_undefined_behaviour(seed, flag, tmp_path):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(10, 14))
+@pytest.mark.parametrize("seed", range(10, 10 + choose_count(2, long=4)))
 def test_wide_layers_agree_with_onnxruntime(seed, tmp_path):
     check(draw_branches(seed, MANY_CHANNELS), tmp_path)
 

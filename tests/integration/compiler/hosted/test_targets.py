@@ -27,7 +27,7 @@ from tinymlaas.targets.profile_files import PROFILES
 
 MODEL = DIGITS / "digits_int8.tflite"
 SOME = ("--compiler", "native", "--board", "raspberry-pi-4, WASM,host,wasm")
-ALL = "x86-64,raspberry-pi-4,beaglebone-black,visionfive-2,banana-pi-f3,wasm"
+ALL = ("x86-64", "raspberry-pi-4", "beaglebone-black", "visionfive-2", "banana-pi-f3", "wasm")
 counted = pytest.mark.skipif(
     "-plugin" not in subprocess.getoutput("qemu-aarch64 --help"),
     reason=optional("this qemu-user takes no plugins, as Debian 13's: it counts no instructions"),
@@ -231,10 +231,11 @@ def test_ssh_errors_are_reported_in_one_line(user, results, board, target, place
 @pytest.mark.skipif(not MLPERF.is_dir(), reason=mlperf.MISSING)
 @pytest.mark.parametrize("kind", ["int8", "fp32"])
 @pytest.mark.parametrize("name", ["kws", "ic", "vww", "ad"])
-def test_mlperf_tiny_on_every_core(cli, name, kind):
-    asked = ("--compiler", "native", "--option", "objective=latency", "--board", ALL)
+@pytest.mark.parametrize("board_name", ALL)
+def test_mlperf_tiny_on_every_core(cli, board_name, name, kind):
+    asked = ("--compiler", "native", "--option", "objective=latency", "--board", board_name)
     ran = cli("compile", MLPERF / f"{name}_{kind}.tflite", *asked, "--json")
-    assert ran.status == 0, [result["reasons"] for result in ran.json["boards"].values()]
-    for report in map(chosen, ran.json["boards"].values()):
-        assert report["status"] == "verified"
-        assert report["bit_exact"] if kind == "int8" else report["max_rel_error"] <= 1e-4
+    assert ran.status == 0, ran.json["reasons"]
+    report = chosen(ran.json)
+    assert report["status"] == "verified"
+    assert report["bit_exact"] if kind == "int8" else report["max_rel_error"] <= 1e-4

@@ -16,6 +16,7 @@ from tests.support.compiler.kernels import random_layers, reference, windows
 from tests.support.compiler.operators.running import HOST, Module, assert_equal
 from tests.support.module.exports.kernel_models import int8
 from tests.support.optional import optional
+from tests.support.pairwise import choose_count
 from tinymlaas.compiler.build import assemble, generic_kernels
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import find_kernel
@@ -178,7 +179,7 @@ def few(tmp_path_factory) -> Layers:
 
 @pytest.fixture(scope="module")
 def many(tmp_path_factory) -> Layers:
-    return drawn(2, 24).expect(tmp_path_factory.mktemp("plain"))
+    return drawn(2, choose_count(8, long=24)).expect(tmp_path_factory.mktemp("plain"))
 
 
 @pytest.mark.parametrize("core", CORES[2:])

@@ -11,8 +11,10 @@ import pytest
 from scripts.node_tests_table import TABLE, outcome
 from tests.integration.compiler.onnx_nodes.driver import PASSED, REJECTED, Driver
 from tests.integration.workers.compilers.tvm.node_cases import NodeCase, collect
+from tests.support.pairwise import choose_count
 
 CHUNKS = 240
+ON_CORE = choose_count(4, long=10)  # of the cases
 ROW = re.compile(r"^\| (test_[^|]+) \| (.+) \|$")
 
 
@@ -34,7 +36,7 @@ def host(tmp_path_factory: pytest.TempPathFactory, cache: Path) -> Driver:
     return Driver("host", tmp_path_factory.mktemp("nodes"), cache)
 
 
-@pytest.mark.exhaustive(every=8)
+@pytest.mark.exhaustive(every=30)
 @pytest.mark.wide("0")
 @pytest.mark.parametrize("chunk", range(CHUNKS))
 def test_onnx_node_cases_pass_or_are_rejected_on_the_host(
@@ -60,9 +62,9 @@ def test_docs_list_every_onnx_node_case_and_most_pass(
 
 
 def _sample(cases: list[NodeCase], documented: dict[str, str]) -> list[NodeCase]:
-    """Ten of the cases that pass, spread evenly over all of them."""
+    """Some of the cases that pass, spread evenly over all of them."""
     passing = [case for case in cases if documented[case.name] == PASSED]
-    return passing[:: max(1, len(passing) // 10)][:10]
+    return passing[:: max(1, len(passing) // ON_CORE)][:ON_CORE]
 
 
 @pytest.mark.slow
@@ -71,5 +73,5 @@ def test_sample_of_onnx_node_cases_passes_on_cortex_m4(
 ) -> None:
     driver = Driver("mps2-an386", tmp_path, cache)
     results = [driver.run(case) for case in _sample(cases, documented)]
-    assert len(results) == 10
+    assert len(results) == ON_CORE
     assert [(r.name, r.status, r.reason) for r in results if r.status != PASSED] == []

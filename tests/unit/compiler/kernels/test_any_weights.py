@@ -17,6 +17,7 @@ from tests.support.compiler.kernels.later_weights import (
     rescaled,
     trained,
 )
+from tests.support.pairwise import choose_count
 from tinymlaas.compiler.kernels.choice.table import fast_kernel, specialised_kernels
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import DepthwiseLayer, ElementwiseLayer
@@ -145,7 +146,9 @@ _ALL = [
     ],
 )
 def test_all_kernels_take_any_weights(board, runner, optimise, tmp_path):
-    _check(board, _ALL, {"m4": 13, "m55": 9}.get(runner, 7), tmp_path, runner, optimise)
+    # With as many rounds as trainings, each kind of layer meets each training.
+    rounds = choose_count(len(TRAININGS) if runner == "m4" else 4, long=13)
+    _check(board, _ALL, rounds, tmp_path, runner, optimise)
 
 
 @pytest.mark.parametrize("board", ["m4", "m55", "m0plus", "rv32"])
@@ -186,4 +189,5 @@ def test_pools_sums_products_groups_and_phases_take_any_numbers(tmp_path):
     [*((each, each) for each in ("m4", "m55", "m0plus", "rv32")), ("m55", "host")],
 )
 def test_they_do_so_on_all_cores(board, runner, tmp_path):
-    _check_others(board, 12, tmp_path, runner, "-O0" if runner == "host" else "-O2")
+    rounds = choose_count(4, long=12)
+    _check_others(board, rounds, tmp_path, runner, "-O0" if runner == "host" else "-O2")

@@ -11,6 +11,7 @@ import pytest
 
 from tests.support.compiler.kernels import firmware, random_layers, reference
 from tests.support.compiler.kernels.windows import scaled
+from tests.support.pairwise import choose_count
 from tinymlaas.compiler.kernels.choice.table import fast_kernel
 from tinymlaas.compiler.kernels.common.any_weights import fold_layer
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
@@ -94,9 +95,11 @@ def test_plain_c_fallback_for_assembly_is_exact(board, tmp_path):
     _check([*_cases(firmware.BOARDS[board].target, 3)], "host", tmp_path, "-O0")
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
-@pytest.mark.parametrize(("optimise", "each"), [("-O0", 40), ("-Os", 9), ("-O3", 7)])
+@pytest.mark.parametrize(
+    ("optimise", "each"), [("-O0", choose_count(15, long=40)), ("-Os", 9), ("-O3", 7)]
+)
 @pytest.mark.parametrize("board", ["m4", "m7", "m55", "m0plus", "rv32"])
 def test_fast_kernels_are_exact_at_every_optimisation_level(board, optimise, each, tmp_path):
     _check([*_cases(firmware.BOARDS[board].target, each)], board, tmp_path, optimise)

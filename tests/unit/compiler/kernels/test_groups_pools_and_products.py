@@ -6,6 +6,7 @@ import numpy as np
 import pytest
 
 from tests.support.compiler.kernels import firmware, reference, windows
+from tests.support.pairwise import choose_count
 from tinymlaas.compiler.kernels.choice.table import fast_kernel, specialised_kernels
 from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
 from tinymlaas.compiler.layers import ConvLayer, PoolLayer, PoolS16Layer
@@ -72,7 +73,14 @@ def test_their_plain_c_is_exact_and_stays_within_its_buffers(board, tmp_path):
 
 @pytest.mark.pairwise(each=1)
 @pytest.mark.slow
-@pytest.mark.parametrize(("optimise", "turns"), [("-O0", 20), ("-Os", 7), ("-O2", 8)])
+@pytest.mark.parametrize(
+    ("optimise", "turns"),
+    [
+        ("-O0", choose_count(8, long=20)),
+        ("-Os", choose_count(4, long=7)),
+        ("-O2", choose_count(4, long=8)),
+    ],
+)
 @pytest.mark.parametrize("board", [*_CORES, "m3", "m7"])
 def test_groups_pools_and_products_are_exact_at_any_optimisation(board, optimise, turns, tmp_path):
     _check([*_cases(board, turns)], board, tmp_path, optimise)

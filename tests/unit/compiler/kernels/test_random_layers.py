@@ -9,11 +9,13 @@ import numpy as np
 import pytest
 
 from tests.support.compiler.kernels import firmware, random_layers, reference
+from tests.support.pairwise import choose_count
 from tinymlaas.compiler.kernels.choice.table import specialised_kernels
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.switches import Switches
 
-FEW, MANY = 30, 200
+FEW = 30
+MANY = choose_count(60, long=200)
 
 
 def _cases(kind: str, board: str, count: int) -> list[firmware.Case]:
@@ -53,6 +55,7 @@ def _check(kind: str, board: str, count: int, folder: Path, optimise: str = "-O2
     assert not wrong
 
 
+@pytest.mark.pairwise(each=2)
 @pytest.mark.wide(every=3)
 @pytest.mark.parametrize("kind", random_layers.MAKERS)
 @pytest.mark.parametrize("board", firmware.BOARDS)
@@ -67,6 +70,7 @@ def test_plain_c_fallback_for_dual_mac_is_exact(kind, tmp_path):
     assert {(answer.wrong, answer.guards) for answer in answers} == {(0, 0)}
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide(every=3)
 @pytest.mark.parametrize("optimise", ["-O0", "-Os"])
 @pytest.mark.parametrize("kind", random_layers.MAKERS)
@@ -83,7 +87,7 @@ def test_many_random_layers_are_exact(kind, board, tmp_path):
     _check(kind, board, MANY, tmp_path)
 
 
-@pytest.mark.pairwise
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("optimise", ["-O0", "-O1", "-Os", "-O3"])
 @pytest.mark.parametrize("kind", random_layers.MAKERS)

@@ -10,6 +10,7 @@ from onnx import TensorProto, helper
 
 from tests.support.compiler.kernels.forests import CHECKED, NO_FPU, fit_forest
 from tests.support.compiler.operators.running import HOST, Module
+from tests.support.pairwise import choose_count
 from tests.support.random_trees import Ensembles
 from tinymlaas.compiler.emit.large_arrays import define_large
 from tinymlaas.compiler.kernels.classical import tree_table
@@ -76,7 +77,7 @@ def test_random_tree_ensembles_match_onnxruntime(seed, tmp_path, monkeypatch):
 
 @pytest.mark.exhaustive(every=5)
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(100, 125))
+@pytest.mark.parametrize("seed", range(100, 100 + choose_count(10, long=25)))
 def test_many_random_tree_ensembles_match_onnxruntime(seed, tmp_path, monkeypatch):
     compare(seed, 40, forms_for(seed), tmp_path, monkeypatch)
 

@@ -12,6 +12,7 @@ from tests.support.compiler.memory.strip_checks import M4, TARGETS, built, casca
 from tests.support.compiler.memory.tall_networks import Branching, Network
 from tests.support.compiler.operators.networks import KIND, conv, weights_of
 from tests.support.compiler.operators.schema import Model, T
+from tests.support.pairwise import list_seeds
 from tinymlaas.compiler import estimate
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.cycle_estimate import list_priced_layers
@@ -23,9 +24,7 @@ from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryR
 from tinymlaas.workers.compilers.native.compile_model import build
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(15), *(pytest.param(n, marks=pytest.mark.slow) for n in range(15, 90))]
-)
+@pytest.mark.parametrize("seed", list_seeds(quick=15, usual=30, long=90))
 def test_random_networks_in_strips_match_tflm(
     seed: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

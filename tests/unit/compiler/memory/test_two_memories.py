@@ -8,6 +8,7 @@ import pytest
 
 from tests.support.compiler.memory.strip_checks import TARGETS, built, check
 from tests.support.compiler.memory.tall_networks import Branching, Network
+from tests.support.pairwise import list_seeds
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
 from tinymlaas.scheduler.rules.board_options import board_options
@@ -19,9 +20,7 @@ from tinymlaas.workers.compilers.native import plugin as native
 H7, TWO = catalog.get("nucleo-h743zi"), {"memories": "two"}
 
 
-@pytest.mark.parametrize(
-    "seed", [*range(6), *(pytest.param(n, marks=pytest.mark.slow) for n in range(6, 30))]
-)
+@pytest.mark.parametrize("seed", list_seeds(quick=6, usual=12, long=30))
 def test_random_networks_in_two_memories_match_tflm(seed: int, tmp_path: Path) -> None:
     network = Branching(seed) if seed % 3 == 2 else Network(100 + seed)
     data, target = network.model.to_bytes(), TARGETS[seed % 4]

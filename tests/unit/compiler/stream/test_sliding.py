@@ -13,7 +13,9 @@ from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.stream.networks import Causal, onnx_network, tflite_network
 from tests.support.compiler.stream.running import Module, ending, recording
+from tests.support.pairwise import list_seeds
 from tinymlaas import read_features
+from tinymlaas.compiler.stream.timeline import Obstacle
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.front_ends.stream import StreamRequest, window_of
 from tinymlaas.contract.job.jobs import Inspection
@@ -52,11 +54,7 @@ def _check(network: Causal, folder: Path, hops: int, *, exact: bool, options=Non
     return module
 
 
-def _seeds(quick: int, every: int) -> list:
-    return [pytest.param(n, marks=[pytest.mark.slow] * (n >= quick)) for n in range(every)]
-
-
-@pytest.mark.parametrize("seed", _seeds(3, 16))
+@pytest.mark.parametrize("seed", list_seeds(quick=3, usual=5, long=16))
 @pytest.mark.parametrize("kind", ["int8", "float32", "onnx"])
 def test_a_causal_network_equals_its_model_on_every_window(
     kind: str, seed: int, tmp_path: Path
@@ -65,12 +63,12 @@ def test_a_causal_network_equals_its_model_on_every_window(
     network = onnx_network(seed) if kind == "onnx" else tflite_network(seed, quantised=quantised)
     options = {"objective": ("latency", "ram", "flash")[seed % 3]}
     module = _check(network, tmp_path, HOPS, exact=quantised, options=options)
-    assert "pads in time" not in module.notes
-    assert "does not divide" not in module.notes
+    assert Obstacle.PADDING.value not in module.notes
+    assert Obstacle.STRIDE.value not in module.notes
     assert sum(layer.macs for layer in module.compiled.layers) < 0.7 * module.summary.macs
 
 
-@pytest.mark.parametrize("seed", _seeds(6, 60))
+@pytest.mark.parametrize("seed", list_seeds(quick=6, usual=16, long=60))
 def test_streamed_graph_matches_its_unstreamed_module_along_any_axis(
     seed: int, tmp_path: Path
 ) -> None:
@@ -100,7 +98,7 @@ def test_streamed_graph_matches_its_unstreamed_module_along_any_axis(
                 np.testing.assert_allclose(ours, theirs, 1e-5, 1e-6, err_msg=f"{axis}\n{graph}")
 
 
-@pytest.mark.parametrize("seed", _seeds(2, 12))
+@pytest.mark.parametrize("seed", list_seeds(quick=2, usual=4, long=12))
 def test_blocks_that_passes_rewrite_equal_tflm_in_a_stream(seed: int, tmp_path: Path) -> None:
     n = TfliteGrower(np.random.default_rng(seed), quantised=True)
     n.float_ends = False

@@ -75,6 +75,7 @@ def _train(seed, lstms):
     return model.to_bytes()
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("board", ["m4", "m55", "m0plus", "rv32"])
 @pytest.mark.parametrize("lstms", [_USUAL, _UNUSUAL], ids=["usual", "unusual"])

@@ -17,6 +17,7 @@ from tests.support.compiler.operators import (
 from tests.support.compiler.operators.litert_cases import detector
 from tests.support.compiler.operators.running import UNOPTIMISED, Oracle, compiled
 from tests.support.compiler.updatable.running import Updated, lowered
+from tests.support.pairwise import choose_count
 from tests.support.updatable import build_updatable, program_of, run_with_weights_of
 from tinymlaas.compiler.layers import AddLayer, PoolLayer, PoolS16Layer
 from tinymlaas.compiler.layers.matmul import MatMulLayer
@@ -94,8 +95,11 @@ def _retrain_s16(rng, layer):
 @pytest.mark.parametrize(
     ("board", "rounds"),
     [
-        ("m4", 1),
-        *(pytest.param(b, 4, marks=pytest.mark.slow) for b in ("m4", "m55", "m0plus", "rv32")),
+        ("m4", choose_count(1, long=4)),
+        *(
+            pytest.param(board, choose_count(1, long=4), marks=pytest.mark.slow)
+            for board in ("m55", "m0plus", "rv32")
+        ),
     ],
 )
 def test_int16_kernels_take_any_values(board, rounds):

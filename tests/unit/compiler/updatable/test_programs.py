@@ -18,6 +18,7 @@ from tests.support.compiler.operators.running import Oracle, assert_equal
 from tests.support.compiler.stream.networks import tflite_network
 from tests.support.compiler.stream.running import ending, recording
 from tests.support.compiler.updatable.running import Updated, lowered, updatable
+from tests.support.pairwise import choose_count, list_seeds
 from tests.support.updatable import Training
 from tests.support.workers.compilers.tvm import harness
 from tinymlaas.compiler.layers.steps import Program, Value
@@ -30,18 +31,10 @@ from tinymlaas.models.summary import inspect
 from tinymlaas.module.verify.reference.front_ends import make_signals
 
 
-def _seeds(quick: int, every: int) -> list:
-    return [pytest.param(n, marks=[pytest.mark.slow] * (n >= quick)) for n in range(every)]
-
-
 @pytest.mark.parametrize(
     "numbers",
-    [
-        range(24),
-        pytest.param(range(24, 150), marks=pytest.mark.slow),
-        pytest.param(range(24, 600), marks=[pytest.mark.slow, pytest.mark.exhaustive]),
-    ],
-    ids=["few", "more", "many"],
+    [range(24), pytest.param(range(24, choose_count(56, long=600)), marks=pytest.mark.slow)],
+    ids=["few", "more"],
 )
 def test_random_architectures_take_any_other_weights(numbers: range) -> None:
     verdicts = {number: sweep.judge(number) for number in numbers}
@@ -49,7 +42,7 @@ def test_random_architectures_take_any_other_weights(numbers: range) -> None:
     assert [*verdicts.values()].count(sweep.RIGHT) > 0.8 * len(numbers)
 
 
-@pytest.mark.parametrize("seed", _seeds(2, 12))
+@pytest.mark.parametrize("seed", list_seeds(quick=2, usual=4, long=12))
 def test_a_stream_starts_from_the_idle_input_of_its_new_weights(seed: int, tmp_path: Path) -> None:
     first, second = (tflite_network(Training(seed, n), quantised=True) for n in (0, 1))
     axis, hop = second.axis, second.hop
@@ -102,7 +95,7 @@ def _tall_network(architecture: int, training: int) -> TfliteGrower:
     return n
 
 
-@pytest.mark.parametrize("seed", _seeds(2, 10))
+@pytest.mark.parametrize("seed", list_seeds(quick=2, usual=len(TARGETS), long=10))
 def test_strips_are_padded_with_the_new_zero_points(seed: int, tmp_path: Path) -> None:
     switches = updatable(objective="ram", steps=("none", "layers")[seed % 2])
     first, second = (_tall_network(seed, training).graph for training in (0, 1))

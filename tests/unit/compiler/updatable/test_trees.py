@@ -10,6 +10,7 @@ from onnx import TensorProto, helper
 
 from tests.support.compiler.kernels.forests import CHECKED, NO_FPU
 from tests.support.compiler.operators.running import HOST, Module
+from tests.support.pairwise import choose_count
 from tests.support.random_trees import Ensembles
 from tests.support.updatable import stored_layout
 from tests.unit.compiler.updatable.ensembles import (
@@ -80,7 +81,10 @@ def test_random_ensembles_match_onnxruntime(seed, tmp_path, monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [n for n in range(100, 115) if n % 5 != 4])  # not in float64
+@pytest.mark.parametrize(
+    "seed",
+    [n for n in range(100, 100 + choose_count(4, long=15)) if n % 5 != 4],  # not in float64
+)
 def test_many_random_ensembles_match_onnxruntime(seed, tmp_path, monkeypatch):
     compare_random_ensembles(seed, 30, tmp_path, monkeypatch)
 

@@ -8,6 +8,7 @@ import pytest
 from tests.support.compiler.float_builds import WAYS, checked
 from tests.support.compiler.onnx_networks import Net, quantised
 from tests.support.graph.from_onnx.quantised_forms import FORMS, assert_every_layer_within_one_step
+from tests.support.pairwise import choose_count
 from tinymlaas.models.graph.from_onnx.reading import OnnxModel
 
 
@@ -53,7 +54,7 @@ def network(seed: int) -> bytes:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(36))
+@pytest.mark.parametrize("seed", range(choose_count(12, long=36)))
 def test_random_network_matches_onnxruntime_in_float_and_quantised(seed, tmp_path):
     model = network(seed)
     checked(model, tmp_path, *list(WAYS.values())[seed % 3])
