@@ -43,7 +43,7 @@ def case(target: table.Target, kind: str, option: str):
     return pytest.param(target, kind, option, id=name)
 
 
-@pytest.mark.pairwise
+@pytest.mark.pairwise(each=2)
 @pytest.mark.wide("emx-float-TFLite-stream", "emx-int8-TFLite-plain", "iree-int8-TFLite-state")
 @pytest.mark.parametrize(
     ("target", "kind", "option"),

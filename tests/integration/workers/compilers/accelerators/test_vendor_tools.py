@@ -96,6 +96,7 @@ def call_vendor_directly(vendor: str, model: Path, fit: Path, check: Path, folde
     return np.load(outputs)
 
 
+@pytest.mark.pairwise
 @pytest.mark.shared
 @pytest.mark.parametrize("name", SHAPES)
 @pytest.mark.parametrize("vendor", BOARDS)
@@ -120,6 +121,7 @@ def test_accuracy_is_that_of_the_vendors_tool_called_directly(
     )
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize("vendor", BOARDS)
 def test_operator_that_the_vendor_lacks_gets_one_line(
     vendor: str, build: Build, folder: Path

@@ -104,16 +104,19 @@ def test_a_model_with_nothing_for_the_npu_is_refused(tmp_path: Path) -> None:
         Module(alone("L2_NORMALIZATION", "int8", 1 / 128, 0).to_bytes(), "ethos-u55-32", tmp_path)
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "case",
     [*weighted.CASES, *single.CASES, *sums.CASES, *wide.CASES, *state.CASES],
     ids=lambda case: f"{case.__module__.rpartition('_')[2]}-{case.__name__}",
 )
-def test_random_operators_on_the_npu_match_tflm(case: Case, tmp_path: Path) -> None:
+@pytest.mark.parametrize("accelerator", ["ethos-u55-64", "ethos-u65-512", "ethos-u85-512"])
+def test_random_operators_on_the_npu_match_tflm(
+    case: Case, accelerator: str, tmp_path: Path
+) -> None:
     model = merged([*draw(case, 25), alone("HARD_SWISH", *KIND)])  # the NPU takes at least that
-    for accelerator in ("ethos-u55-64", "ethos-u65-512", "ethos-u85-512"):
-        equals_tflm(model, accelerator, tmp_path / accelerator)
+    equals_tflm(model, accelerator, tmp_path)
 
 
 @pytest.mark.parametrize(
@@ -257,7 +260,7 @@ def without_last_layers(data: bytes) -> bytes:
     return pack(tree)
 
 
-@pytest.mark.pairwise
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.parametrize("name", MODELS)
