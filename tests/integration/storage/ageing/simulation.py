@@ -35,8 +35,11 @@ from tinymlaas.storage.retention import sweep
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import files
 
-_MODELS = 100  # few enough for tenants to share some, and to ask for expired ones again
+_MODELS = 30  # few enough for tenants to share some, and to ask for expired ones again
 _MAX_TENANTS = 4
+_JOBS_PER_DAY = 0.15  # of each tenant
+_PINNED_SHARE = 0.25
+_ROLLED_OUT_SHARE = 0.25
 
 
 class DatedStore:
@@ -113,7 +116,7 @@ class Simulation:
             for tenant in self._tenants:
                 if self._day >= tenant.token_ends:
                     self._renew_token(tenant)
-                if self._random.random() < 0.12:
+                if self._random.random() < _JOBS_PER_DAY:
                     self._compile(tenant)
             self._night()
             if self._day % (2 * self._month) == 0 or self._day == days:
@@ -129,7 +132,7 @@ class Simulation:
         if self._day - self._restarted >= self._month - 1 or self._every(4):
             self._maintain()
         for worker in self._workers.values():
-            if worker.running and self._every(3):
+            if worker.running and self._every(6):
                 stop([worker])
                 self.events["pools at zero"] += 1
 
@@ -233,12 +236,12 @@ class Simulation:
         assert status.status == "done", f"day {self._day}: {status.reasons}"
         self._verify(Path(job.fetch(self._new_folder()).module), module_digest(status))
         luck = self._random.random()
-        if luck < 0.1:
+        if luck < _PINNED_SHARE:
             tenant.pinned[job.id] = client.pins.add(job.id).digest
             self.events["pins"] += 1
             return
         tenant.expiring[job.id] = self._day
-        if luck < 0.17:
+        if luck < _PINNED_SHARE + _ROLLED_OUT_SHARE:
             fleet, rollout = roll_out(self._farm.store, tenant.name, sha256(content), self._day + 3)
             if self._random.random() < 0.5:
                 fleet.delete(rollout)
