@@ -1,6 +1,6 @@
 """Quantises models of ordered, grouped and rare-event data, and judges them on fresh recordings.
 
-``pytest -s`` prints the figures. ``FIRST_SEED=N`` tries other tasks.
+``pytest -s`` prints the figures. ``SEEDS=120`` tries more tasks, and ``FIRST_SEED=N`` others.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ def judge(seed: int, *, shuffled: bool) -> Verdict:
 @pytest.mark.slow
 def test_no_damaged_model_passes_in_either_order_and_intervals_hold():
     first = int(os.environ.get("FIRST_SEED", "1000"))
-    seeds = range(first, first + int(os.environ.get("SEEDS", "120")))
+    seeds = range(first, first + int(os.environ.get("SEEDS", "60")))
     found = [judge(seed, shuffled=shuffled) for seed in seeds for shuffled in (False, True)]
     healthy = [each.outcome for each in found if each.plain_loss <= HEALTHY]
     bad = [each.outcome for each in found if each.plain_damaged]

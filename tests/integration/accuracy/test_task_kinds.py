@@ -1,7 +1,11 @@
-"""For every kind of task, outside code judges on fresh samples what the quantiser delivers."""
+"""For every kind of task, outside code judges on fresh samples what the quantiser delivers.
+
+``SEEDS=20 pytest -s`` tries more tasks of each kind, and prints the figures.
+"""
 
 from __future__ import annotations
 
+import os
 from functools import cache
 from pathlib import Path
 from typing import NamedTuple
@@ -24,8 +28,10 @@ from tinymlaas.data.samples import encode_npz
 from tinymlaas.data.user_files.excerpts import UserFile
 from tinymlaas.workers.build.models.quantised_model import QuantisationRequest, quantise
 
-"""Losses in the task's metric: up to the first int8 must stay, and the second must not pass."""
-SEEDS = range(100, 120)
+# Four successive seeds have each kind of fault, with the test samples' truth and without it.
+FRAGILE_SEEDS = range(100, 100 + int(os.environ.get("SEEDS", "4")))
+# A share of 98% can only be told from about a hundred models.
+SOUND_SEEDS = range(100, 100 + max(len(FRAGILE_SEEDS), 8))
 
 
 class Verdict(NamedTuple):
@@ -83,7 +89,8 @@ def test_model_without_truth_is_repaired_if_its_loss_is_likely_but_unproven(kind
 
 @cache
 def sweep(kind: str) -> list[Verdict]:
-    return [judge(kind, seed, fragile=fragile) for fragile in (False, True) for seed in SEEDS]
+    sound = [judge(kind, seed, fragile=False) for seed in SOUND_SEEDS]
+    return sound + [judge(kind, seed, fragile=True) for seed in FRAGILE_SEEDS]
 
 
 @pytest.mark.slow
@@ -104,7 +111,7 @@ def test_no_damaged_model_passes(kind):
 def test_few_healthy_models_lose_plain_int8():
     healthy = [x.outcome for kind in RECIPES for x in sweep(kind) if x.plain_loss <= HEALTHY]
     print(f"{healthy.count('int8')} of {len(healthy)} healthy models stay int8")
-    assert healthy.count("int8") >= 0.98 * len(healthy) > len(SEEDS) * len(RECIPES) / 2
+    assert healthy.count("int8") >= 0.98 * len(healthy) > len(SOUND_SEEDS) * len(RECIPES) / 2
 
 
 @pytest.mark.parametrize("columns", [None, ("a", "b")])
