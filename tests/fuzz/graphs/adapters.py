@@ -13,9 +13,9 @@ import re
 import runpy
 import sys
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
-from functools import cache
+from functools import cache, lru_cache
 from itertools import count
 from pathlib import Path
 from typing import Any
@@ -36,7 +36,7 @@ from tests.fuzz.graphs.cases import (
     Verdict,
 )
 from tests.fuzz.graphs.comparison import difference
-from tests.fuzz.graphs.graph import NoReference
+from tests.fuzz.graphs.graph import Graph, NoReference
 from tests.fuzz.graphs.npu_moves import grown_with_branches
 from tinymlaas import sandbox
 from tinymlaas.compiler.pipeline import to_graph, to_program
@@ -146,6 +146,13 @@ def draw_case(seed: int, name: str) -> Case:
     return case
 
 
+@lru_cache(8)
+def _draw_converted_graph(seed: int, form: str) -> tuple[Graph, Mapping[str, Any]]:
+    """Return a model that all adapters share, and the state of its generator afterwards."""
+    rng = np.random.default_rng(seed)
+    return cases.converted.draw_graph(rng, form), rng.bit_generator.state
+
+
 def _draw_any_case(rng: np.random.Generator, seed: int, name: str) -> Case:
     adapter = ADAPTERS[name]
 
@@ -156,7 +163,7 @@ def _draw_any_case(rng: np.random.Generator, seed: int, name: str) -> Case:
     if seed >= cases.FIRST_CONVERTED:
         integer_form = "static_wi8_ai8" if seed >= cases.FIRST_BY_RECIPE else "int8"
         form = integer_form if adapter.integers else cases.choose_converted_form(seed)
-        graph = cases.converted.draw_graph(rng, form)
+        graph, rng.bit_generator.state = _draw_converted_graph(seed, form)
     elif (file_format := pick(*adapter.formats)) == "onnx" and quantised and seed % 4 == 3:
         graph = cases.float_gaps.draw_graph(rng)
     elif file_format == "onnx":

@@ -11,13 +11,14 @@ from tests.fuzz.graphs.adapters import ADAPTERS, draw_case, judge
 from tests.fuzz.graphs.cases import FAULTS, RIGHT, UNEXPLAINED, WRONG
 from tests.fuzz.graphs.single_graphs import tflite
 from tests.support.optional import needs, optional
+from tests.support.pairwise import choose_count
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 
 pytestmark = pytest.mark.full_setup
 
 _QUICK = 3
-_SLOW = 40
+_SLOW = choose_count(8, long=40)
 _CONVERTED = 3
 
 
@@ -30,12 +31,16 @@ def check_cases(name: str, numbers: range) -> list[cases.Verdict]:
     return list(verdicts.values())
 
 
-@pytest.mark.parametrize("count", [_QUICK, pytest.param(_SLOW, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "seeds",
+    [range(_QUICK), pytest.param(range(_QUICK, _QUICK + _SLOW), marks=pytest.mark.slow)],
+    ids=["few", "more"],
+)
 @pytest.mark.parametrize("name", ADAPTERS)
-def test_random_graphs_get_a_right_module_or_a_listed_refusal(name: str, count: int) -> None:
+def test_random_graphs_get_a_right_module_or_a_listed_refusal(name: str, seeds: range) -> None:
     first = _QUICK * list(ADAPTERS).index(name)  # the three NPUs would meet the same graphs
-    verdicts = check_cases(name, range(first, first + count))
-    assert sum(verdict.kind == RIGHT for verdict in verdicts) >= count // 2
+    verdicts = check_cases(name, range(first + seeds.start, first + seeds.stop))
+    assert sum(verdict.kind == RIGHT for verdict in verdicts) >= len(seeds) // 2
 
 
 @pytest.mark.slow

@@ -12,6 +12,7 @@ from tests.fuzz.graphs import detectors, raw_detectors
 from tests.fuzz.graphs.detector_ends import CYCLE, FAMILIES, draw_detector
 from tests.support.faults.faulty_module import FaultyModule
 from tests.support.faults.planted_faults import make_native_job, without_sandbox
+from tests.support.pairwise import choose_count
 from tinymlaas.data.evaluate import score_columns
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.verify.reference.runners import ModelFiles
@@ -22,7 +23,11 @@ from tinymlaas.workers.build.verification.verification_results import OutputMism
 
 @pytest.mark.parametrize(
     "seeds",
-    [[*range(0, 110, 11), CYCLE + 3], pytest.param(range(3 * CYCLE), marks=pytest.mark.slow)],
+    [
+        [*range(0, 110, 11), CYCLE + 3],
+        # The second cycle has scores in percent.
+        pytest.param(range(CYCLE, choose_count(2, long=4) * CYCLE), marks=pytest.mark.slow),
+    ],
     ids=["each family", "each format and type"],
 )
 def test_drawn_detectors_get_their_true_boxes_or_a_question(seeds):
@@ -36,7 +41,10 @@ def test_drawn_detectors_get_their_true_boxes_or_a_question(seeds):
     "seeds",
     [
         (0, 4, 8, 9),
-        pytest.param([*range(4 * raw_detectors.CYCLE), 60, 4896], marks=pytest.mark.slow),
+        pytest.param(
+            [*range(choose_count(1, long=4) * raw_detectors.CYCLE), 60, 4896],
+            marks=pytest.mark.slow,
+        ),
     ],
     ids=["each kind", "each format and type"],
 )

@@ -15,6 +15,7 @@ from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.shrinking import shrunk
 from tests.fuzz.graphs.single_graphs import onnx, tflite
 from tests.support.optional import needs
+from tests.support.pairwise import choose_count
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.graph.from_onnx import elementwise, table
 
@@ -35,7 +36,9 @@ def test_random_graphs_compile_to_correct_outputs():
     }
 
 
-@pytest.mark.parametrize("count", [6, pytest.param(200, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "count", [6, pytest.param(choose_count(64, long=200), marks=pytest.mark.slow)]
+)
 def test_random_graphs_are_right_on_real_cores(count):
     all_cases = {number: drawn(number) for number in cases.list_seeds(0, count)}
     verdicts = {number: verdict(case) for number, case in all_cases.items() if case.simulated}
@@ -101,7 +104,7 @@ def test_graph_fuzzer_continues_after_a_case_crashes_its_process():
 
 @pytest.mark.slow
 def test_the_products_verification_passes_right_modules() -> None:
-    verdicts = {verification.verify_graph(seed) for seed in range(60)}
+    verdicts = {verification.verify_graph(seed) for seed in range(choose_count(24, long=60))}
     assert verdicts == {verification.PASSED, verification.PASSED_INSIDE, verification.LEFT_OUT}
 
 
@@ -116,7 +119,7 @@ def test_refusal_that_the_manual_does_not_list_is_a_fault(monkeypatch):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("number", range(9))
+@pytest.mark.parametrize("number", range(choose_count(6, long=9)))
 def test_converted_keras_models_compile_to_correct_outputs(number):
     found = verdict(drawn(cases.FIRST_CONVERTED + number))
     assert found.kind == RIGHT, found.why
