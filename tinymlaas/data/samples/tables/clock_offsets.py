@@ -59,18 +59,44 @@ class ClockMismatch(UsageError):
     """The clocks of a recording's sensors may differ. Its reader adds the user's own pattern."""
 
     def __init__(
-        self, code: Code, fields: Mapping[str, str], entries: Mapping[str, Sequence[str]]
+        self, spans: Sequence[SensorSpan], suspects: Sequence[SensorSpan], *, do_overlap: bool
     ) -> None:
-        """Keep the `fields` of the message, and the `entries` for each that offers an option."""
-        self._code = code
-        self._fields = fields
-        self._entries = entries
+        """Name the first of the `suspects` among the corrected `spans`, and correct them all."""
+        self._spans = spans
+        self._suspects = suspects
+        self._do_overlap = do_overlap
         super().__init__(self.explain(",".join))
 
     def explain(self, write_option: Callable[[Sequence[str]], str]) -> str:
         """Return the message, with the options that `write_option` makes of the entries."""
-        options = {name: write_option(entries) for name, entries in self._entries.items()}
-        return self._code(**self._fields, **options)
+        base = self._spans[_find_base(self._spans)]
+        suspect = self._suspects[0]
+        times, other_times = (f"{x.first:,.2f} to {x.last:,.2f} s" for x in (base, suspect))
+        cause = _suggest_correction(suspect, base)[1]
+        corrections = {x.sensor: _suggest_correction(x, base)[0] for x in self._suspects}
+        option = write_option(self._list_entries(corrections))
+        if not self._do_overlap:
+            return Code.SENSORS_DO_NOT_OVERLAP(
+                file=base.file,
+                other=suspect.file,
+                times=times,
+                other_times=other_times,
+                cause=cause,
+                option=option,
+            )
+        confirmation = write_option(self._list_entries(dict.fromkeys(corrections, _NO_SHIFT)))
+        return Code.CLOCKS_MAY_DIFFER(
+            file=base.file,
+            other=suspect.file,
+            times=times,
+            other_times=other_times,
+            cause=cause,
+            option=option,
+            confirmation=confirmation,
+        )
+
+    def _list_entries(self, corrections: Mapping[str, str]) -> list[str]:
+        return [x.write_entry(corrections.get(x.sensor, x.correction)) for x in self._spans]
 
 
 def find_shifts(
@@ -95,7 +121,7 @@ def find_shifts(
     if any(span.first >= other.last for span in shifted for other in shifted):
         raise refuse_disjoint_spans(shifted)
     if suspects := [x for x in shifted if _may_differ(x, shifted[base], min_seconds)]:
-        raise _refuse(Code.CLOCKS_MAY_DIFFER, shifted, suspects)
+        raise ClockMismatch(shifted, suspects, do_overlap=True)
     return shifts
 
 
@@ -104,7 +130,7 @@ def refuse_disjoint_spans(spans: Sequence[SensorSpan]) -> ClockMismatch:
     base = spans[_find_base(spans)]
     other_spans = [span for span in spans if span is not base]
     apart = [span for span in other_spans if span.first >= base.last or span.last <= base.first]
-    return _refuse(Code.SENSORS_DO_NOT_OVERLAP, spans, apart or other_spans)
+    return ClockMismatch(spans, apart or other_spans, do_overlap=False)
 
 
 def _find_base(spans: Sequence[SensorSpan]) -> int:
@@ -142,22 +168,3 @@ def _suggest_correction(span: SensorSpan, base: SensorSpan) -> tuple[str, str]:
             cause = f"the time zone of {span.sensor} is {abs(seconds) / 3600:g} h {direction}"
             return f"{seconds:+g}s", cause
     return SAME_START, "they began together"
-
-
-def _refuse(
-    code: Code, spans: Sequence[SensorSpan], suspects: Sequence[SensorSpan]
-) -> ClockMismatch:
-    """Return the error that names the first of the `suspects`, and corrects them all."""
-    base = spans[_find_base(spans)]
-    times = [f"{span.first:,.2f} to {span.last:,.2f} s" for span in (base, suspects[0])]
-    fields = {"file": base.file, "other": suspects[0].file}
-    fields |= {"times": times[0], "other_times": times[1]}
-    fields["cause"] = _suggest_correction(suspects[0], base)[1]
-    corrections = {span.sensor: _suggest_correction(span, base)[0] for span in suspects}
-    entries = {"option": [x.write_entry(corrections.get(x.sensor, x.correction)) for x in spans]}
-    if code is Code.CLOCKS_MAY_DIFFER:
-        confirmations = {span.sensor: _NO_SHIFT for span in suspects}
-        entries["confirmation"] = [
-            span.write_entry(confirmations.get(span.sensor, span.correction)) for span in spans
-        ]
-    return ClockMismatch(code, fields, entries)
