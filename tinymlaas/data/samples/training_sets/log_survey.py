@@ -367,7 +367,7 @@ def _list_uses(
     """
     uses: dict[str, tuple[ColumnRole, str]] = {}
     has_numeric_labels = not table.are_labels_settled and any(x.role == "label" for x in rules)
-    has_named_label = signal.label in {*map(table.name_column, range(len(rules)))}
+    has_named_label = any(table.name_column(x) == signal.label for x in range(len(rules)))
     for column in data:
         uses[table.name_column(column)] = (
             "input",
