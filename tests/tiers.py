@@ -110,6 +110,8 @@ SHORT_INTEGRATION_TESTS: dict[str, tuple[str, ...]] = {
     "integration/module/exports/test_systems.py": ("test_cmake_export_builds_and_runs",),
     "integration/prepare/quantise/test_every_function.py": WHOLE_FILE,
     "integration/prepare/quantise/test_quantise.py": WHOLE_FILE,
+    # Each family of fast kernels, in a simulator
+    "integration/compiler/operators/sweep/test_families.py": WHOLE_FILE,
     # A farm, on real RabbitMQ and S3
     "integration/scheduler/test_farm_promises.py": (
         "test_each_job_has_one_result_when_every_process_is_killed",
