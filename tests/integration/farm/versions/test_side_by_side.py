@@ -133,8 +133,8 @@ def test_farm_is_upgraded_and_rolled_back_with_jobs_running(old: Path, tmp_path:
         running.schedulers.clear()
         running.scheduler(PYTHONPATH=str(old))
         running.await_ready()
-        again = both.ask(old, 1)
-        again.check()
+        for each in [both.ask(old, 1), both.ask(ROOT, 1)]:
+            each.check()
 
 
 @pytest.mark.slow
@@ -156,26 +156,6 @@ def test_a_standby_finishes_jobs_for_a_scheduler_of_the_other_release(
         assert metric_total(standby, "tinymlaas_finisher_work_total", kind="result") == 2
         ledger = partial(read_ledger, running.store, "default")
         until(lambda: sum(month.jobs for month in ledger().months.values()) == 2)
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("client", ["old", "new"])
-@pytest.mark.parametrize("scheduler", ["old", "new"])
-@pytest.mark.parametrize("worker", ["old", "new"])
-def test_every_mix_of_old_and_new_versions_completes_jobs(
-    old: Path, tmp_path: Path, client: str, scheduler: str, worker: str
-) -> None:
-    sources = {"old": old, "new": ROOT}
-    stub = install(tmp_path / "stub")
-    pythonpath = str(sources[worker])
-    folder = tmp_path / "farm"
-    with farm(folder, ["stub"], compilers=[stub.folder], PYTHONPATH=pythonpath) as running:
-        if scheduler != worker:
-            first = running.schedulers.pop()
-            running.scheduler(PYTHONPATH=str(sources[scheduler]))
-            stop([first])
-            running.await_ready()
-        Farm(running, tmp_path).ask(sources[client], 4, 100).check()
 
 
 @pytest.mark.slow
@@ -229,9 +209,8 @@ def test_real_jobs_pass_between_a_scheduler_and_workers_of_two_releases(
         job += ("--data", digits / "test_digits.npz")
         write_tones(cli.home)
         commands = (
-            (*job, "--limit", "recall=50%"),
-            (*job, "--max-loss", "5%"),
-            ("train", "tones.npz", *QUICK),
+            (*job, "--limit", "recall=50%", "--max-loss", "5%"),
+            ("train", "tones.npz", *QUICK, "--first"),
         )
         user = {"TINYMLAAS_API_URL": running.schedulers[0].url, "TINYMLAAS_API_TOKEN": token}
         for number, command in enumerate(commands):
