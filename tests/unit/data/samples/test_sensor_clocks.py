@@ -93,8 +93,25 @@ def test_each_recording_may_have_its_own_offset(tmp_path):
     assert measure_difference(data) < 0.02
 
 
+@pytest.mark.parametrize(("acc_start", "gyr_start"), [(0, 9000), (4000, 0), (20 * DAY, EPOCH)])
+def test_a_shorter_log_keeps_its_unit_if_another_clock_is_1000_times_as_far(
+    acc_start, gyr_start, tmp_path
+):
+    for sensor, start, rows in (("acc", acc_start, 500), ("gyr", gyr_start, 200)):
+        stamps = 1000 * start + 20 * np.arange(rows)
+        heading = "time (ms)" if sensor == "acc" else "time"
+        write_log(tmp_path / f"walk/1_{sensor}.csv", stamps, move(np.arange(rows) / 50), heading)
+    (pattern,) = list_offers(
+        Code.SENSORS_DO_NOT_OVERLAP, tmp_path, "--file-pattern", file_pattern=PATTERN
+    )
+    data = read(tmp_path, file_pattern=pattern)
+    assert (data.rate, data.axes) == (50, ("acc x", "gyr x"))
+    assert measure_difference(data) < 0.02
+
+
 @pytest.mark.parametrize(
-    ("hours", "late_seconds", "end_hours"), [(1, 0, 3), (-0.5, 20, 3), (1, 10, 1.7), (5.75, 30, 3)]
+    ("hours", "late_seconds", "end_hours"),
+    [(1, 0, 3), (-0.5, 20, 3), (1, 10, 1.7), (5.75, 30, 3), (1, 1300, 3)],
 )
 def test_a_time_zone_is_offered_without_the_delay_of_a_start(
     hours, late_seconds, end_hours, tmp_path
@@ -230,6 +247,15 @@ def test_readings_with_the_stamp_of_their_packet_precede_it(
     data = read(tmp_path, file_pattern=PATTERN)
     assert measure_difference(data) < 0.05
     assert sum(len(take.readings) for take in data.recordings) > 2370
+
+
+def test_the_stamp_of_a_packets_first_reading_is_corrected_in_seconds(tmp_path):
+    seconds = np.arange(1000) / 50
+    write_log(tmp_path / "walk/1_acc.csv", 3.013 + seconds, move(seconds), "time (s)")
+    stamps = 3.013 + seconds[::10].repeat(10)
+    write_log(tmp_path / "walk/1_gyr.csv", stamps, move(seconds), "time (s)")
+    data = read(tmp_path, file_pattern=PATTERN.replace("gyr", "gyr@+0.18s"))
+    assert measure_difference(data) < 0.02
 
 
 @pytest.mark.parametrize("tick", [0.1, 0.25, 1])

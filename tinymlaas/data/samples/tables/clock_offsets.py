@@ -145,6 +145,8 @@ def _may_differ(span: SensorSpan, base: SensorSpan, min_seconds: float) -> bool:
         return False
     start_lag = span.first - base.first
     end_lag = span.last + span.period - base.last - base.period
+    if span.correction and abs(end_lag) <= _ZONE_TOLERANCE_SECONDS:  # it was only started apart
+        return False
     if (span.is_local or base.is_local) and abs(start_lag) >= _MIN_ZONE_SECONDS:
         return True
     # A correction for one time zone does not hold for recordings in summer time.

@@ -230,15 +230,14 @@ def _adapt_unit(log: SensorLog, model: SensorLog) -> SensorLog:
     """
     if log.guess is None:
         return log
+    # Two clocks may be 1,000 times apart by chance, so only the unit of the nearest length counts.
+    unit_seconds = headings.SECONDS_IN[log.guess.unit]
+    factors = np.array([headings.SECONDS_IN[x] / unit_seconds for x in ("s", "ms", "us", "ns")])
+    length_ratios = factors * np.ptp(log.seconds) / np.ptp(model.seconds)
+    factor = float(factors[np.abs(np.log(length_ratios)).argmin()])
     for measure in (np.ptp, np.max):
-        for unit in ("s", "ms", "us", "ns"):
-            factor = headings.SECONDS_IN[unit] / headings.SECONDS_IN[log.guess.unit]
-            if (
-                measure(model.seconds) / 2
-                < factor * measure(log.seconds)
-                < 2 * measure(model.seconds)
-            ):
-                return replace(log, seconds=log.seconds * factor, rate=log.rate / factor)
+        if measure(model.seconds) / 2 < factor * measure(log.seconds) < 2 * measure(model.seconds):
+            return replace(log, seconds=log.seconds * factor, rate=log.rate / factor)
     return log
 
 
