@@ -132,3 +132,11 @@ def test_zipped_takes_are_told_to_be_unpacked(tmp_path):
             read(tmp_path, file_pattern=pattern)
         with pytest.raises(UsageError, match="unpack ZIP files"):
             find_recordings([tmp_path], None, [], pattern=pattern)
+
+
+def test_a_zip_file_beside_the_folders_of_classes_is_no_take(tmp_path):
+    write_takes(tmp_path, "{label}/{take}_{sensor}.csv")
+    shutil.make_archive(str(tmp_path / "download"), "zip", tmp_path / "run")
+    for pattern in (f"*_{PATTERN}", "{label}/{group}_acc.csv"):
+        data = read(tmp_path, file_pattern=pattern)
+        assert (len(data.recordings), data.left_out.files) == (6, 0)

@@ -361,12 +361,15 @@ def _list_files(
 def _list_zipped_takes(files: FileList, paths: Mapping[str, Path]) -> list[str]:
     """Return the ZIP files that lie as deep as the folders of the `files`, and are not unpacked."""
     take_folders = {file.path.parent for file in files.files}
+    # Beside the top folders of classes or groups, a ZIP file is rather the data set's download.
+    has_folder_per_take = len(take_folders) == len(files.files)
     depths = {len(folder.parts) for folder in take_folders}
     return [
         name
         for name, path in paths.items()
         if file_types.ZIP.has_suffix(name)
         and len(path.parts) in depths
+        and (has_folder_per_take or path.parent != files.root)
         and path.with_suffix("") not in take_folders
     ]
 
