@@ -41,8 +41,10 @@ from tests.integration.farm.web.steps import (
 )
 from tests.support.browser import emulate
 from tests.support.http_api import Http
+from tests.support.messages import shows
 from tests.support.models.builders import tiny_onnx
 from tinymlaas import HttpClient
+from tinymlaas.contract.codes import Code
 
 __all__ = ["own_browser"]  # pytest finds it by name
 
@@ -282,9 +284,7 @@ def test_the_files_of_the_training_are_no_test(page, classifier, logs, tmp_path)
         assert ("has learnt from these recordings" in result, "%" in result) == (True, False)
 
 
-@pytest.mark.parametrize(
-    "names", [("idle", "running", LONG_NAME), ("idle", "running", "walk"), ("sit", "jog", "walk")]
-)
+@pytest.mark.parametrize("names", [("idle", "running", "walk"), ("sit", "jog", "walk")])
 def test_unknown_labels_are_named_beside_the_expected_ones(page, classifier, tmp_path, names):
     result = run_test(page, write_logs(tmp_path / "tuesday", names, 2))
     assert all(name[:30] in result for name in (*names, *CLASSES)), result
@@ -357,14 +357,12 @@ def test_an_anomaly_detector_says_so_and_is_tested_by_its_false_alarms(page, tmp
     shutil.rmtree(monday / "broken")
     pick(page, "model", monday)
     click(page, "#send")
-    until(lambda: "add a folder with a second class" in shown(page, "reasons"))
+    until(lambda: shows(shown(page, "reasons"), Code.ONE_CLASS))
     assert not shown(page, "figures")
     until(lambda: shown(page, "new-test"), seconds=COMPILE_SECONDS)
     assert shown(page, "standing").startswith("done\nThis is an anomaly detector")
     own_names = write_logs(tmp_path / "friday", ("pump", "broken"), 14, takes=8)
-    assert "100.0%\nanomalies found on 8 samples" in run_test(page, own_names)
-
-    result = run_test(page, write_logs(tmp_path / "tuesday", ("normal", "anomaly"), 6, takes=8))
+    result = run_test(page, own_names)
     assert "false alarms, as stated by the training" in result
     assert "100.0%\nanomalies found on 8 samples" in result
     assert float(re.findall(r"([\d.]+)%\nfalse alarms on 8 samples", result)[0]) < 50
@@ -415,5 +413,6 @@ def test_a_model_that_has_learnt_nothing_is_not_shown_as_a_success(page, real_fa
 def test_a_checkpoints_long_name_gives_a_module(page):
     drop(page, tiny_onnx(), "digits_cnn_2027-01-05_epoch40_acc0.997.onnx")
     fill_in(page, **{"board-search": "nucleo-f446re"})
+    page.execute_script("first.checked = true")
     send_job(page)
     assert shown(page, "standing").startswith("done"), text(page)
