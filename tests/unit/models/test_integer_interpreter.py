@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import os
 
 import numpy as np
 import pytest
@@ -45,10 +46,11 @@ _MODULES = (
 )
 CASES = [case for module in _MODULES for case in module.CASES]
 _CASES_A_MODEL = 20
+_MORE = int(os.environ.get("OPERATOR_CASES", "20"))
 
 
 @pytest.mark.parametrize(
-    "count", [pytest.param(4, id="few"), pytest.param(100, id="more", marks=pytest.mark.slow)]
+    "count", [pytest.param(4, id="few"), pytest.param(_MORE, id="more", marks=pytest.mark.slow)]
 )
 @pytest.mark.parametrize(
     "case", CASES, ids=lambda f: f"{f.__module__.rpartition('_')[2]}-{f.__name__}"

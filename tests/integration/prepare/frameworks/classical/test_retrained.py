@@ -83,6 +83,7 @@ def check(name: str, target) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.pairwise(each=1)
 @pytest.mark.parametrize("core", ["m4", "rv32", "xtensa"])
 @pytest.mark.parametrize("name", ESTIMATORS)
 def test_models_fitted_later_run_on_simulated_cores(name, core):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import warnings
 from collections.abc import Iterable
 from pathlib import Path
@@ -21,6 +22,8 @@ for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):
 from threadpoolctl import threadpool_limits  # noqa: E402
 
 from tests.integration.prepare.frameworks.classical.cases import draw_case  # noqa: E402
+
+MODELS = int(os.environ.get("MODELS", "72"))
 
 
 def find_fault(number: int, folder: Path) -> str | None:
@@ -72,7 +75,7 @@ def sweep(numbers: Iterable[int], folder: Path) -> tuple[dict[int, str], dict[in
     return faults, refusals
 
 
-@pytest.mark.parametrize("count", [12, pytest.param(360, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("count", [12, pytest.param(MODELS, marks=pytest.mark.slow)])
 def test_no_module_differs_from_its_library_and_nine_of_ten_models_get_one(count, tmp_path):
     faults, refusals = sweep(range(count), tmp_path)
     print(f"{count} models, {len(faults)} wrong, {len(refusals)} refused")

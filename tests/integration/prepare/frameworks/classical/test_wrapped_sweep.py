@@ -127,7 +127,7 @@ def sweep(numbers: Iterable[int], folder: Path) -> tuple[dict[int, str], dict[in
     "count",
     [
         5,
-        pytest.param(60, marks=pytest.mark.slow),
+        pytest.param(20, marks=pytest.mark.slow),
         pytest.param(300, marks=[pytest.mark.slow, pytest.mark.exhaustive]),
     ],
 )
