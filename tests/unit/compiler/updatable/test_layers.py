@@ -95,7 +95,8 @@ def _retrain_s16(rng, layer):
 @pytest.mark.parametrize(
     ("board", "rounds"),
     [
-        ("m4", choose_count(1, long=4)),
+        ("m4", 1),
+        pytest.param("m4", 4, marks=pytest.mark.slow),  # one round misses a last, odd channel
         *(
             pytest.param(board, choose_count(1, long=4), marks=pytest.mark.slow)
             for board in ("m55", "m0plus", "rv32")
