@@ -58,10 +58,10 @@ def list_offers(code: Code, folder: Path, option: str, **options: object) -> lis
     return [shlex.split(x)[0] for x in re.findall(rf"{option} ('.*?'|[\d.]*\d)", reason)]
 
 
-def write_offset_pair(folder: Path, offset: float, name: str = "walk/1") -> None:
+def write_offset_pair(folder: Path, offset: float, name: str = "walk/1", start: int = 100) -> None:
     for sensor, rate, own_offset in (("acc", 50, 0), ("gyr", 100, offset)):
         seconds = np.arange(20 * rate) / rate
-        write_log(folder / f"{name}_{sensor}.csv", 100 + seconds + own_offset, move(seconds))
+        write_log(folder / f"{name}_{sensor}.csv", start + seconds + own_offset, move(seconds))
 
 
 @pytest.mark.parametrize("offset", [1.5, -4, 17])
@@ -133,6 +133,18 @@ def test_the_correction_of_a_zone_does_not_pass_for_summer_time(tmp_path):
     winter = PATTERN.replace("gyr", "gyr@-3600s")
     summer = list_offers(Code.CLOCKS_MAY_DIFFER, tmp_path, "--file-pattern", file_pattern=winter)[0]
     assert measure_difference(read(tmp_path, file_pattern=summer)) < 0.02
+
+
+def test_following_the_advice_ends_if_only_one_recording_is_an_hour_off(tmp_path):
+    write_offset_pair(tmp_path, 3600, "walk/1", start=EPOCH)
+    write_offset_pair(tmp_path, 0, "walk/2", start=EPOCH + DAY)
+    pattern = PATTERN
+    for _ in range(2):
+        code = Code.SENSORS_DO_NOT_OVERLAP
+        (pattern,) = list_offers(code, tmp_path, "--file-pattern", file_pattern=pattern)
+    data = read(tmp_path, file_pattern=pattern)
+    assert len(data.recordings) == 2
+    assert measure_difference(data) < 0.02
 
 
 @pytest.mark.parametrize(("start", "end"), [(0.9, 20.9), (3, 21), (4, 15), (-2, 24), (2, 20)])
@@ -247,6 +259,15 @@ def test_readings_with_the_stamp_of_their_packet_precede_it(
     data = read(tmp_path, file_pattern=PATTERN)
     assert measure_difference(data) < 0.05
     assert sum(len(take.readings) for take in data.recordings) > 2370
+
+
+@pytest.mark.parametrize("size", [5, 10])
+def test_packets_that_arrive_at_round_times_are_read_like_the_other_sensors(size, tmp_path):
+    for sensor, start in (("acc", 0.02), ("gyr", 0.06)):
+        seconds = start + np.arange(1000) / 50
+        arrivals = seconds[size - 1 :: size].repeat(size)
+        write_log(tmp_path / f"walk/1_{sensor}.csv", arrivals, move(seconds), "time (s)")
+    assert measure_difference(read(tmp_path, file_pattern=PATTERN)) < 0.02
 
 
 def test_the_stamp_of_a_packets_first_reading_is_corrected_in_seconds(tmp_path):

@@ -164,8 +164,9 @@ def _suggest_correction(span: SensorSpan, base: SensorSpan) -> tuple[str, str]:
     for lag in (span.first - base.first, span.last - base.last) if are_dates else ():
         zone_seconds = round(lag / _ZONE_STEP_SECONDS) * _ZONE_STEP_SECONDS
         is_near = abs(lag - zone_seconds) <= _ZONE_TOLERANCE_SECONDS
-        if is_near and 0 < abs(zone_seconds) <= _MAX_ZONE_SECONDS:
-            seconds = span.added_seconds - zone_seconds
+        seconds = span.added_seconds - zone_seconds
+        # If this recording needs none of the correction that another needs, no zone suits both.
+        if is_near and seconds and 0 < abs(zone_seconds) <= _MAX_ZONE_SECONDS:
             direction = "ahead" if seconds < 0 else "behind"
             cause = f"the time zone of {span.sensor} is {abs(seconds) / 3600:g} h {direction}"
             return f"{seconds:+g}s", cause

@@ -21,21 +21,27 @@ _MAX_DELAY_SHARE = 0.75  # of the time between packets; a later one follows a lo
 _SMOOTHED_PACKETS = 15
 
 
-def count_packet_readings(seconds: Array, rate: float) -> int:
-    """Return the usual number of readings in a packet; 0 if the stamps are not of arrivals."""
+def count_packet_readings(seconds: Array, rate: float, *, beside_packets: bool = False) -> int:
+    """Return the usual number of readings in a packet; 0 if the stamps are not of arrivals.
+
+    `beside_packets` says that another sensor of the recording sends packets. Round stamps are then
+    arrivals too, unless they are whole seconds apart.
+    """
     lasts = _find_last_rows(seconds, rate)
     if len(lasts) < _MIN_PACKETS or (size := int(np.median(np.diff(lasts)))) < 2:
         return 0
     # Rounding removes float64's error in a date, which would add up over the ticks since 1970.
     step = max(round(float(np.median(np.diff(seconds[lasts]))), 6), 1e-6)
+    if beside_packets and step < 1:
+        return size
     ticks = seconds[lasts] / step
     is_round = np.abs(ticks - np.rint(ticks)) < _ROUND_TOLERANCE
     return 0 if is_round.mean() >= _MIN_ROUND_SHARE else size
 
 
-def spread_equal_stamps(seconds: Array, rate: float) -> tuple[Array, float]:
+def spread_equal_stamps(seconds: Array, rate: float, *, are_packets: bool) -> tuple[Array, float]:
     """Return a rising time for each reading, and the rate that these times have."""
-    if not count_packet_readings(seconds, rate):
+    if not are_packets:
         return _spread_after_ticks(seconds, rate), rate
     lasts = _find_last_rows(seconds, rate)
     # The time since the previous packet is that of this one's readings, unless some were lost.

@@ -70,7 +70,8 @@ class _Clock(NamedTuple):
 class SensorLog:
     """The `table` of one `sensor`, from the file `name`, with its rows in the order of time.
 
-    `seconds` has the rising time of each row, and `time_columns` all columns with time stamps.
+    `seconds` has the time of each row, and `time_columns` all columns with time stamps. Rows may
+    share a time until the logs are joined.
     If `seconds` count from the file's beginning, `origin` is that time by another clock, if any.
     `correction` is the user's for its clock. For `guess` and `is_local`, see `_Clock`.
     """
@@ -164,16 +165,12 @@ def sort_by_time(table: Table, sensor: str, name: str, rate: float | None) -> Se
             "the sensors cannot be joined. Save each recording as a file of its own"
         )
     order = np.argsort(seconds, kind="stable")
-    if packet_size := count_packet_readings(seconds[order], clock.rate):
-        remark = f"the time stamps seem to tell when packets of {packet_size:,} readings arrived"
-        table = replace(table, remarks=(*table.remarks, remark))
-    even_seconds, even_rate = spread_equal_stamps(seconds[order], clock.rate)
     return SensorLog(
         *split_sensor(sensor),
         name,
         table.keep_rows(rows[order]),
-        even_seconds,
-        even_rate,
+        seconds[order],
+        clock.rate,
         time_columns,
         clock.guess,
         any(other.is_local for other in (clock, *spare_clocks)),
@@ -221,6 +218,17 @@ def _find_origin(clock: _Clock, clocks: Sequence[_Clock]) -> float | None:
     are_packets = bool(count_packet_readings(np.sort(dates[np.isfinite(dates)]), clock.rate))
     ticks = np.flatnonzero(np.abs(np.diff(dates)) > 0) + (runs_backwards(dates) == are_packets)
     return float(np.nanmedian((dates - clock.seconds)[ticks]))
+
+
+def _spread_stamps(log: SensorLog, *, beside_packets: bool) -> SensorLog:
+    """Return `log` with a time of its own for each reading."""
+    table = log.table
+    packet_size = count_packet_readings(log.seconds, log.rate, beside_packets=beside_packets)
+    if packet_size:
+        remark = f"the time stamps seem to tell when packets of {packet_size:,} readings arrived"
+        table = replace(table, remarks=(*table.remarks, remark))
+    seconds, rate = spread_equal_stamps(log.seconds, log.rate, are_packets=bool(packet_size))
+    return replace(log, table=table, seconds=seconds, rate=rate)
 
 
 def _adapt_unit(log: SensorLog, model: SensorLog) -> SensorLog:
@@ -275,6 +283,8 @@ def join_by_time(logs: Sequence[SensorLog]) -> Table:
         UsageError: their clocks may differ, they have no time in common, or the table would be
             too large.
     """
+    has_packets = any(count_packet_readings(log.seconds, log.rate) for log in logs)
+    logs = [_spread_stamps(log, beside_packets=has_packets) for log in logs]
     # A stated unit is the surest, and then that of the fastest sensor.
     model = max(logs, key=lambda log: (log.guess is None, len(log.seconds)))
     logs = _share_clock([_adapt_unit(log, model) for log in logs], model.guess)
