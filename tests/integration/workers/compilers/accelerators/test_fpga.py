@@ -173,15 +173,24 @@ def test_the_synthesised_netlist_gives_the_golden_outputs(made: tuple[Cli, dict]
 
 @pytest.mark.slow
 @pytest.mark.shared
-def test_kws_is_routed_on_an_ecp5_25f(tmp_path: Path, caches: Path) -> None:
+def test_kws_fits_an_ecp5_25f_with_all_its_multipliers(tmp_path: Path, caches: Path) -> None:
     (tmp_path / "kws.tflite").write_bytes(content("kws"))
     cli = Cli(tmp_path, caches)
-    chosen = built(cli, tmp_path / "kws.tflite", "colorlight-i5", "multipliers=32")
+    chosen = built(cli, tmp_path / "kws.tflite", "colorlight-i5", "multipliers=32", "until=netlist")
     assert (chosen["status"], chosen["bit_exact"]) == ("verified", True)
     assert used(chosen)["multipliers"] == 28
+    assert chosen["cycles"] <= 300_000  # 3 ms at the board's 100 MHz
+
+
+@pytest.mark.slow
+def test_a_design_is_routed_on_an_ecp5_25f(tmp_path: Path, caches: Path) -> None:
+    """The smallest engine takes the least time to route. benchmarks/fpga.py routes large ones."""
+    chosen = built(Cli(tmp_path, caches), DIGITS, "colorlight-i5", "multipliers=4")
+    assert (chosen["status"], chosen["bit_exact"]) == ("verified", True)
     clock = json.loads((tmp_path / "src/fpga/clock.json").read_text())
     assert clock["fastest_hz"] >= clock["clock_hz"] == chosen["chip"]["clock_hz"]
-    assert chosen["milliseconds"] <= 3  # counted cycles at the routed clock: no time is measured
+    routed_ms = 1000 * chosen["cycles"] / clock["clock_hz"]  # no time is measured
+    assert chosen["milliseconds"] == pytest.approx(routed_ms, abs=1e-3)
     bitstream = (tmp_path / "src/fpga/net.bit").read_bytes()
     assert b"LFE5U-25F" in bitstream[:64]
 
