@@ -33,6 +33,7 @@ MAX_SLOWDOWN = 1.3
 _REFUSALS = {"fast-math": "-ffast-math, -Ofast", "fixed-r9": "-ffixed-r9 reserves"}
 _QUICK = {(M4, "mixed", "gcc", "tracing"), (M4, "hybrid", "gcc", "nrf5-release")}
 _QUICK |= {(M4, "hybrid", "clang", "fast-math"), (M4, "hybrid", "gcc", "tinyusb-release")}
+_QUICK.add((M4, "mixed", "gcc", "frame-pointer"))  # its assembly needs that register too
 _IN_BOTH = ("-freciprocal-math", "-fno-signed-zeros", "-ffp-contract=fast")
 _FLOAT_FLAGS = {
     "gcc": (*_IN_BOTH, "-ffinite-math-only", "-funsafe-math-optimizations"),
