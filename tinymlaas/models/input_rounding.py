@@ -31,7 +31,8 @@ def find_rounded_input(model: bytes, summary: ModelSummary) -> TensorSpec | None
     an integer whose scale only the operators of an ONNX model state.
     """
     first = summary.inputs[0] if summary.inputs else None
-    if first and first.dtype in _INTEGER_TYPES and summary.format is ModelFormat.ONNX:
+    is_unscaled = first is not None and first.dtype in _INTEGER_TYPES and not first.quantization
+    if first and is_unscaled and summary.format is ModelFormat.ONNX:
         from tinymlaas.models.onnx.io_scales import io_quantizations
 
         steps = io_quantizations(model).get(first.name)

@@ -54,9 +54,8 @@ def test_module_equals_the_makers_code(make_case, is_int8, board, tmp_path) -> N
     options.graph_optimization_level = ort.GraphOptimizationLevel.ORT_DISABLE_ALL
     session = ort.InferenceSession(model, options)
     expected = np.concatenate([session.run(None, {"x": x[None]})[0] for x in theirs])
-    # Behind a QuantizeLinear, an input may be a float. A scaling must find an integer's scale too.
-    has_integer_io = is_int8 and make_case is make_scaled_case
-    model = with_integer_boundary(model) if has_integer_io else model
+    # Then only the operators state the scale of the input.
+    model = with_integer_boundary(model) if is_int8 else model
     compiled = tinymlaas.compile(
         model,
         board,
@@ -67,7 +66,7 @@ def test_module_equals_the_makers_code(make_case, is_int8, board, tmp_path) -> N
     )
     assert compiled.report.status == "verified"
     outputs = compiled.predict(raw, output=0).reshape(expected.shape)
-    if has_integer_io:
+    if is_int8:
         steps = io_quantizations(model)[onnx.load_from_string(model).graph.output[0].name]
         outputs = (outputs.astype(float) - steps.zero_point) * steps.scale
     error = np.abs(outputs - expected).max() / np.ptp(expected)

@@ -55,7 +55,8 @@ def open_original(
         path.name, "outputs", summary.outputs, [tensor.spec for tensor in manifest.outputs]
     )
     if manifest.front_end is not None:
-        summary = summary.behind(manifest.front_end.model_copy(update={"feeds": summary.inputs[0]}))
+        feeds = inspection.first_input
+        summary = summary.behind(manifest.front_end.model_copy(update={"feeds": feeds}))
     static = store.get(keys.blob(inspection.static_digest))
     return ModelFiles(summary, static, None if static == data else data, parameters.signature)
 

@@ -71,7 +71,7 @@ TRAINED_FIELDS: dict[type, tuple[str, ...]] = {
     selection.DetectionLayer: (*_DETECTOR_SCALES, "overlap", "threshold"),
     selection.NonMaxSuppressionLayer: ("overlap", "threshold"),
     features.FrontEndLayer: (*_FEEDS, *(_KEY + key for key in _SIGNAL_SCALING)),
-    features.ScaleLayer: (*_FEEDS, "front_end.steps", *(_KEY + key for key in _SIGNAL_SCALING)),
+    features.ScaleLayer: (*_FEEDS, *(_KEY + key for key in _SIGNAL_SCALING)),
     features.CameraLayer: (*_FEEDS, f"{_KEY}mean", f"{_KEY}deviation"),
     f32.ConvolutionF32: ("weights", "bias", "scales", "zero_points"),
     f32.RecurrentF32Layer: ("weights", "biases", "peepholes"),

@@ -15,7 +15,7 @@ from pydantic import BeforeValidator, Field, model_validator
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+from tinymlaas.contract.tensors import DType, TensorSpec
 
 MAX_CHANNELS = 1024
 INPUT_DTYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
@@ -96,13 +96,11 @@ def _parse_strictly(keys: object) -> ScaleFeatures:
 class ScaleFrontEnd(Model):
     """A module's first step, which scales real readings into the network's input `feeds`.
 
-    Here `features` always has `layout`. `steps` is the scale of an integer `feeds`, if only the
-    operators of an ONNX model state it.
+    Here `features` always has `layout`.
     """
 
     features: Annotated[ScaleFeatures, BeforeValidator(_parse_strictly)]
     feeds: TensorSpec
-    steps: Quantization | None = omittable(None)
 
     @property
     def continuous(self) -> Literal[False]:

@@ -54,6 +54,15 @@ class Inspection(CodedModel):
     # The integers to which the model rounds its first input, if that states no scale itself.
     rounded_input: TensorSpec | None = omittable(None)
 
+    @property
+    def first_input(self) -> TensorSpec:
+        """The input that a front end fills, with its scale also if only ONNX operators state it."""
+        spec = self.summary.inputs[0]
+        rounded = self.rounded_input
+        if rounded and (rounded.name, rounded.dtype) == (spec.name, spec.dtype):
+            return spec.model_copy(update={"quantization": rounded.quantization})
+        return spec
+
     def with_features(
         self, features: GivenFeatures | None, target: CapabilityClass | None = None
     ) -> Inspection:
@@ -69,8 +78,9 @@ class Inspection(CodedModel):
             return self
         if not summary.inputs:
             raise UsageError("features: the model has no input. Leave --features out")
+        feeds = self.first_input
         if features.kind == "image":
-            camera = image_front_end(features, summary.inputs[0])
+            camera = image_front_end(features, feeds)
             ram = target.capacity(MemoryKind.RAM) if target else None
             if ram is not None and camera.input.nbytes >= ram:  # no smaller model would help
                 raise UsageError(
@@ -84,10 +94,7 @@ class Inspection(CodedModel):
             model_input = stream.inputs[stream.input_positions[0]] if stream else summary.inputs[0]
             time_axis = stream.window.axis if stream and stream.window else 0
             scaling = scale_front_end(features, model_input)
-            rounded = self.rounded_input
-            if rounded and (rounded.name, rounded.dtype) == (model_input.name, model_input.dtype):
-                scaling = scaling.model_copy(update={"steps": rounded.quantization})
-            return self._with_front_end(scale_hops(scaling, summary.inputs[0], time_axis))
+            return self._with_front_end(scale_hops(scaling, feeds, time_axis))
         if summary.stream is not None and features.continuous is False:
             raise UsageError(
                 "features: a stream is continuous, and this model is compiled as one: take out "
@@ -104,7 +111,7 @@ class Inspection(CodedModel):
             features = features.model_copy(update={"layout": layout})
         extraction = front_end(
             features,
-            summary.inputs[0],
+            feeds,
             continuous=has_variables or summary.stream is not None,
             fpu=target is None or target.core.hosted or target.fpu is not Fpu.NONE,
         )

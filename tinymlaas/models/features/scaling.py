@@ -54,7 +54,7 @@ class ScalePlan:
         limits = np.array(features.clip or (-inf, inf))
         self.base = self.zero = 0
         if feeds.dtype is not DType.FLOAT32:
-            steps = feeds.quantization or front_end.steps or Quantization(scale=1, zero_point=0)
+            steps = feeds.quantization or Quantization(scale=1, zero_point=0)
             integers = np.iinfo(feeds.dtype.value)
             limits = np.floor(limits / steps.scale + steps.zero_point + 0.5)
             lowest, highest = map(int, limits.clip(integers.min, integers.max))

@@ -14,7 +14,9 @@ from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
 from tinymlaas.contract.models.model import STATEFUL_OPERATORS, ModelSummary
+from tinymlaas.contract.tensors import DType
 from tinymlaas.models import state_pairs
+from tinymlaas.models.input_rounding import find_rounded_input
 from tinymlaas.models.summary import InspectedModel
 from tinymlaas.workers.compilers.native.with_tvm import lower_with_placeholders
 
@@ -47,7 +49,12 @@ def add_stream_summary(inspection: InspectedModel, request: StreamRequest) -> In
         notes += _window_overlap_warnings(summary, program, stream)
         if not program.steps:
             notes.append("no layer streams: the model has operators that only TVM compiles")
-    return replace(inspection, summary=summary.streamed(stream), notes=tuple(notes))
+    summary = summary.streamed(stream)
+    # The module's first input is not the model's if that holds state.
+    rounded_input = inspection.rounded_input
+    if summary.inputs and summary.inputs[0].dtype is not DType.FLOAT32:
+        rounded_input = find_rounded_input(inspection.model, summary)
+    return replace(inspection, summary=summary, notes=tuple(notes), rounded_input=rounded_input)
 
 
 def _choose_state_pairs(
