@@ -8,13 +8,16 @@ Its output is scaled by a power of two so that no int16 signal can take it beyon
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import lru_cache
+from fractions import Fraction
+from functools import lru_cache, reduce
 from itertools import zip_longest
 from math import ceil, frexp, fsum, ldexp
 from typing import NamedTuple
 
 import numpy as np
 
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.feature_reports import TOLERANCE
 from tinymlaas.contract.front_ends.sections import (
     FEEDBACK_BITS,
     Sections,
@@ -157,13 +160,22 @@ def _order_sections(sections: Sections) -> list[tuple[float, ...]]:
 
 
 def to_sections(numerator: Array, denominator: Array) -> Sections:
-    """Factor SciPy's ``b`` and ``a`` into sections. Unlike ``tf2sos``, it keeps a delay."""
+    """Factor SciPy's ``b`` and ``a`` into sections. Unlike ``tf2sos``, it keeps a delay.
+
+    Raises:
+        UsageError: the sections would be another filter, since the poles lie too close together.
+    """
     taps = numerator / denominator[0]
     taps[abs(taps) < _NEGLIGIBLE * abs(taps).max()] = 0
     delay = int((taps != 0).argmax())
-    pairs = zip_longest(
-        _to_quadratics(taps, delay), _to_quadratics(denominator, 0), fillvalue=[1.0, 0.0, 0.0]
-    )
+    feedback = _to_quadratics(denominator, 0)
+    if (error := _measure_factoring_error(denominator, feedback)) > TOLERANCE:
+        raise UsageError(
+            "features: as second-order sections, this filter's response would be off by "
+            f"{error:.1%}, since filter_a is too sensitive to rounding. Design it with "
+            "output=\"sos\", give that as filter_sos, and run 'tinymlaas features check'"
+        )
+    pairs = zip_longest(_to_quadratics(taps, delay), feedback, fillvalue=[1.0, 0.0, 0.0])
     rows = np.array([[*zeros, *poles] for zeros, poles in pairs] or [[1.0, 0, 0, 1, 0, 0]])
     rows[0, :3] *= taps[delay]
     return tuple(map(tuple, rows.tolist()))
@@ -176,3 +188,21 @@ def _to_quadratics(polynomial: Array, delay: int) -> list[list[float]]:
     pairs = zip_longest(lines[::2], lines[1::2], fillvalue=[1.0, 0.0])
     quadratics = [[1.0, -2 * root.real, abs(root) ** 2] for root in roots if root.imag > 0]
     return quadratics + [np.convolve(*pair).tolist() for pair in pairs]
+
+
+def _measure_factoring_error(denominator: Array, quadratics: list[list[float]]) -> float:
+    """Return by what share the product of the `quadratics` misses a filter's `denominator`.
+
+    That is largest at the frequencies of the poles. It is 0 for an unstable filter, which is
+    refused for that.
+    """
+    poles = np.array([pole for quadratic in quadratics for pole in np.roots(quadratic)])
+    if not poles.size or abs(poles).max() >= 1:
+        return 0.0
+    # The difference is as small as a float's rounding, so it is taken in exact fractions.
+    exact = np.array([*map(Fraction, denominator)])
+    product = reduce(np.convolve, (np.array([*map(Fraction, row)]) for row in quadratics))
+    difference = [float(a - b) for a, b in zip_longest(exact / exact[0], product, fillvalue=0)]
+    delays = np.exp(-1j * np.angle(poles))
+    sizes = np.prod([np.polyval(quadratic[::-1], delays) for quadratic in quadratics], axis=0)
+    return float(abs(np.polyval(difference[::-1], delays) / sizes).max())

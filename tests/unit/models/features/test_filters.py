@@ -46,13 +46,26 @@ def filter_error(keys: dict, theirs) -> float:
 @pytest.mark.parametrize("name", DESIGNS)
 def test_sections_equal_sosfilt(name) -> None:
     sos = DESIGNS[name]
-    assert filter_error({"filter_sos": sos}, lambda x: signal.sosfilt(sos, x)) < 1e-4
+    assert filter_error({"filter_sos": sos}, lambda x: signal.sosfilt(sos, x)) < 1e-5
 
 
 @pytest.mark.parametrize("name", POLYNOMIALS)
 def test_polynomials_equal_lfilter(name) -> None:
     b, a = POLYNOMIALS[name]
-    assert filter_error({"filter_b": b, "filter_a": a}, lambda x: signal.lfilter(b, a, x)) < 1e-4
+    assert filter_error({"filter_b": b, "filter_a": a}, lambda x: signal.lfilter(b, a, x)) < 1e-5
+
+
+@pytest.mark.parametrize(("order", "band"), [(5, (50, 400)), (5, (100, 300)), (4, (20, 100))])
+def test_polynomials_with_crowded_poles_equal_lfilter_or_are_refused(order, band) -> None:
+    b, a = signal.butter(order, band, "bandpass", fs=16000)
+    try:
+        error = filter_error({"filter_b": b, "filter_a": a}, lambda x: signal.lfilter(b, a, x))
+    except UsageError as refusal:
+        advice = str(refusal)
+    else:  # the last bits of the roots depend on the machine
+        assert error < 1e-3
+        return
+    assert 'output="sos"' in advice
 
 
 @pytest.mark.parametrize("name", ["heart", "steep", "long"])
@@ -80,7 +93,8 @@ def test_features_equal_the_makers(steps, arithmetic) -> None:
     for features, clip in zip(ours, clips, strict=True):
         theirs = spectrogram(clip, **steps)
         is_close = np.abs(features - theirs) < 1e-3 * np.ptp(theirs)
-        if arithmetic == "fixed":  # its stated noise is 100 dB below a frame's loudest tone
+        # Normalising lifts the stated noise, 100 dB below a frame's loudest tone, above log_offset.
+        if arithmetic == "fixed" and "normalize" in steps:
             sizes = np.exp(theirs / 2)
             is_close |= abs(np.exp(features / 2) - sizes) < 1e-5 * sizes.max(1, keepdims=True)
         assert is_close.all()
