@@ -207,6 +207,13 @@ def test_an_uptime_with_the_digits_of_a_date_is_read_at_the_rate_that_is_offered
         np.testing.assert_allclose(take.readings[:250, 0], expected, atol=0.01)
 
 
+@pytest.mark.parametrize("rate", [1000 / 60, 1000])
+def test_a_phones_nanoseconds_do_not_pass_for_minutes_or_seconds_of_a_date(rate, tmp_path):
+    write_uptimes(tmp_path, 10**9, [20 * DAY], {"acc": rate})
+    offers = list_offers(Code.DATES_OR_UPTIME, tmp_path, "--rate")
+    assert float(offers[1]) == pytest.approx(rate, rel=0.01)
+
+
 @pytest.mark.parametrize("pattern", [PATTERN, "*_acc.csv"])
 def test_a_short_uptime_settles_the_unit_of_long_ones(pattern, tmp_path):
     write_uptimes(tmp_path, 10**9, [5 * DAY, 20 * DAY, 21 * DAY], {"acc": 50, "gyr": 25})

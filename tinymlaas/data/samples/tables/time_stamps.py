@@ -37,6 +37,7 @@ _UNITS = ("s", "ms", "us", "ns")
 # Dates that lie further apart may as well be the uptime of a fast sensor, in a smaller unit.
 _MAX_CERTAIN_DATE_SECONDS = 1.5
 _MINUTE_TOLERANCE_SECONDS = 2
+_MAX_FAST_SECONDS = 0.9  # between the readings of a sensor that is clearly faster than 1 Hz
 
 
 class UnitGuess(NamedTuple):
@@ -192,9 +193,11 @@ def describe_unit(heading: str, stamps: Array, rate: float, unit: str) -> UnitGu
     first, last = _SINCE_1970
     is_date = first < np.nanmax(stamps) * SECONDS_IN[unit] < last
     has_minutes = abs(seconds - 60 * max(round(seconds / 60), 1)) <= _MINUTE_TOLERANCE_SECONDS
-    if not is_date or seconds <= _MAX_CERTAIN_DATE_SECONDS or has_minutes or mentions_date(heading):
+    # Slow loggers hardly write microseconds, whereas phones count nanoseconds from their start.
+    is_usual_date = unit != "us" and (seconds <= _MAX_CERTAIN_DATE_SECONDS or has_minutes)
+    if not is_date or is_usual_date or seconds < _MAX_FAST_SECONDS or mentions_date(heading):
         return UnitGuess(heading, unit)
-    return UnitGuess(heading, unit, _find_fast_unit(seconds / SECONDS_IN[unit], 0.9))
+    return UnitGuess(heading, unit, _find_fast_unit(seconds / SECONDS_IN[unit], _MAX_FAST_SECONDS))
 
 
 def find_interruptions(stamps: Array, unit: str | None, rate: float | None) -> Array:
