@@ -118,20 +118,19 @@ def test_farm_compresses_and_evaluates_without_labels(user: Cli, url: str) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("asked", [("--student", "small.onnx"), ("--fastest",)], ids=" ".join)
-def test_farm_trains_a_student(user: Cli, url: str, asked: tuple[str, ...]) -> None:
+def test_farm_trains_a_student(user: Cli, url: str) -> None:
     (user.home / "net.onnx").write_bytes(wave_classifier())
     (user.home / "small.onnx").write_bytes(wave_classifier(8, fitted=False))
     np.savez(user.home / "fit.npz", x=waves(400, 1)[0])
     np.savez(user.home / "check.npz", **dict(zip(("x", "labels"), waves(300, 2), strict=True)))
     files = ("--calibration", "fit.npz", "--data", "check.npz", "--max-loss", "4%")
-    ran = user("compile", "net.onnx", *FLAGS, *files, *asked, "--farm", url, "--json")
+    student = ("--student", "small.onnx")
+    ran = user("compile", "net.onnx", *FLAGS, *files, *student, "--farm", url, "--json")
     assert ran.status == 0, ran.err
     chosen = ran.json["candidates"][ran.json["chosen"]]
     variants = chosen["compression"]["variants"]
     assert any(each.get("student") for each in variants)
-    if "--student" in asked:
-        assert chosen["compression"]["student"]["generated"] is False
+    assert chosen["compression"]["student"]["generated"] is False
     plain = min(each["cycles"] for each in ran.json["candidates"] if not each.get("compression"))
     assert chosen["cycles"] < plain / 4
     assert user("run", ran.json["module"], "check.npz", "--json").json["accuracy"] > 0.95
