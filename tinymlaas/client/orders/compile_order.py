@@ -201,14 +201,16 @@ def _build_order(
         "name": to_identifier(options.name) if options.name else module_name(Path(model.name).stem),
         "model": payload(model, _safe_name(model.name, "model")),
     }
-    fields["prepared"] = _add_user_files(_describe_preparation(model, options), options)
     fields["training"] = model.training
     if isinstance(model, UserModelFile) and model.meanings and samples and not options.meanings:
         fields["meanings"] = dict(model.meanings)
+    scaler_columns: tuple[str, ...] = ()
     if options.features is not None:
-        from tinymlaas.client.orders.feature_files import read_features
+        from tinymlaas.client.orders.feature_files import read_features_and_columns
 
-        fields["features"] = read_features(options.features)
+        fields["features"], scaler_columns = read_features_and_columns(options.features)
+    prepared = _describe_preparation(model, options, scaler_columns)
+    fields["prepared"] = _add_user_files(prepared, options)
     if options.heads is not None:
         from tinymlaas.client.orders.head_files import read_head_description
 
@@ -242,14 +244,24 @@ def _build_order(
         raise UsageError(format_error(error)) from None
 
 
-def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
-    """Return what converting and packing have removed from the user's files, such as headings."""
-    first = options.data if options.calibration is None else options.calibration
-    if first is None or isinstance(first, FILE_TYPES) or options.columns:
-        return model.prepared
-    from tinymlaas.data.samples import list_lost_headings
+def _describe_preparation(
+    model: UserFile, options: Options, scaler_columns: tuple[str, ...]
+) -> Prepared | None:
+    """Return what converting and packing have removed from the user's files, such as headings.
 
-    headings = list_lost_headings(first)
+    Raises:
+        UsageError: the samples have the `scaler_columns` in another order.
+    """
+    first = options.data if options.calibration is None else options.calibration
+    has_table_in_memory = first is not None and not isinstance(first, FILE_TYPES)
+    if options.columns or not (scaler_columns or has_table_in_memory):
+        return model.prepared
+    from tinymlaas.data.samples import find_headings, list_lost_headings
+    from tinymlaas.models.column_names import check_same_order
+
+    if scaler_columns:
+        check_same_order(find_headings(options), scaler_columns, "the table", "the scaler")
+    headings = scaler_columns or list_lost_headings(first)
     if len(headings) < 2 or names_json_bytes(headings) > MAX_HEADINGS_BYTES:
         return model.prepared
     return (model.prepared or Prepared()).model_copy(update={"headings": headings})

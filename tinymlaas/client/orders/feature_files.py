@@ -46,9 +46,21 @@ def read_features(
     Raises:
         UsageError: the file cannot be read, or a key is wrong; says which.
     """
+    return read_features_and_columns(source)[0]
+
+
+def read_features_and_columns(
+    source: Any,
+) -> tuple[Features | ImageFeatures | ScaleFeatures, tuple[str, ...]]:
+    """Return what `read_features` does, and the columns of the table that its scaler was fitted on.
+
+    Raises:
+        UsageError: see `read_features`.
+    """
     if isinstance(source, Features | ImageFeatures | ScaleFeatures):
-        return source
+        return source, ()
     name = "features"
+    columns: Sequence[str] = ()
     # A server passes on the content of a request, and never a path. So it loads no pickle.
     folder = None
     if isinstance(source, str | PathLike):
@@ -56,24 +68,28 @@ def read_features(
         folder = Path(source).parent
         source = read_input(Path(source), "features", _MAX_SCALER_BYTES)
         if classical_libraries.is_model_file(source):
-            source = _read_saved_scaler(source, name)
+            source = dict(_read_saved_scaler(source, name))
+            columns = source.pop("columns")
     elif classical_libraries.is_model(source):
         source = {"scaler": source}
     try:
         keys = _parse_toml(source) if isinstance(source, bytes) else source
         if isinstance(keys, Mapping):
-            keys = _factor_filter(_replace_scaler(dict(keys), folder))
-        return parse_features(keys)
+            keys = dict(keys)
+            if (scaler := keys.pop("scaler", None)) is not None:
+                numbers = _read_scaler_key(scaler, keys, folder)
+                columns = numbers.pop("columns")
+                keys = numbers | keys
+            keys = _factor_filter(keys)
+        return parse_features(keys), tuple(columns)
     except NotToml as error:
         raise UsageError(f"{name} is not TOML: {error}. Correct the file") from None
     except ValidationError as error:
         raise UsageError(f"{name}: {_describe_unknown_key(error) or format_error(error)}") from None
 
 
-def _replace_scaler(keys: dict[str, Any], folder: Path | None) -> dict[str, Any]:
-    """Replace the key ``scaler`` by its numbers. Only a file in a `folder` may name a path."""
-    if (scaler := keys.pop("scaler", None)) is None:
-        return keys
+def _read_scaler_key(scaler: Any, keys: dict[str, Any], folder: Path | None) -> dict[str, Any]:
+    """Return the keys of a `scaler` beside other `keys`. Only a file's `folder` allows a path."""
     if classical_libraries.is_model(scaler):
         from tinymlaas.prepare.frameworks.classical.scalers import read_scaler
 
@@ -88,7 +104,7 @@ def _replace_scaler(keys: dict[str, Any], folder: Path | None) -> dict[str, Any]
         )
     if conflicts := sorted(keys.keys() & {"mean", "std", "scale", "offset"}):
         raise UsageError(f"features: the scaler has the numbers, so remove {conflicts[0]}")
-    return numbers | keys
+    return dict(numbers)
 
 
 @lru_cache(maxsize=4)  # a job reads its features in several steps

@@ -10,7 +10,7 @@ _SCALERS = ("StandardScaler", "MinMaxScaler", "RobustScaler", "MaxAbsScaler")
 
 
 def read_scaler(scaler: Any) -> dict[str, Any]:
-    """Return the keys that compute what ``scaler.transform`` does.
+    """Return the keys that compute what ``scaler.transform`` does, and its ``columns``, if named.
 
     Raises:
         UsageError: it is another kind of object, or is not fitted.
@@ -36,4 +36,5 @@ def read_scaler(scaler: Any) -> dict[str, Any]:
         keys["mean"] = scaler.mean_.tolist()
     elif name == "RobustScaler" and scaler.with_centering:
         keys["mean"] = scaler.center_.tolist()
-    return {"kind": "scale", **keys}
+    columns = [*map(str, getattr(scaler, "feature_names_in_", ()))]
+    return {"kind": "scale", "columns": columns, **keys}
