@@ -2,10 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from pathlib import Path
+
 import pytest
 
 from tests.support.docs.pages import SECONDS, environment_of, newcomer, read_page, run
 from tinymlaas.system import guardian
+
+
+@pytest.fixture(scope="module")
+def shared_home() -> Iterator[Path]:
+    """The home of a reader who follows several guides, and whose store keeps their builds."""
+    with guardian.scratch_folder("test-pages") as folder:
+        yield folder
 
 
 @pytest.mark.slow
@@ -14,15 +24,27 @@ from tinymlaas.system import guardian
     [
         "docs/models/compile-a-model.md",
         "docs/models/choose-a-compiler.md",
-        "docs/firmware/migrate.md",
-        "docs/models/classical-models.md",
         "docs/models/accuracy.md",
         "docs/models/ram.md",
         "docs/models/time-and-energy.md",
+        "docs/firmware/evidence.md",
+    ],
+)
+def test_guides_on_one_model_and_board_produce_the_documented_output(
+    name: str, shared_home: Path, tmp_path: Path
+) -> None:
+    assert run(read_page(name), newcomer(tmp_path), environment_of(shared_home), SECONDS) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "name",
+    [
+        "docs/firmware/migrate.md",
+        "docs/models/classical-models.md",
         "docs/models/linux.md",
         "docs/service/client.md",
         "docs/start/notebooks.md",
-        "docs/firmware/evidence.md",
         "docs/concepts/verified.md",
         "docs/firmware/exports.md",
         "docs/firmware/measure-on-a-board.md",
