@@ -232,3 +232,5 @@ def test_a_compressed_module_is_rebuilt_from_the_users_files(cli: Cli, step: str
     )
     assert rebuilt.json["repeated"] == [step]
     assert "is not the model" in cli("rebuild", copy, "--model", "small.onnx", **empty).err
+    other_student = cli("rebuild", module, "--student", "net.onnx")
+    assert (other_student.status, "net.onnx" in other_student.err) == (2, True)
