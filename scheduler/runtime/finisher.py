@@ -195,10 +195,9 @@ class StoreWriter:
             files = self._read_module(keys.ModuleCopy(None, digest), envelopes, read)
             self._write_copy(tenant_copy, files)
         receipt = self._store_record(work, {tenant_copy.key_for(archive).path: len(files[archive])})
-        # Until the record was there, `store gc` may have taken an old copy for unused. It deletes
-        # the envelopes in one request, and the image with the archive in the next.
-        checked_keys = map(tenant_copy.key_for, (*filter(keys.signer_of, files), archive))
-        if not all(self._threads.map(self._store.head, checked_keys)):
+        # Until the record was there, `store gc` may have taken an old copy for unused, and have
+        # deleted any of the files between our writes.
+        if not all(self._threads.map(self._store.head, map(tenant_copy.key_for, files))):
             self._write_copy(tenant_copy, files)
         return receipt
 

@@ -42,12 +42,12 @@ class Replicas:
         return {key: self.store.get(keys.tenant_copy("a", key)) for key in FILES}
 
 
-def test_new_model_takes_twelve_requests_and_none_of_the_active_scheduler() -> None:
+def test_new_model_takes_thirteen_requests_and_none_of_the_active_scheduler() -> None:
     replicas = Replicas()
     replicas.active.store_files("a", [b"m"])
     assert replicas.active.read_facts("a", "1", request("a", "1").data, SERVICE).model_is_new
     assert replicas.finish(RESULT).written
-    assert (replicas.of_active, len(replicas.of_standby)) == ([], 12)
+    assert (replicas.of_active, len(replicas.of_standby)) == ([], 13)
     assert replicas.store.get(keys.blob_of(b"m")) == b"m"
     assert replicas.read_tenants_files() == FILES
     assert replicas.store.get(keys.job_result("a", "1")) == RESULT.record

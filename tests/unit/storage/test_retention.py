@@ -376,3 +376,22 @@ def test_sweep_reads_documents_at_once_and_each_only_once() -> None:
     store._written[LOG] -= timedelta(days=9)
     assert sweep(store, timedelta(days=1), datetime.now(UTC)).removed == (LOG,)
     assert len(store.read) == 40
+
+
+def test_a_job_writes_its_image_again_if_a_sweep_deletes_it_among_its_writes() -> None:
+    """The sweep has found the old copy unused, and deletes it when only the image is new."""
+    deleted: list[Key] = []
+
+    class LosesFirstImage(MemoryStore):
+        def overwrite(self, key: Key, data: bytes) -> None:
+            super().overwrite(key, data)
+            if key.path.startswith("tenants/b/") and "/images/" in key.path and not deleted:
+                deleted.append(key)
+                self.delete(key)
+
+    store = LosesFirstImage()
+    module = store_module(store, "net", "a")
+    work = StoreResult(tenant="b", job_id="new", record=b"{}", module=module.digest)
+    StoreWriter(store, lambda *_: sha256(b"image")).perform(work)
+    (image,) = deleted
+    assert image in keys_in(store)
