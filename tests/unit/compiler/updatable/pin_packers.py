@@ -103,11 +103,12 @@ def _list_models(only: str) -> Iterator[tuple[bytes, ModelSummary]]:
     for file in _list_files(only):
         found = inspect(file, "model")
         yield found.model, found.summary
-    if only:
+    if only not in "front ends":
         return
     found = add_stream_summary(inspect(keywords(), "model"), StreamRequest(hop=2, axis=1))
     yield found.model, found.summary
     ends = (*signal_front_ends.kinds(fpu=True)[:1], *signal_front_ends.kinds(fpu=False)[:5])
+    ends += (*signal_front_ends.filters(fpu=False)[:1], *signal_front_ends.scalings())
     for end in (*ends, *camera_front_ends.front_ends(8)[:4]):
         model, steps = Model(), end.feeds.quantization
         kind = T(
