@@ -40,22 +40,22 @@ COSTLY_UNIT_FILES = {
     "contract": "asyncapi costly_texts",
     "data/evaluate": "box_layouts dependence detection evaluation task_metrics",
     "data/samples": (
-        "array_layout copies generated_data_sets logs one_reader resampling role_rules "
-        "several_sensors tables whole_data_set"
+        "array_layout compressed_sound copies generated_data_sets logs one_reader resampling "
+        "role_rules several_sensors tables whole_data_set"
     ),
     "data/user_files": "excerpts",
     "deploy": "*",
     "devices": (
-        "agent agent_comparison agent_flash agent_keys agent_layers agent_trial agent_weights "
-        "crypto delta firmware_overlap idle_server released_agent rollout_answers "
-        "rollout_evaluation"
+        "agent agent_comparison agent_counters agent_flash agent_keys agent_layers agent_trial "
+        "agent_weights crypto delta firmware_overlap idle_server released_agent rollout_answers "
+        "rollout_evaluation rollout_events"
     ),
     "docs": "*",
     "farm": "task_imports web",
     "farm/web": "reverse_proxy",
-    "farm/web/api": "requests sign_in",
+    "farm/web/api": "access requests schema sign_in",
     "farm/web/status": "pages reproduction",
-    "models": "file_check integer_interpreter mlperf_tiny summary",
+    "models": "file_check integer_interpreter mlperf_tiny numerics summary",
     "models/features": "diagnosis filters libraries motion_axes scaling variants",
     "models/graph": "accumulators other_format quantised_conversion",
     "models/graph/from_onnx": (
@@ -65,7 +65,7 @@ COSTLY_UNIT_FILES = {
     "models/onnx": "ml resampling upgrade",
     "models/tflite": "checks tensor_lists",
     "module": "archive_layout",
-    "module/signing": "forgeries signer",
+    "module/signing": "forgeries keyrings signer",
     "module/toolchain": "anomaly c_readings elf_image image_math kernel_objects",
     "module/toolchain/naming": "names",
     "module/verify": "clocks float64 plugins rare_classes search_limits tree_leaves",
@@ -75,16 +75,19 @@ COSTLY_UNIT_FILES = {
     "prepare/compression": "*",
     "prepare/quantise": "fitted_weights input_units",
     "prepare/training": (
-        "capacity former_model near_copies packing previews search tables time_order verdict "
-        "whole_takes"
+        "all_groups capacity former_model near_copies packing previews search tables time_order "
+        "verdict whole_takes"
     ),
-    "project": "browser_lookup docs extras layers packages parallel_runs setup skips test_run",
+    "project": (
+        "broken_imports browser_lookup docs extras layers packages parallel_runs setup skips "
+        "test_run"
+    ),
     "scheduler": (
-        "backlog core cost farm_properties job_retries lanes outages pools service stuck_jobs "
-        "unrelated_worker_deaths waiting_samples"
+        "backlog board_timing compiler_selection core cost fair_queue farm_properties job_retries "
+        "lanes outages pools service stuck_jobs unrelated_worker_deaths waiting_samples"
     ),
     "scheduler/simulation": "cases search",
-    "storage": "aws",
+    "storage": "aws directory",
     "system": "routes tls",
     "system/observability": "logs tracing",
     "system/observability/metrics": "*",

@@ -73,6 +73,7 @@ HARMLESS = (
     "system.broken_imports",  # words a failure, which is never stored
     "module.exports.",  # writes projects around a finished module
     *("system.host", "system.inputs"),  # for reading a user's samples, whose digest counts
+    "system.side_work",  # a module is the same on any number of processors
     "system.sandbox_choice",  # a module is the same without the sandbox
     *("system.extras", "system.files", "system.recent_values", "system.startup"),
     *("system.fork_server", "system.guardian"),  # start and end processes

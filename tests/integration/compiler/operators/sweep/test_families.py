@@ -14,13 +14,7 @@ from tinymlaas.compiler import layers
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.layers.float32 import ConvF32Layer
 
-_USUAL_LAYERS = (
-    layers.ConvLayer,
-    layers.DepthwiseLayer,
-    layers.DenseLayer,
-    layers.AddLayer,
-    ConvF32Layer,
-)
+_USUAL_LAYERS = (layers.ConvLayer, layers.DenseLayer, ConvF32Layer)
 _CORES_AND_FAMILIES = [
     ("m0+", KernelFamily.FAST),
     ("m0+", KernelFamily.SOFT_FLOAT),
