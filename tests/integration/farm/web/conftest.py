@@ -84,7 +84,7 @@ def client(place: Place, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
             found.cancel(job.job_id)
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")  # cookies and the console's lines must not reach another file
 def browser() -> Iterator[WebDriver]:
     from tests.support.browser import chromium  # `make test` does not install Selenium
 

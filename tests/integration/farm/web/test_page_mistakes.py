@@ -28,7 +28,6 @@ from tests.integration.farm.web.steps import (
     read_value,
     send_job,
 )
-from tests.support.browser import chromium
 from tests.support.relay import Relay
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client
@@ -72,17 +71,11 @@ window.fetch = async (url, options) =>
 """
 
 
-@pytest.fixture(scope="module")
-def own_browser():
-    with chromium() as driver:
-        yield driver
-
-
 @pytest.fixture
-def page(own_browser: Any, place: Place, tmp_path: Path):
-    sign_in(own_browser, place.active, tmp_path)
-    yield own_browser
-    own_browser.execute_script("sessionStorage.clear()")
+def page(browser: Any, place: Place, tmp_path: Path):
+    sign_in(browser, place.active, tmp_path)
+    yield browser
+    browser.execute_script("sessionStorage.clear()")
 
 
 def give_model(page: Any, content: bytes | None = None, name: str = "m.onnx") -> None:
@@ -369,8 +362,8 @@ def test_the_status_page_counts_finds_and_shows_a_lost_connection(page, place, c
 
 
 @pytest.mark.slow
-def test_the_pages_open_while_the_store_is_down(own_browser, place, client: Client, tmp_path):
-    page = own_browser
+def test_the_pages_open_while_the_store_is_down(browser, place, client: Client, tmp_path):
+    page = browser
     job = client.submit(model(), board=FAST, name="stored")
     job.result()
     with Relay(place.running.environment["TINYMLAAS_S3_ENDPOINT"]) as relay:
