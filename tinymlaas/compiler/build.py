@@ -52,6 +52,7 @@ from tinymlaas.compiler.passes.layer_norm import fuse_layer_norms
 from tinymlaas.compiler.passes.loop_products import move_products_out_of_loops
 from tinymlaas.compiler.passes.sensitivity import mark_sensitive_convolutions
 from tinymlaas.compiler.passes.table import optimise
+from tinymlaas.compiler.passes.tiny_values import flush_tiny_weights, may_flush_states
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.updatable.architecture import renumber
 from tinymlaas.compiler.updatable.layout import lay_out_block
@@ -115,7 +116,12 @@ def assemble(
     """
     if conflicts := list(find_conflicts(target, switches)):
         raise UnsupportedModel(*conflicts)
+    # It is the processors of Linux machines and browsers that are slow on subnormal numbers.
+    if target.core.hosted and may_flush_states(program, by_value=not switches.updatable):
+        switches = replace(switches, flushes_states=True)
     if not switches.updatable and codes is None:
+        if target.core.hosted:
+            program = flush_tiny_weights(program)
         if has_float_vectors(KernelContext(target, switches)):  # only they have Winograd's method
             program = mark_sensitive_convolutions(program)
         return _assemble_with_shorter_loops(
@@ -256,6 +262,7 @@ def _assemble(
     module = ModuleSource(
         entry, program, codes, layout, debug_copies, multiplier, in_steps, switches.updatable
     )
+    module = replace(module, flushes_states=switches.flushes_states)
     # A module that firmware runs step by step keeps a flag for a refused input behind its arena.
     # That place is taken if the arena ends with a camera frame, which is marked `last`.
     ends_with_frame = any(value.last for value in program.values.values())

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from tinymlaas.compiler.emit.source import ModuleSource, emit_calls
 from tinymlaas.compiler.kernels.common.code import Body, Constant, KernelCode, parameter_names
+from tinymlaas.compiler.kernels.common.flushing import FLUSH_LIBRARY, write_flush
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.steps import Value
 from tinymlaas.compiler.memory.resident_constants import list_movable, take_as_input
@@ -59,11 +60,18 @@ def loop_kernel(
         )
     for position, (number, name) in enumerate(zip(program.outputs, targets, strict=True)):
         copies_out.append(copy(number, name, inwards=False, row=position >= layer.states))
+    states = [program.values[number] for number in program.outputs[: layer.states]]
+    flushes = [
+        write_flush(name, value.nbytes // 4)
+        for name, value in zip(targets, states, strict=False)
+        if module.flushes_states and value.dtype is DType.FLOAT32
+    ]
+    library = [name for code in codes for name in code.library]
     lines = [
         "uint8_t *arena = scratch;",
         *before_loop,
         f"for (int32_t turn = 0; turn < {layer.turns}; turn++) {{",
-        *(f"  {line}" for line in (*copies_in, *emit_calls(module), *copies_out)),
+        *(f"  {line}" for line in (*copies_in, *emit_calls(module), *copies_out, *flushes)),
         "}",
     ]
     helpers = "".join(f"{code.source()}\n" for code in codes)
@@ -74,7 +82,7 @@ def loop_kernel(
         scratch_bytes=module.layout.size,
         includes=tuple(dict.fromkeys(name for code in codes for name in code.includes)),
         snippets=tuple(snippet for code in codes for snippet in code.snippets),
-        library=tuple(name for code in codes for name in code.library),
+        library=(*library, FLUSH_LIBRARY) if flushes else tuple(library),
     )
 
 

@@ -85,6 +85,8 @@ class Switches:
         earlier_layers: Whether to give the layers that updatable modules of earlier releases have:
             no state is split, no convolution is cropped, and every ONNX Loop is unrolled.
         saturate: If False, TFLite's floats overflow to infinity, as they do in such modules.
+        flushes_states: Whether tiny floats in states become zero. The build decides that from the
+            core and the program.
     """
 
     objective: Literal["latency", "flash"] = "latency"
@@ -110,6 +112,7 @@ class Switches:
     capacity: int | None = None
     earlier_layers: bool = False
     saturate: bool = True
+    flushes_states: bool = False
 
     @property
     def overlap(self) -> bool:

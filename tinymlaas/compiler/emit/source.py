@@ -23,6 +23,7 @@ from tinymlaas.compiler.emit.binary_weights import BinaryWeights
 from tinymlaas.compiler.emit.large_arrays import PREAMBLE, define_large, is_large
 from tinymlaas.compiler.emit.tensor_types import name_element_type, type_parameters
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, define_c_array
+from tinymlaas.compiler.kernels.common.flushing import FLUSH_LIBRARY, write_flush
 from tinymlaas.compiler.kernels.common.library import inline_library_files, library_file_paths
 from tinymlaas.compiler.kernels.common.updatable import updatable_constants
 from tinymlaas.compiler.layers import ExternalCallLayer
@@ -82,6 +83,7 @@ class ModuleSource:
         block: The block of constants of an updatable module.
         refusal_flag: The arena offset of the byte by which the first step tells the others of a bad
             input.
+        flushes_states: Whether tiny floats in its states become zero at the end of an inference.
     """
 
     entry: str
@@ -94,6 +96,7 @@ class ModuleSource:
     updatable: bool = False
     block: Block | None = None
     refusal_flag: int | None = None
+    flushes_states: bool = False
 
     @property
     def step_count(self) -> int:
@@ -246,6 +249,8 @@ def emit(module: ModuleSource) -> str:
     state_check = list(_emit_state_check(module))
     if input_test or state_check:
         files.append("nn_huge.h" if find_saturating_states(module.program) else "nn_finite.h")
+    if state_check and module.flushes_states:
+        files.append(FLUSH_LIBRARY)
     defines = ""
     if module.multiplier is not None and "nn_filters_s8.c" in files:
         defines = f"#define NN_MULTIPLIER {module.multiplier:#x}\n"
@@ -364,7 +369,7 @@ def _emit_refusal(module: ModuleSource, condition: str) -> Iterator[str]:
 
 
 def _emit_state_check(module: ModuleSource) -> Iterator[str]:
-    """Yield the statements that reset the module if its state has overflowed."""
+    """Yield the statements that reset a state that has overflowed, and flush a decayed one."""
     if not (states := find_checked_states(module.program)):
         return
     yield f"if ({_non_finite_condition(module, states)}) {{ /* the state has overflowed */"
@@ -374,6 +379,10 @@ def _emit_state_check(module: ModuleSource) -> Iterator[str]:
         yield f"  (void){module.init_name}{module.pass_arguments('arena')};"
     yield from _emit_no_answer(module)
     yield "}"
+    if module.flushes_states:
+        for number in states:
+            count = module.program.values[number].nbytes // 4
+            yield write_flush(_value_address(module, number), count)
 
 
 def _non_finite_condition(module: ModuleSource, numbers: Iterable[int]) -> str:

@@ -49,16 +49,16 @@ def find_checked_states(program: Program) -> list[int]:
         return []
     # A state that an infinite constant reaches element by element may rightly be infinite.
     infinite = [n for n in program.values if _is_infinite_constant(program, n)]
-    steps = _find_dependent_steps(program, infinite, _keeps_elements_apart)
+    steps = find_dependent_steps(program, infinite, _keeps_elements_apart)
     may_be_infinite = {n for step in filter(_keeps_elements_apart, steps) for n in step.outputs}
     checked_states = []
     for number in (n for n in states if n not in may_be_infinite):
         value = program.values[number]
         if value.dtype is DType.FLOAT32 and np.isfinite(np.asarray(value.initial)).all():
             # Follow the state through at least one step that computes, and see whether it returns.
-            readers = _find_dependent_steps(program, [number], lambda _: True)
+            readers = find_dependent_steps(program, [number], lambda _: True)
             computed = [n for x in readers if not isinstance(x.layer, _COPIES) for n in x.outputs]
-            later = _find_dependent_steps(program, computed, lambda _: True)
+            later = find_dependent_steps(program, computed, lambda _: True)
             if number in computed or any(number in step.outputs for step in later):
                 checked_states.append(number)
     return checked_states
@@ -74,7 +74,7 @@ def find_saturating_states(program: Program) -> set[int]:
     # The results of saturating steps, and all that is computed from them.
     reached = {n for step in filter(_saturates, program.steps) for n in step.outputs}
     reached |= {
-        n for x in _find_dependent_steps(program, reached, lambda _: True) for n in x.outputs
+        n for x in find_dependent_steps(program, reached, lambda _: True) for n in x.outputs
     }
     # The tensors that start with huge numbers, and what is made of them element by element.
     huge = {
@@ -82,7 +82,7 @@ def find_saturating_states(program: Program) -> set[int]:
         for number, value in program.values.items()
         if any(x is not None and has_huge_values(x) for x in (value.data, value.initial))
     }
-    readers = _find_dependent_steps(program, huge, _keeps_elements_apart)
+    readers = find_dependent_steps(program, huge, _keeps_elements_apart)
     huge |= {n for step in filter(_keeps_elements_apart, readers) for n in step.outputs}
     return (states & reached) - huge
 
@@ -109,7 +109,7 @@ def _is_infinite_constant(program: Program, number: int) -> bool:
     return data is not None and bool(np.isinf(data).any())
 
 
-def _find_dependent_steps(
+def find_dependent_steps(
     program: Program, numbers: Iterable[int], passes: Callable[[Step], bool]
 ) -> set[Step]:
     """Return the steps that read these values, directly or through steps that `passes` accepts."""
@@ -129,7 +129,7 @@ def _may_be_non_finite(program: Program, number: int) -> bool:
     """Return whether the model gives NaN or infinity in input `number` a meaning."""
     if program.values[number].takes_missing:
         return True
-    readers = _find_dependent_steps(program, [number], _keeps_elements_apart)
+    readers = find_dependent_steps(program, [number], _keeps_elements_apart)
     if any(_tests_for_missing_values(program, step) for step in readers):
         return True
     # An attention mask has -infinity, and goes only into softmaxes.

@@ -22,6 +22,11 @@ SHORT_SUM = 128
 """
 SHORT_REDUCTION = 32
 """The same for MEAN and SUM. Variances are differences of these, which amplifies their error."""
+TINY = 2.0**-100
+"""The magnitude below which a float may be flushed to zero.
+
+It is about 1e-30, so that its product with an ordinary weight or input is not subnormal either.
+"""
 
 
 class Sensitivity(Flag):

@@ -44,7 +44,7 @@ _MOVING = (
     | indexing.ScatterNdLayer
     | HistoryLayer
 )
-_KEEPING_NOISE_SMALL = (
+KEEPING_NOISE_SMALL = (
     _MOVING
     | layers.QuantizeLayer
     | f32.PoolF32Layer
@@ -161,7 +161,7 @@ def _rate_step(program: Program, step: Step, quotients: set[int]) -> Sensitivity
         case _ if isinstance(layer, UnquantisedLayer | indexing.MinMaxLayer | _SELECTING):
             return Sensitivity.ZEROS
         case _:
-            is_safe = isinstance(layer, _KEEPING_NOISE_SMALL)
+            is_safe = isinstance(layer, KEEPING_NOISE_SMALL)
     return Sensitivity.NONE if is_safe else _AMPLIFYING
 
 

@@ -48,9 +48,10 @@ class Module:
         self.library = libraries.load(built.write(folder), [*strict, *own, *flags])
         self.built = built
         # a guard behind the arena shows writes past its end
-        self.raw = np.full(built.layout.size + 128, 0xA5, np.uint8)
+        size = max(built.layout.size, built.arena_bytes)  # a module in steps has a flag at the end
+        self.raw = np.full(size + 128, 0xA5, np.uint8)
         self.start = -self.raw.ctypes.data % 16
-        self.arena = self.raw[self.start : self.start + built.layout.size]
+        self.arena = self.raw[self.start : self.start + size]
         self.arena[:] = np.random.default_rng(7).integers(0, 256, self.arena.size)
         if built.module.init_name:
             assert self._call(built.module.init_name) == 0
@@ -65,7 +66,7 @@ class Module:
             self.arena[start : start + value.nbytes] = np.frombuffer(value.tobytes(), np.uint8)
         assert self._call("m_run") == 0
         assert (self.raw[: self.start] == 0xA5).all()
-        assert (self.raw[self.start + layout.size :] == 0xA5).all()
+        assert (self.raw[self.start + self.arena.size :] == 0xA5).all()
         results = []
         for number in program.outputs:
             value, start = program.values[number], layout.values[number]

@@ -18,6 +18,7 @@ from tinymlaas.compiler.kernels.common import curves
 from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.core_traits import CoreTraits
+from tinymlaas.compiler.kernels.common.flushing import FLUSH_LIBRARY, write_flush
 from tinymlaas.compiler.kernels.common.pack import round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
 from tinymlaas.compiler.kernels.common.updatable import unmasked
@@ -121,6 +122,8 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
         *curves.activation_headers(helium=context.traits.helium),
         *context.traits.library_headers,
     )
+    if context.switches.flushes_states:
+        library += (FLUSH_LIBRARY,)
     return KernelCode(
         prefix,
         render_body(
@@ -128,6 +131,7 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, context: KernelContext)
             name=prefix,
             layer=layer,
             rounded=rounded,
+            flush=write_flush if context.switches.flushes_states else None,
             **facts,
             **names,
         ),

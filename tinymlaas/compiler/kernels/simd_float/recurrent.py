@@ -9,7 +9,11 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
-from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.context import (
+    INT8_WEIGHTS,
+    LEFT_OUT_BY_UPDATABLE,
+    KernelContext,
+)
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
@@ -20,7 +24,7 @@ from tinymlaas.compiler.kernels.simd_float.functions import (
     render_function,
 )
 from tinymlaas.compiler.kernels.simd_float.product import Product, choose_tile
-from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
+from tinymlaas.compiler.layers.float32 import TINY, RecurrentF32Layer
 from tinymlaas.compiler.packers.simd import pack_lanes
 from tinymlaas.models.arrays import Array
 
@@ -64,6 +68,7 @@ def kernel(layer: RecurrentF32Layer, function: str, context: KernelContext) -> K
             wide=gains_from_wide(vectors, units),
             layer=layer,
             role=role,
+            tiny=TINY if context.switches.flushes_states else 0,
             width=width,
         )
     body = render_body(
