@@ -63,8 +63,10 @@ def _limited(function, argument):
     return function(argument)
 
 
-def _draw(number: int, compiler: str) -> Case | None:
+def _draw(number: int, compiler: str, trained_for: str | None) -> Case | None:
     try:
+        if trained_for:
+            return cases.draw_trained_case(number, trained_for)
         return cases.drawn(number) if compiler == NATIVE else adapters.draw_case(number, compiler)
     except NoReference:
         return None
@@ -72,7 +74,7 @@ def _draw(number: int, compiler: str) -> Case | None:
 
 def _list_numbers(options: argparse.Namespace, compiler: str) -> list[int]:
     first = options.seed * _APART
-    if compiler == NATIVE:
+    if compiler == NATIVE and not options.trained_for:
         grown = cases.list_seeds(first, options.cases)
     else:
         grown = range(first, first + options.cases)
@@ -92,6 +94,11 @@ def main() -> int:
         help=f"each gets so many cases; {_OTHERS} are all that are installed, but {NATIVE}",
     )
     parser.add_argument("--cases", type=int, default=3000)
+    parser.add_argument(
+        "--trained-for",
+        choices=("host", "aarch64"),
+        help="draw only graphs for this core, with weights as training leaves them",
+    )
     parser.add_argument("--converted", type=int, default=0, help="further cases from Keras")
     parser.add_argument("--detectors", type=int, default=0, help="whose true boxes are known")
     parser.add_argument("--only-detectors", type=int, nargs="+", help="the seeds of single ones")
@@ -125,7 +132,7 @@ def _search(compiler: str, options: argparse.Namespace) -> bool:
     for number in _list_numbers(options, compiler):
         if time.monotonic() - began > options.seconds:
             break
-        case = apart(partial(_draw, compiler=compiler), number)
+        case = apart(partial(_draw, compiler=compiler, trained_for=options.trained_for), number)
         found = judge(case) if case else Verdict(NO_REFERENCE, "it could not be drawn")
         counts.update([found.kind, *(f"{found.kind}: {way}" for way in found.ways)])
         if found.kind in (REFUSED, NO_REFERENCE):

@@ -70,7 +70,7 @@ KERNELS = ("portable", "tvm")
 # The C for each of these has a plain form, which this machine can run.
 TARGETS = {
     **CORES,
-    **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST, Core.X86_64)},
+    **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST, Core.X86_64, Core.AARCH64)},
 }
 TARGETS["rv32f"] = CapabilityClass(core=Core.RV32IMAFC, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD)
 TARGETS |= {"s3": S3, "p4": P4}
@@ -98,16 +98,18 @@ _EXTREME_SUMS = (19,)
 _UNLIKE_UNITS = (9,)
 _BROADCASTS = (3,)
 _BANDED = (11,)
-_UNGUARDED = (1, 5, 7, 13, 17)
+_UNGUARDED = (1, 5, 7, 13)
 _FOR_VECTORS = (2, 6, 14, 18)
 _FOR_FLOAT_VECTORS = (12, 15)
 _TRAINED = (4, 10, 16)
+_TRAINED_FOR_LINUX = (17,)
 _FLOAT_GAPS = (8,)
 _EMPTY_REGIONS = (0,)
 _NEGATED = (
     *_EMPTY_REGIONS,
     *_EXTREME_SUMS,
     *_TRAINED,
+    *_TRAINED_FOR_LINUX,
     *_FLOAT_GAPS,
     *_UNLIKE_UNITS,
     *_BROADCASTS,
@@ -188,6 +190,8 @@ def drawn(seed: int) -> Case:
         return Case(graph, "x86-64", {"objective": "latency"})
     if seed < 0 and -seed % _CYCLE in _EMPTY_REGIONS:
         return Case(empty_regions.draw_graph(rng), "x86-64", {"objective": "latency"})
+    if seed < 0 and -seed % _CYCLE in _TRAINED_FOR_LINUX:
+        return draw_trained_case(-seed, "host")
     if seed >= FIRST_CONVERTED:
         graph = converted.draw_graph(rng, choose_converted_form(seed))
     elif int8_weights:
@@ -227,6 +231,12 @@ def drawn(seed: int) -> Case:
         )
     target = "host" if rng.random() < 0.03 else pick("m4", "m4", "m55", "m0+", "rv32", "m7", "avr")
     return replace(case, target=target)
+
+
+def draw_trained_case(seed: int, target: str) -> Case:
+    """Return a case for a core of Linux, with weights as training leaves them."""
+    graph = trained_weights.draw_graph_for_linux(np.random.default_rng(seed))
+    return Case(graph, target, {"objective": "latency"}, simulated=target == "aarch64")
 
 
 def choose_converted_form(seed: int) -> str:

@@ -1,17 +1,24 @@
-"""Graphs of int8 whose convolutions have dead, quiet and loud channels, as training leaves them."""
+"""Graphs whose convolutions have dead, quiet and loud channels, as training leaves them.
+
+Those for microcontrollers are of int8. Those for Linux are larger, and may be of floats.
+"""
 
 from __future__ import annotations
 
 import numpy as np
 
-from tests.fuzz.graphs import extreme_sums, tflite_moves
-from tests.fuzz.graphs.graph import Graph, Node
-from tests.fuzz.graphs.onnx_graph import OnnxGraph
+from tests.fuzz.graphs import extreme_sums, onnx_moves, tflite_moves
+from tests.fuzz.graphs.graph import Graph, Grower, Node
+from tests.fuzz.graphs.onnx_graph import OnnxGraph, OnnxGrower
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.support.compiler.onnx_networks import Net
 from tests.support.models.tflite.tflite_graph import draw_channel_factors
 
 _MAX_BIAS = 1.9 * 2**30  # in steps: beyond what fast kernels can double, and within int32
+_TFLITE_MOVES = (
+    *(tflite_moves.any_conv, tflite_moves.conv, tflite_moves.depthwise),
+    *(tflite_moves.three_taps, tflite_moves.any_dense, tflite_moves.residual),
+)
 
 
 class _TrainedGrower(TfliteGrower):
@@ -43,6 +50,51 @@ class _TrainedGrower(TfliteGrower):
         return operands
 
 
+class _OneSignedFilters(Grower):
+    """Gives some filters one sign, and scales that lie a million apart or are nearly nothing."""
+
+    def weights(self, *shape: int) -> np.ndarray:
+        weights = super().weights(*shape)
+        if len(shape) < 2:
+            return weights
+        count = shape[0]
+        rows = weights.reshape(count, -1)
+        signs = self.rng.choice([0, 1, -1], (count, 1), p=[0.8, 0.1, 0.1])
+        rows = np.where(signs, signs * np.abs(rows), rows)
+        factors = self.rng.choice([1, 1e-3, 1e-6, 1e-11, 1e-39, 0], count, p=[0.7, *[0.06] * 5])
+        return np.float32(rows * factors[:, None]).reshape(shape)
+
+
+class _LinuxTfliteGrower(_OneSignedFilters, _TrainedGrower):
+    pass
+
+
+class _LinuxOnnxGrower(_OneSignedFilters, OnnxGrower):
+    pass
+
+
+def draw_graph_for_linux(rng: np.random.Generator) -> Graph:
+    """Return a graph whose first layer has long filters, and enough work for `host`'s vectors."""
+    is_onnx = rng.random() < 0.5
+    quantised = rng.random() < 0.35
+    n = (_LinuxOnnxGrower if is_onnx else _LinuxTfliteGrower)(rng, quantised=quantised)
+    n.most_elements = 90_000
+    window, depth = n.pick((1, 150), (1, 264), (3, 16), (3, 40), (5, 8), (7, 3))
+    side, channels = n.between(11, 18), n.pick(16, 24, 33)
+    if isinstance(n, OnnxGrower):
+        x = n.input([1, depth, side, side])
+        operands = n.weighted(x, n.weights(channels, depth, window, window), 0, channels)
+        n.reals.append(n.stepped(n("Conv", x, *operands, pads=[window // 2] * 4)))
+        moves = onnx_moves.OWN
+    else:
+        x = n.input([1, side, side, depth])
+        operands = n.weights(channels, window, window, depth), n.weights(channels)
+        n.reals.append(n("CONV_2D", x, *operands, table="Conv2D", strideH=1, strideW=1))
+        moves = _TFLITE_MOVES
+    n.grow(moves, n.between(1, 4))
+    return n.graph
+
+
 def draw_graph(rng: np.random.Generator) -> Graph:
     """Return such a graph of TFLite, or one that onnxruntime has quantised."""
     return _grow_tflite(rng) if rng.random() < 0.65 else _quantise_onnx(rng)
@@ -52,9 +104,7 @@ def _grow_tflite(rng: np.random.Generator) -> Graph:
     grower = _TrainedGrower(rng, quantised=True)
     grower.most_elements = 12_000
     grower.input([1, grower.between(6, 14), grower.between(6, 14), grower.pick(8, 12, 16, 24)])
-    moves = (tflite_moves.any_conv, tflite_moves.conv, tflite_moves.depthwise)
-    moves += (tflite_moves.three_taps, tflite_moves.any_dense, tflite_moves.residual)
-    grower.grow(moves, grower.between(1, 3))
+    grower.grow(_TFLITE_MOVES, grower.between(1, 3))
     return grower.graph
 
 
