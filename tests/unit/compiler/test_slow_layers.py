@@ -5,6 +5,7 @@ import pytest
 
 from tests.support.compiler.chain_graphs import Chain
 from tests.support.compiler.int8_graphs import P4
+from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.networks import conv
 from tests.support.compiler.operators.options import MulOptions, SoftmaxOptions
 from tests.support.compiler.operators.schema import Model, T
@@ -12,6 +13,7 @@ from tests.support.optional import optional
 from tinymlaas.compiler.emit.layer_list import layer_list
 from tinymlaas.compiler.kernels.common.isa import isa_of
 from tinymlaas.compiler.switches import parse
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.native.compile_model import build
 
@@ -113,3 +115,29 @@ def test_an_operator_without_any_kernel_for_the_p4_does_not_blame_its_shape():
     built = build(model.to_bytes(), "m_run", P4, parse({}))
     (row,) = layer_list(built.module, built.switches, built.chosen_for)
     assert row.why_slow.endswith("none for this operator and type, whatever its shape")
+
+
+def test_a_large_scalar_layer_on_linux_says_why():
+    board = "raspberry-pi-5"
+    assert find_reason(board, (1, 16, 16, 8), 8) == ""
+    assert find_reason_of(board, "MUL", (1, 600), "float32") == ""
+    assert find_reason_of(board, "DIV", (1, 600), "int8") == _NO_VECTOR_KERNEL
+    assert find_reason_of(board, "DIV", (1, 60), "int8") == ""
+    assert find_reason_of(board, "DIV", (1, 600), "int8", objective="flash") == ""
+    reason = find_reason(board, (2, 8, 8, 8), 8, **{"weights-block": "on"})
+    assert reason == "no vector kernel: --updatable leaves it out"
+
+
+@pytest.mark.parametrize(
+    ("board", "is_slow"),
+    [(M4, True), (M55, True), ("arduino-due", False), ("raspberry-pi-5", False)],
+)
+def test_a_float_filter_of_one_sign_is_named_where_it_costs_the_fast_kernel(board, is_slow):
+    n = Net(1, 200)
+    weights = n.weights(200, 16)
+    weights[:, 3] = np.abs(weights[:, 3])
+    model = n.model(n("MatMul", "x", weights))
+    target = catalog.get(board).capability_class()
+    built = build(model, "m_run", target, parse({}), fmt=ModelFormat.ONNX)
+    (row,) = layer_list(built.module, built.switches, built.chosen_for)
+    assert ("weights of one sign" in row.why_slow) == bool(row.why_slow) == is_slow

@@ -2,6 +2,7 @@
 
 A module does not record why a kernel was declined. So the table of kernels is asked again, with a
 *probe*: a context that has unlimited RAM, and collects the reasons of the kernels that decline.
+Only the SIMD kernels of Linux and WebAssembly, which have no budget, leave their reason behind.
 
 A kernel's *tier* is its class of speed. A *strip* is the few rows that a fused cascade of layers
 computes at a time. PIE is the vector unit of the ESP32-S3 and P4, and MVE is Arm's Helium.
@@ -11,32 +12,40 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
-from math import prod
 from typing import NamedTuple
 
 from tinymlaas.compiler.emit.source import ModuleSource
+from tinymlaas.compiler.kernels.choice.conditions import has_soft_float_kernel
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import KERNELS, fast_kernel, find_kernel
-from tinymlaas.compiler.kernels.choice.worth import is_worth_fast_kernel, small_layer_factor
-from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.choice.worth import (
+    computes_much,
+    is_worth_fast_kernel,
+    small_layer_factor,
+)
+from tinymlaas.compiler.kernels.common.context import (
+    LEFT_OUT_BY_UPDATABLE,
+    NO_KERNEL,
+    KernelContext,
+)
 from tinymlaas.compiler.kernels.common.isa import Family
 from tinymlaas.compiler.kernels.common.vector_code import has_vector_code
 from tinymlaas.compiler.kernels.convolution.esp_nn import has_esp_nn_call
 from tinymlaas.compiler.kernels.convolution.grouped import count_groups
 from tinymlaas.compiler.kernels.convolution.transposed import Transposed
+from tinymlaas.compiler.kernels.product.float32 import sums_pairwise
 from tinymlaas.compiler.layers import (
     Convolution,
     ConvolutionS16,
     DenseLayer,
-    ExternalCallLayer,
     Layer,
-    MoveLayer,
-    ReshapeLayer,
 )
-from tinymlaas.compiler.layers.features import FrontEndLayer
-from tinymlaas.compiler.layers.float32 import ConvF32Layer, FloatLayer
-from tinymlaas.compiler.layers.history import HistoryLayer
-from tinymlaas.compiler.layers.macs import macs_of
+from tinymlaas.compiler.layers.float32 import (
+    SHORT_SUM,
+    ConvF32Layer,
+    FloatLayer,
+    GroupedConvF32Layer,
+)
 from tinymlaas.compiler.layers.steps import Step
 from tinymlaas.compiler.layers.strips import StripsLayer, num_rows, to_strip
 from tinymlaas.compiler.layers.tiers import Tier
@@ -46,9 +55,7 @@ from tinymlaas.contract.device import CapabilityClass, Mve
 _FAST = (Tier.FAST, Tier.WINOGRAD)
 _WEIGHTED = Convolution | ConvolutionS16 | DenseLayer | Transposed
 _NO_RAM = "its scratch memory would take too much RAM"
-_NO_KERNEL = "there is none for this operator with this type and shape"
-_WITHOUT_ARITHMETIC = MoveLayer | ReshapeLayer | HistoryLayer | ExternalCallLayer
-_MIN_SCALAR_WORK = 512  # elements or MACs
+_PAIRWISE = f"a filter has over {SHORT_SUM} weights of one sign, whose products are summed pairwise"
 
 
 class _Kernel(NamedTuple):
@@ -76,7 +83,8 @@ def explain_slow_layers(
     if not KernelFamily.FAST.is_wanted(switches):
         return {}
     if KernelFamily.SIMD.runs_on(context):  # AVX2, NEON and the like come before fast kernels
-        return {}
+        codes = (code for _, _, code in module.live_steps())
+        return {code.function: code.why_scalar for code in codes if code.why_scalar}
     layers = [step.layer for step in module.program.steps]
     # As in the build, a layer counts as larger if it runs often, or if small layers dominate.
     size_factor = small_layer_factor(layers, context, switches.turns)
@@ -89,8 +97,10 @@ def explain_slow_layers(
         has_best_kernel = isa.has_vector_unit and kernel.vector  # nothing beats Espressif's PIE
         if large and isinstance(layer, _WEIGHTED) and not has_best_kernel:
             reason = _explain_weighted(kernel.part, context, fast=kernel.tier in _FAST)
+        if _is_slowed_by_pairwise_sums(layer, context):
+            reason = f"no fast kernel: {_PAIRWISE}"
         scalar = (isa.has_vector_unit or isa.family is Family.MVE) and not kernel.vector
-        if scalar and not reason and _computes_much(module, kernel.step):
+        if scalar and not reason and computes_much(module.program, kernel.step):
             reason = f"no vector kernel: {_explain_scalar(kernel, context, large=large)}"
         if reason:
             reasons[kernel.function] = reason
@@ -115,14 +125,11 @@ def _list_kernels(module: ModuleSource) -> Iterator[_Kernel]:
             yield _Kernel(function, inner, part, tier, function in cascade.vectorised)
 
 
-def _computes_much(module: ModuleSource, step: Step) -> bool:
-    """Return whether a step does arithmetic of its own on many elements or weights."""
-    if isinstance(step.layer, _WITHOUT_ARITHMETIC):
+def _is_slowed_by_pairwise_sums(layer: Layer, context: KernelContext) -> bool:
+    """Return whether a float layer has lost its tiles, or its sums in integers, to its weights."""
+    if not isinstance(layer, ConvF32Layer | GroupedConvF32Layer) or not context.traits.tiled:
         return False
-    if isinstance(step.layer, FrontEndLayer):  # even a short hop takes a whole transform
-        return True
-    sizes = [prod(module.program.values[n].shape) for n in (*step.inputs, *step.outputs)]
-    return max([macs_of(step.layer), *sizes]) >= _MIN_SCALAR_WORK
+    return sums_pairwise(layer, context) and not has_soft_float_kernel(layer, context)
 
 
 def _explain_scalar(kernel: _Kernel, context: KernelContext, *, large: bool) -> str:
@@ -140,7 +147,7 @@ def _explain_scalar(kernel: _Kernel, context: KernelContext, *, large: bool) -> 
         if code and has_vector_code(code):
             return "the module saves RAM instead"
         return next(iter(probe.reasons), "") or _blame_option(kernel.part, context)
-    return _NO_KERNEL
+    return NO_KERNEL
 
 
 def _blame_option(layer: Layer, context: KernelContext) -> str:
@@ -148,14 +155,14 @@ def _blame_option(layer: Layer, context: KernelContext) -> str:
     switches = context.switches
     small_option = "objective=ram" if switches.least_ram else f"{SMALL_KERNELS}=off"
     without_option = {
-        "--updatable leaves it out": replace(switches, updatable=False),
+        LEFT_OUT_BY_UPDATABLE: replace(switches, updatable=False),
         f"{small_option} leaves it out": replace(switches, bulky_kernels=True),
     }
     for reason, other_switches in without_option.items():
         code = fast_kernel(layer, "probe", KernelContext(context.target, other_switches))
         if code and has_vector_code(code):
             return reason
-    return _NO_KERNEL
+    return NO_KERNEL
 
 
 def _explain_weighted(layer: Layer, context: KernelContext, *, fast: bool) -> str:

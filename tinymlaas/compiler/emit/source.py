@@ -345,6 +345,8 @@ def _emit_layer(module: ModuleSource, step: Step, code: KernelCode) -> str:
         for value in (module.program.values[number] for number in numbers):
             name = module.tensor_label(value)
             lines.append(f"   {side} {value.dtype}{list(value.shape)} {name}".rstrip())
+    if code.why_scalar:  # a profile on `host` has only the sources
+        lines.append(f"   {code.function} has {code.why_scalar}")
     function = module.typed_kernel(step, code).source("static NN_LAYER")
     return "\n" + "\n".join(lines) + f" */\n{function.lstrip()}"
 

@@ -22,6 +22,7 @@ from tinymlaas.compiler.board_memory import available_bytes
 from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import fast_kernel, find_kernel, specialised_kernels
 from tinymlaas.compiler.kernels.choice.worth import (
+    computes_much,
     is_worth_fast_kernel,
     is_worth_simd,
     is_worth_simd_kernel,
@@ -29,12 +30,15 @@ from tinymlaas.compiler.kernels.choice.worth import (
     small_layer_factor,
 )
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.context import KernelContext, ScratchBudget
+from tinymlaas.compiler.kernels.common.context import NO_KERNEL, KernelContext, ScratchBudget
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.convolution.transposed import Transposed
 from tinymlaas.compiler.layers import ConvLayer, ConvS16Layer, DenseLayer, Layer
+from tinymlaas.compiler.layers.banded import BandedProduct
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
-from tinymlaas.compiler.layers.steps import Program
+from tinymlaas.compiler.layers.formulas import ActivatedF32Layer, FormulaF32Layer
+from tinymlaas.compiler.layers.loop import LoopLayer
+from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.compiler.memory.arena import live_bytes, plan_arena
 from tinymlaas.compiler.switches import Switches
@@ -54,6 +58,8 @@ _MAX_LONG_TILE_GROWTH = 64 << 10
 # already, so the arena grows only if that makes it over three times as long.
 _FAIR_TILE_BYTES_PER_TAP = 40
 _WORTH_GROWTH = 3
+# The generic kernels of these have vectors or choose kernels of their own, or are faster without.
+_NEEDING_NO_SIMD = ActivatedF32Layer | FormulaF32Layer | LoopLayer | BandedProduct
 # A kernel of these families replaces the chosen one, whatever its scratch.
 _OVERRIDING_FAMILIES = (
     KernelFamily.SMALL_CORE,
@@ -294,13 +300,21 @@ def with_overriding_kernels(
     may_fuse = switches.allows_fused_multiply_add(context.target.core)
     context = replace(context, fused_simd=may_fuse and not rounds)
 
-    def override(layer: Layer, code: KernelCode) -> KernelCode:
+    def override(step: Step, code: KernelCode) -> KernelCode:
+        layer = step.layer
         layer_families = [
             f for f in families if f is not KernelFamily.SIMD or is_worth_simd_kernel(layer)
         ]
-        return find_kernel(layer, code.function, context, *layer_families) or code
+        layer_context = context.with_no_reasons()
+        if better_code := find_kernel(layer, code.function, layer_context, *layer_families):
+            return better_code
+        lacks_simd = KernelFamily.SIMD in layer_families and not isinstance(layer, _NEEDING_NO_SIMD)
+        if lacks_simd and computes_much(program, step):
+            reason = next(iter(layer_context.reasons), NO_KERNEL)
+            return replace(code, why_scalar=f"no vector kernel: {reason}")
+        return code
 
-    return [override(layer, code) for layer, code in zip(layers, codes, strict=True)]
+    return [override(step, code) for step, code in zip(program.steps, codes, strict=True)]
 
 
 def _replace(

@@ -58,13 +58,16 @@ def _lay_out(runs: Array, params: Array, width: int, *, depthwise: bool) -> Arra
 
 
 @int8_packer("conv-quads/1")
-def pack_quads(folded: FoldedLayer, *, runs: int, offset: int) -> Arrays | None:
+def pack_quads(
+    folded: FoldedLayer, *, runs: int, offset: int, modest: bool = True
+) -> Arrays | None:
     """Pack an int8 layer for a SIMD kernel that multiplies four weights of a channel at once.
 
     A window has `runs` contiguous parts. Each channel gets two biases: one for int16 inputs, and
-    one for bytes with `offset` added. The result is None if the layer's sums are too large.
+    one for bytes with `offset` added. `modest` is as in `pack_int8`.
     """
-    if (scales := simd_requantisation(folded)) is None:
+    scales = simd_requantisation(folded) if modest else (folded.multipliers, folded.right)
+    if scales is None:
         return None
     totals = folded.weights.sum(axis=1, dtype=np.int64)
     # A plane of int16 has the inputs less their zero point.

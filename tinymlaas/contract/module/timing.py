@@ -234,6 +234,8 @@ class LayerTime(Model):
     operator: str
     # Its shortest time in one inference.
     nanoseconds: Count
+    # Why it has no vector kernel, if it is large and has none.
+    why_slow: str = omittable("")
 
 
 class ModuleProfile(Model):

@@ -16,6 +16,7 @@ import pytest
 from tests.integration.scheduler.services import MLPERF
 from tests.support.cli.runner import Cli
 from tests.support.compiler.float_branches import Branches
+from tests.support.compiler.onnx_networks import Net
 from tests.support.compiler.operators.running import Oracle
 from tests.support.models import mlperf
 from tests.support.optional import optional
@@ -109,6 +110,18 @@ def test_profile_on_the_host_times_each_layer(user, large_job):
     assert [layer["operator"] for layer in layers][-2:] == ["Conv 0 to Tanh 1", "Conv 2"]
     assert all(layer["nanoseconds"] > 0 for layer in layers)
     assert "µs on this machine" in user(*large_job).out
+
+
+@pytest.mark.slow
+def test_profile_on_the_host_says_why_a_layer_has_no_vector_kernel(user):
+    n = Net(8, 1, 96)
+    arrays = n.weights(1, 256, 96), n.weights(1, 256, 64), "", "", "", "", n.weights(1, 192)
+    (model := user.home / "peepholes.onnx").write_bytes(
+        n.model(n("LSTM", "x", *arrays, hidden_size=64))
+    )
+    job = "compile", model, "--board", "host", "--compiler", "native", "--first", "--profile"
+    reasons = {layer.get("why_slow") for layer in user(*job, "--json").json["layer_times"]}
+    assert reasons - {None} == {"no vector kernel: it has peepholes, or clips its gates"}
 
 
 @pytest.mark.slow

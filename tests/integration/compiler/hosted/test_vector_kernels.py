@@ -22,7 +22,7 @@ from tinymlaas.compiler.kernels.choice.families import KernelFamily
 from tinymlaas.compiler.kernels.choice.table import find_kernel
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.library import inline_library_files
-from tinymlaas.compiler.layers import ConvLayer, Requantisation
+from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer, Requantisation
 from tinymlaas.compiler.layers.float32 import (
     ConvF32Layer,
     DepthwiseF32Layer,
@@ -105,6 +105,24 @@ class Layers:
             inputs = list(made)
         self.add(layer, inputs, shapes[1], "float32")
 
+    def odd_channels(self) -> None:
+        """Add a convolution and a depthwise one whose scales are 2^-31 to 8, with huge biases."""
+        shifts = np.int32([3, 1, 0, -1, -24, -25, -31, *[-9] * 12])
+        multipliers = self.rng.integers(1 << 30, 1 << 31, 19, np.int32)
+        multipliers[1:4] = 1 << 30  # so that both roundings meet ties
+        bias = np.int32([9, -9, 0, 1, -(1 << 29), 3 << 29, 1 << 30, *[99] * 12])
+        quant = Requantisation(3, -4, multipliers, shifts)
+        filters = self.rng.integers(-127, 128, (19, 3, 3, 19), np.int8)
+        filters[:4] = 0
+        filters[:4, 1, 1, 0] = 1  # with more, the loud channels would always saturate
+        shapes = ((1, 9, 9, 19), (1, 7, 7, 19))
+        for layer in (
+            ConvLayer(*shapes, filters, bias, quant),
+            DepthwiseLayer(*shapes, filters[..., :1].transpose(3, 1, 2, 0), bias, quant),
+        ):
+            assert all(simd_kernel(layer, "f", core) for core in CORES)
+            self.integer(layer)
+
     def product(self, turn: int) -> None:
         """Add two products of int8 matrices. In odd turns they share the second matrix."""
         rows, columns, depth = self.rng.integers((4, 8, 1), (14, 40, 70)).tolist()
@@ -169,6 +187,7 @@ def drawn(seed: int, turns: int) -> Layers:
         layers.integer(windows.transposed(layers.rng))
     for turn in range(turns):
         layers.product(turn)
+    layers.odd_channels()
     return layers
 
 

@@ -76,6 +76,14 @@ def test_work_outside_the_layers_gets_a_row_and_is_not_spread_over_them() -> Non
     assert describe_scaling(partial, chosen) == ""
 
 
+def test_a_measured_layer_shows_why_it_is_slow() -> None:
+    layer = LayerTime(
+        operator="Conv 0", nanoseconds=5, why_slow="no vector kernel: it is in groups"
+    )
+    table, _ = layer_times_table([layer])
+    assert [str(cell) for cell in table.columns[0].cells] == [f"Conv 0\n{layer.why_slow}"]
+
+
 @pytest.mark.parametrize("second", ["Conv 0", "Conv 0 to Tanh 1", "Conv 1"])
 def test_two_rows_of_one_operator_are_explained(second: str) -> None:
     layers = [LayerTime(operator=operator, nanoseconds=5) for operator in ("Conv 0", second)]

@@ -24,7 +24,7 @@ def layer_times_table(layers: Sequence[LayerTime]) -> Iterator[RenderableType]:
     total = max(sum(layer.nanoseconds for layer in layers), 1)
     for layer in layers:
         cells = f"{layer.nanoseconds / 1e3:,.1f}", f"{layer.nanoseconds / total:.0%}"
-        table.add_row(Text(layer.operator), *cells)
+        table.add_row(_label_layer(layer.operator, layer.why_slow), *cells)
     yield table
     yield Text(f"{total / 1e3:,.1f} µs on this machine: the sum of each layer's shortest time")
     # A row such as "Conv 0 to Relu 1" begins with the same operator as "Conv 0".
@@ -41,9 +41,7 @@ def layer_profile_table(traced: ModuleProfile, winner: CandidateReport) -> Itera
         table.add_column(heading, justify="right", no_wrap=True)
     total_cycles = max(profile.cycles, 1)
     for layer in profile.layers:
-        label = Text(layer.operator)
-        if layer.why_slow:
-            label.append(f"\n{layer.why_slow}", style="yellow")
+        label = _label_layer(layer.operator, layer.why_slow)
         table.add_row(label, *layer_profile_cells(layer, profile))
     yield table
     yield Text(
@@ -52,3 +50,10 @@ def layer_profile_table(traced: ModuleProfile, winner: CandidateReport) -> Itera
     )
     if scaling := describe_scaling(traced, winner):
         yield Text(scaling)
+
+
+def _label_layer(operator: str, why_slow: str) -> Text:
+    label = Text(operator)
+    if why_slow:
+        label.append(f"\n{why_slow}", style="yellow")
+    return label

@@ -45,11 +45,14 @@ from tinymlaas.compiler.layers import (
     TransposeConvLayer,
 )
 from tinymlaas.compiler.layers.element_chains import ElementChainLayer
+from tinymlaas.compiler.layers.features import FrontEndLayer
 from tinymlaas.compiler.layers.float32 import ConvF32Layer, FloatLayer, RecurrentF32Layer
 from tinymlaas.compiler.layers.formulas import ActivatedF32Layer
+from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.loop import with_body_layers
 from tinymlaas.compiler.layers.macs import macs_of
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
+from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.passes.loop_products import Loop, Product
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.tensors import DType
@@ -79,6 +82,10 @@ _TILE_ROWS = 4
 _MAX_TILE_WASTE = 1.1  # the most rows that whole tiles may compute for each row that is needed
 _MIN_LOOP_MACS = 8192
 _MIN_LOOP_SHARE = 0.2  # of a loop's MACs; a product with fewer is not worth its RAM
+_MIN_SCALAR_WORK = 512  # elements or MACs, from which a profile says why a layer has no vectors
+_WITHOUT_ARITHMETIC = (
+    layers.MoveLayer | layers.ReshapeLayer | HistoryLayer | layers.ExternalCallLayer
+)
 _Image = ConvLayer | DepthwiseLayer | ConvS16Layer | DepthwiseS16Layer
 
 
@@ -236,6 +243,16 @@ def is_worth_simd(network: Sequence[Layer], context: KernelContext) -> bool:
     )
     macs *= context.switches.turns
     return context.target.core is not Core.HOST or macs >= _MIN_SIMD_MACS_ON_HOST
+
+
+def computes_much(program: Program, step: Step) -> bool:
+    """Return whether a step does arithmetic of its own on many elements or weights."""
+    if isinstance(step.layer, _WITHOUT_ARITHMETIC):
+        return False
+    if isinstance(step.layer, FrontEndLayer):  # even a short hop takes a whole transform
+        return True
+    sizes = [prod(program.values[n].shape) for n in (*step.inputs, *step.outputs)]
+    return max([macs_of(step.layer), *sizes]) >= _MIN_SCALAR_WORK
 
 
 def is_worth_simd_kernel(layer: Layer) -> bool:

@@ -121,6 +121,7 @@ class KernelCode:
             source.
         tier: The group of about equally fast kernels that it belongs to.
         notes: Remarks for the user.
+        why_scalar: Why a large layer has no SIMD kernel, in a module whose other layers may.
     """
 
     function: str
@@ -140,6 +141,7 @@ class KernelCode:
     code_bytes: int | None = None
     tier: Tier = Tier.GENERIC
     notes: tuple[str, ...] = ()
+    why_scalar: str = ""
 
     @property
     def constant_bytes(self) -> int:

@@ -18,6 +18,9 @@ from tinymlaas.targets.cores import record_of
 UNLIMITED_BYTES = 1 << 30
 # Reasons for declining that several kernels share.
 FEW_ELEMENTS = "it computes too few adjacent elements at a time"
+INT8_WEIGHTS = "its weights are int8, and its inputs are floats"
+NO_KERNEL = "there is none for this operator with this type and shape"
+LEFT_OUT_BY_UPDATABLE = "--updatable leaves it out"
 UNSUITED_SCALES = "its scales would give other roundings there"
 
 

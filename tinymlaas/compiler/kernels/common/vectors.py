@@ -8,6 +8,9 @@ from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.contract.device import Core
 from tinymlaas.targets.cores import record_of
 
+ANY_SCALE_HEADER = "nn_any_scale.h"
+"""The header of the rescaling that suits every sum and scale; it follows those of a `SimdSet`."""
+
 
 @dataclass(frozen=True)
 class Tier:

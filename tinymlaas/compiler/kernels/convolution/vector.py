@@ -1,7 +1,8 @@
 """SIMD kernels of int8 and float convolutions and dense layers, with a channel in each lane.
 
 The input is copied into a plane with its padding, so that no kernel knows about borders; int8
-becomes int16 on the way. Float sums keep the order of TFLite's reference kernels.
+becomes int16 on the way. Float sums keep the order of TFLite's reference kernels, unless they are
+pairwise.
 """
 
 from __future__ import annotations
@@ -17,11 +18,15 @@ from tinymlaas.compiler.kernels.common.any_weights import (
     pack_int8_constants,
 )
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet, float_literal
-from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.context import (
+    INT8_WEIGHTS,
+    LEFT_OUT_BY_UPDATABLE,
+    KernelContext,
+)
 from tinymlaas.compiler.kernels.common.geometry import Geometry, geometry_of
 from tinymlaas.compiler.kernels.common.templates import render, render_body
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
-from tinymlaas.compiler.kernels.common.vectors import simd_set_of
+from tinymlaas.compiler.kernels.common.vectors import ANY_SCALE_HEADER, simd_set_of
 from tinymlaas.compiler.kernels.product.float32 import sums_pairwise
 from tinymlaas.compiler.layers import Convolution, DenseLayer, DepthwiseLayer
 from tinymlaas.compiler.layers.float32 import ConvF32Layer, ConvolutionF32, DepthwiseF32Layer
@@ -44,7 +49,8 @@ class ConvKernel:
     too.
 
     It computes a tile of `pixels` by `channels`. `numbers` is the kind of arithmetic, and
-    `parameters` counts a channel's bias and scaling numbers.
+    `parameters` counts a channel's bias and scaling numbers. With `any_scale` it requantises in
+    more steps, which suit every sum and scale. Floats are summed in blocks if it `is_pairwise`.
     """
 
     depthwise: bool
@@ -54,12 +60,15 @@ class ConvKernel:
     parameters: int
     dots: bool
     wide: bool
+    any_scale: bool = False
+    is_pairwise: bool = False
 
     @property
     def name(self) -> str:
         """The name of the SIMD convolution's C function, without the prefix."""
         kind = "depthwise" if self.depthwise else "conv"
-        return f"{kind}_{self.pixels}x{self.channels}_{self.numbers}{'_dots' if self.dots else ''}"
+        form = "_dots" * self.dots + "_any" * self.any_scale + "_pairwise" * self.is_pairwise
+        return f"{kind}_{self.pixels}x{self.channels}_{self.numbers}{form}"
 
 
 @dataclass(frozen=True)
@@ -94,25 +103,26 @@ class PaddedInput:
 def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> KernelCode | None:
     """Return the SIMD kernel of a convolution or dense layer.
 
-    Returns None for grouped layers, depth multipliers, requantisation factors of 0.5 or more, and
-    floats that are summed pairwise or have int8 weights.
+    Returns None for grouped layers, depth multipliers, and floats that have int8 weights.
     """
-    if isinstance(layer, ConvF32Layer) and (sums_pairwise(layer, context) or layer.int8_weights):
-        return None
+    if isinstance(layer, ConvF32Layer) and layer.int8_weights:
+        return context.decline(INT8_WEIGHTS)
     vectors = simd_set_of(context)
     depthwise = isinstance(layer, DepthwiseLayer | DepthwiseF32Layer)
     g = vector_geometry(layer)
     folded = None if isinstance(layer, ConvolutionF32) else fold_for_simd(layer, g, context)
-    if (scaling := _describe_scaling(layer, folded)) is None or layer.weights.shape[
-        -1
-    ] != g.channels:
-        return None
+    if layer.weights.shape[-1] != g.channels:
+        return context.decline("it has a depth multiplier" if depthwise else "it is in groups")
+    if (scaling := _describe_scaling(layer, folded)) is None:
+        if isinstance(layer, ConvolutionF32):
+            return context.decline("its weights have zero points")
+        return context.decline(LEFT_OUT_BY_UPDATABLE)
     # A tile has `pixels` by `width` channels.
     pixels, width = vectors.tile(g.pixels, g.out_channels)
     # Whether sums and scales are small enough for `simd_requantisation`. In an updatable module the
     # packer checks that, and otherwise selects the general routine.
     modest = folded is not None and (context.updatable or simd_requantisation(folded) is not None)
-    dots = vectors.dots is not None and depthwise and modest
+    dots = vectors.dots is not None and depthwise and folded is not None
     wide = (dots or scaling.numbers == "scaled") and vectors.wide and width % 16 == 0
     kernel = ConvKernel(
         depthwise=depthwise,
@@ -122,6 +132,8 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         parameters=_PARAMS[scaling.numbers],
         dots=dots,
         wide=wide,
+        any_scale=folded is not None and not modest,
+        is_pairwise=isinstance(layer, ConvF32Layer) and sums_pairwise(layer, context),
     )
     # A window is read in runs of adjacent inputs: a whole row, or one pixel if the layer is
     # depthwise or dilated. `offsets` has the start of each run in the plane.
@@ -174,7 +186,11 @@ def weighted_kernel(layer: Weighted, function: str, context: KernelContext) -> K
         # The output may overwrite the copied input, but not input 1: the residual, or the rows'
         # scales.
         preserved=(1,) if scaling.residual or scaling.numbers == "scaled" else (),
-        library=vectors.integer_library if dots or wide else vectors.library,
+        library=(
+            *(vectors.integer_library if dots or wide else vectors.library),
+            *[ANY_SCALE_HEADER] * kernel.any_scale,
+            *["nn_pairwise.h"] * kernel.is_pairwise,
+        ),
     )
     return code if folded is None else finish_for_simd(code, folded, context)
 
@@ -237,8 +253,7 @@ def _describe_scaling(layer: Weighted, folded: FoldedLayer | None) -> _Scaling |
             return _Scaling("f32", bounds, residual=layer.residual)
         in_turn = layer.in_turn and not isinstance(layer, DepthwiseF32Layer)
         return _Scaling("scaled", bounds, in_turn=in_turn) if layer.zero_points is None else None
-    # The lanes double their sums and shift only to the right, in each of six instruction sets.
-    if folded is None or not folded.narrow:
+    if folded is None:
         return None
     bounds = write_bounds(folded.low, folded.high)
     return _Scaling("s8", bounds, folded.input_zero, folded.output_zero)

@@ -18,7 +18,7 @@ from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.context import KernelContext
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
-from tinymlaas.compiler.kernels.common.vectors import Tier, simd_set_of
+from tinymlaas.compiler.kernels.common.vectors import ANY_SCALE_HEADER, Tier, simd_set_of
 from tinymlaas.compiler.kernels.convolution.vector import (
     ALIGNING,
     finish_for_simd,
@@ -29,7 +29,7 @@ from tinymlaas.compiler.kernels.convolution.vector import (
     write_bounds,
 )
 from tinymlaas.compiler.layers import ConvLayer, DenseLayer
-from tinymlaas.compiler.packers.simd import QUAD_BLOCK, pack_quads
+from tinymlaas.compiler.packers.simd import QUAD_BLOCK, pack_quads, simd_requantisation
 
 _MAX_TILE_PIXELS = 8  # each takes a register for its address
 # A thread's share is a multiple of this many pixels, which make whole tiles in every tier.
@@ -40,17 +40,20 @@ _WHOLE_TILES = 24
 class DotProductKernel:
     """A dot-product convolution function (``vector_quads.c.j2``) for one SIMD `tier`.
 
-    Its tile is `pixels` by `vectors` of channels.
+    Its tile is `pixels` by `vectors` of channels. With `any_scale` it requantises in more steps,
+    which suit every sum and scale.
     """
 
     tier: Tier
     pixels: int
     vectors: int
+    any_scale: bool = False
 
     @property
     def name(self) -> str:
         """The name of the dot-product convolution's C function."""
-        return f"{self.tier.name}_conv_{self.pixels}x{self.vectors * self.tier.lanes}_quads"
+        form = "quads_any" if self.any_scale else "quads"
+        return f"{self.tier.name}_conv_{self.pixels}x{self.vectors * self.tier.lanes}_{form}"
 
 
 def _choose_dot_product_tile(tier: Tier, pixels: int, channels: int) -> DotProductKernel:
@@ -78,9 +81,7 @@ def _choose_dot_product_tile(tier: Tier, pixels: int, channels: int) -> DotProdu
 def kernel(
     layer: ConvLayer | DenseLayer, function: str, context: KernelContext
 ) -> KernelCode | None:
-    """Return the int8 dot-product kernel of a layer; None for groups or too large sums
-    or scales.
-    """
+    """Return the int8 dot-product kernel of a layer; None for groups."""
     if (dots := simd_set_of(context).dots) is None:
         return None
     g = vector_geometry(layer)
@@ -92,10 +93,10 @@ def kernel(
     # A window is read in runs of `depth` adjacent inputs: its rows, or if dilated its pixels.
     parts = g.window_width if g.dilation_x > 1 else 1
     runs = g.window_height * parts
-    if not (
-        stored := pack_int8_constants(function, pack_quads, folded, runs=runs, offset=dots.offset)
-    ):
-        return None
+    # In an updatable module the packer checks the scales, and selects the general routine.
+    any_scale = not context.updatable and simd_requantisation(folded) is None
+    options = {"runs": runs, "offset": dots.offset} | ({"modest": False} if any_scale else {})
+    stored = pack_int8_constants(function, pack_quads, folded, **options)
     depth = folded.weights.shape[1] // runs
     plane = padded_input_layout(g, -depth % 4, copied=True)  # the rest is read, but unused
     # Where each quad of a window begins in the plane.
@@ -106,6 +107,7 @@ def kernel(
         for quad_start in range(0, depth, 4)
     ]
     kernels = [_choose_dot_product_tile(tier, g.pixels, g.out_channels) for tier in dots.tiers]
+    kernels = [replace(k, any_scale=any_scale) for k in kernels]
     # ``flip`` is added to inputs that stay bytes, to make them unsigned.
     template_values = {
         "g": g,
@@ -135,6 +137,6 @@ def kernel(
             render_shared("convolution/vector_quads.c.j2", k.name, k=k) for k in kernels
         ),
         in_place=True,
-        library=(dots.header, "nn_vector.h"),
+        library=(dots.header, "nn_vector.h", *[ANY_SCALE_HEADER] * any_scale),
     )
     return finish_for_simd(code, folded, context)

@@ -10,7 +10,7 @@ from functools import partial
 
 from tinymlaas.compiler.kernels.common.any_weights import with_general_kernel
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.context import UNSUITED_SCALES, KernelContext
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.common.updatable import packed_constants
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
@@ -35,7 +35,7 @@ def add(layer: AddLayer, function: str, context: KernelContext) -> KernelCode | 
     )
     if not context.updatable:
         if not has_typical_multipliers(layer):
-            return None
+            return context.decline(UNSUITED_SCALES)
         source = write(layer=layer, weighted=weighted_sum_factors(layer), numbers=())
         return KernelCode(function, source, in_place=True, library=vectors.library)
     # The factors are C variables, which are read from the constants at run time.

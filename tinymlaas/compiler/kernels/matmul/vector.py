@@ -8,7 +8,11 @@ for in each row's first sum, since Σ x × (w − z) = Σ x × w − z × Σ x.
 from __future__ import annotations
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
-from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.context import (
+    LEFT_OUT_BY_UPDATABLE,
+    UNSUITED_SCALES,
+    KernelContext,
+)
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.common.vectors import simd_set_of
@@ -23,8 +27,12 @@ def matmul(layer: MatMulLayer, function: str, context: KernelContext) -> KernelC
     """Return the kernel; None if the result has no whole tile, or its factor may be 0.5 or more."""
     vectors = simd_set_of(context)
     has_tile = layer.rows >= _TILE_ROWS and 1 < vectors.lanes <= layer.columns
-    if context.updatable or not has_tile or layer.factor[1] >= 0 or layer.depth > MAX_INNER_DIM:
+    if not has_tile or layer.depth > MAX_INNER_DIM:
         return None
+    if context.updatable:
+        return context.decline(LEFT_OUT_BY_UPDATABLE)
+    if layer.factor[1] >= 0:
+        return context.decline(UNSUITED_SCALES)
     width = round_up(layer.depth, 2)
     panel_columns = min(layer.columns // vectors.lanes, _MAX_TILE_VECTORS) * vectors.lanes
     body = render_body(

@@ -1,7 +1,8 @@
 """Writes the vector kernels of float convolutions and dense layers, with a channel in each lane.
 
 A *plane* is a copy of the input with its padding. A *block* is the pixels whose input stays in the
-cache while all weights pass by. Sums keep the order of TFLite's reference kernels.
+cache while all weights pass by. Sums keep the order of TFLite's reference kernels, unless they
+are pairwise.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
-from tinymlaas.compiler.kernels.common.context import KernelContext
+from tinymlaas.compiler.kernels.common.context import LEFT_OUT_BY_UPDATABLE, KernelContext
 from tinymlaas.compiler.kernels.common.geometry import Geometry
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.common.templates import render_body
@@ -57,10 +58,11 @@ class Blocks:
 
 
 def is_suited(layer: Convolution, context: KernelContext) -> bool:
-    """Return whether the layer has plain float weights and sums."""
-    has_int8_weights = layer.scales is not None or layer.int8_weights
-    is_updatable_in_groups = context.updatable and isinstance(layer, GroupedConvF32Layer)
-    return not (has_int8_weights or is_updatable_in_groups or sums_pairwise(layer, context))
+    """Return whether the layer has float weights that can be packed into panels."""
+    if context.updatable and isinstance(layer, GroupedConvF32Layer):
+        context.decline(LEFT_OUT_BY_UPDATABLE)
+        return False
+    return layer.scales is None and not layer.int8_weights
 
 
 def kernel(
@@ -73,7 +75,7 @@ def kernel(
     plane = padded_input_layout(g)
     line = g.out_width if len(_list_pixel_loops(g, plane)) > 1 else 0
     tile = choose_tile(vectors, g.pixels, g.out_channels // groups, line=line)
-    product = describe_product(layer, g, plane, tile).with_wide_tile(vectors)
+    product = describe_product(layer, g, plane, tile, context).with_wide_tile(vectors)
     blocks = _split_into_blocks(g, product)
     if layer.weights.size >= _MIN_PREFETCHED_WEIGHTS and g.pixels > tile.rows:
         product = replace(product, prefetch_rows=min(blocks.pixels, g.pixels))
@@ -101,7 +103,9 @@ def kernel(
     return replace(code, preserved=tuple(range(1, body.inputs)))
 
 
-def describe_product(layer: Convolution, g: Geometry, plane: PaddedInput, tile: Tile) -> Product:
+def describe_product(
+    layer: Convolution, g: Geometry, plane: PaddedInput, tile: Tile, context: KernelContext
+) -> Product:
     """Return the product that computes one group of the layer from `plane`."""
     depth = layer.weights.shape[3]
     tap_counts = (g.window_height, g.window_width, depth)
@@ -115,6 +119,7 @@ def describe_product(layer: Convolution, g: Geometry, plane: PaddedInput, tile: 
         has_bias=True,
         has_residual=layer.residual,
         bounds=layer.bounds,
+        is_pairwise=sums_pairwise(layer, context),
     )
 
 

@@ -24,6 +24,7 @@ _WEIGHTS_COST = 0.6
 _MAX_TILE_VECTORS = 8
 _MAX_CACHED_WEIGHTS = 8 << 10  # that stay in a first-level cache
 _MAX_ROW_POINTERS = 8  # that fit the integer registers
+_MAX_BLOCK_TAPS = 64  # of a pairwise sum; storing a tile's sums takes a few percent of that time
 
 
 @dataclass(frozen=True)
@@ -32,6 +33,21 @@ class Tile:
 
     rows: int
     columns: int
+
+
+@dataclass(frozen=True)
+class SumBlocks:
+    """How a pairwise sum is split into blocks, each of which is added up in registers.
+
+    Attributes:
+        piece_taps: The innermost loop over the taps is cut into *pieces* of at most so many.
+        pieces: The pieces of a block.
+        count: The number of whole blocks. Any further pieces are still in the registers at the end.
+    """
+
+    piece_taps: int
+    pieces: int
+    count: int
 
 
 @dataclass(frozen=True)
@@ -50,6 +66,7 @@ class Product:
         prefetch_rows: If not 0, the next tile's weights are fetched into the cache while so many
             rows are computed.
         wide_tile: The size of a tile with AVX-512; None if that is not used.
+        is_pairwise: Whether the terms are added in blocks, and the blocks pairwise.
     """
 
     tile: Tile
@@ -62,11 +79,24 @@ class Product:
     bounds: Bounds = UNBOUNDED
     prefetch_rows: int = 0
     wide_tile: Tile | None = None
+    is_pairwise: bool = False
 
     @property
     def depth(self) -> int:
         """The number of terms in each sum."""
         return prod(count for count, _ in self.taps)
+
+    @property
+    def sum_blocks(self) -> SumBlocks | None:
+        """The blocks of a pairwise sum; None for a plain one."""
+        if not self.is_pairwise:
+            return None
+        run_taps = self.taps[-1][0]
+        run_pieces = -(-run_taps // _MAX_BLOCK_TAPS)
+        piece_taps = -(-run_taps // run_pieces)
+        pieces = _MAX_BLOCK_TAPS // piece_taps
+        all_pieces = self.depth // run_taps * -(-run_taps // piece_taps)
+        return SumBlocks(piece_taps, pieces, all_pieces // pieces)
 
     @property
     def row_count(self) -> int:

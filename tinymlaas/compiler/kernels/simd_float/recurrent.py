@@ -31,8 +31,13 @@ from tinymlaas.models.arrays import Array
 
 def kernel(layer: RecurrentF32Layer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the kernel; None for peepholes, clipped gates, and weights that are not plain."""
-    is_special = layer.peepholes is not None or layer.gate_clip > 0 or layer.takes_products
-    if is_special or any(layer.int16_inputs) or context.updatable:
+    if layer.peepholes is not None or layer.gate_clip > 0:
+        return context.decline("it has peepholes, or clips its gates")
+    if any(layer.int16_inputs):
+        return context.decline(INT8_WEIGHTS)
+    if context.updatable:
+        return context.decline(LEFT_OUT_BY_UPDATABLE)
+    if layer.takes_products:
         return None
     vectors = simd_set_of(context)
     gate_rows, units = layer.weights[1].shape

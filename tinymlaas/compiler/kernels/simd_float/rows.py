@@ -31,7 +31,9 @@ _MAX_GROUP_VECTORS = 4  # that are combined side by side, so that none waits for
 
 def softmax(layer: SoftmaxF32Layer, function: str, context: KernelContext) -> KernelCode | None:
     """Return the kernel; None if the sum must keep its order, or an exponent may be positive."""
-    if layer.in_order or layer.beta <= 0:
+    if layer.in_order:
+        return context.decline("a dynamic-range layer depends on the order of its sum")
+    if layer.beta <= 0:
         return None
     snippet = render_function(
         "simd_float/softmax.c.j2", "softmax", simd_set_of(context), layer=layer

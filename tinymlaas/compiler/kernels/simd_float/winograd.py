@@ -164,7 +164,8 @@ def kernel(
     )
     plane = padded_input_layout(whole_patches, depth - g.channels, copied=True)
     # The weights have the taps of each channel together, so that they are read as one stream.
-    direct = describe_product(layer, g, plane, replace(tile, rows=min(tile.rows, _DIRECT_ROWS)))
+    short_tile = replace(tile, rows=min(tile.rows, _DIRECT_ROWS))
+    direct = describe_product(layer, g, plane, short_tile, context)
     taps = ((g.channels, 1), (3, plane.step), (3, g.channels))
     convolve = replace(direct, taps=taps).render(vectors)
     by_channel = replace(layer, weights=layer.weights.transpose(0, 3, 1, 2))
