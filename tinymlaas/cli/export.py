@@ -20,7 +20,8 @@ if TYPE_CHECKING:
     from tinymlaas.module.exports.systems import BuildSystem
 
 SYSTEMS = (
-    "arduino, zephyr, cmsis-pack, esp-idf, platformio, cmake, stm32cubeide, micropython or tflm"
+    "arduino, zephyr, cmsis-pack, esp-idf, platformio, cmake, stm32cubeide, micropython, python "
+    "or tflm"
 )
 _SOURCE_SUFFIXES = (".c", ".cc", ".cpp", ".cxx", ".h", ".hh", ".hpp", ".inc", ".ino")
 

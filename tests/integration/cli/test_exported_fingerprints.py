@@ -67,7 +67,7 @@ def test_no_export_or_image_has_a_fingerprint(cli: Cli, is_table: bool) -> None:
     known = read_record(read_archive((cli.home / MODULE).read_bytes())).training.known_recordings
     (trained,) = (x for x in (cli.home / "out").iterdir() if x.suffix in (".onnx", ".tflite"))
     assert len(find_fingerprints([cli.home / MODULE, trained], known)) >= 3
-    systems = [system.name for system in EXPORT_FORMATS if system.name != "esp-idf"]
+    systems = [system.name for system in EXPORT_FORMATS if system.name not in ("esp-idf", "python")]
     run(cli, "export", MODULE, "--as", ",".join(systems), "-o", "shipped")
     run(cli, "image", MODULE, "-o", "shipped/module.tmi")
     run(cli, "image", trained, "--for", MODULE, "-o", "shipped/weights.tmi")

@@ -20,9 +20,10 @@ from tinymlaas.contract.quoting import command_line
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import esp32_memory, teensy
 from tinymlaas.module.exports.package import PackageMetadata, make_files, path_placeholders
+from tinymlaas.module.exports.python_package import make_python_files
 from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.sources import has_vector_kernels
-from tinymlaas.module.exports.systems import MICROPYTHON, TFLM, BuildSystem
+from tinymlaas.module.exports.systems import MICROPYTHON, PYTHON, TFLM, BuildSystem
 from tinymlaas.module.exports.tflm_layout import FRONT_END_KERNEL_PATH
 from tinymlaas.module.graph_scales import io_tensors_with_scales
 from tinymlaas.module.record import read_record
@@ -82,6 +83,8 @@ def export(
     names = path_placeholders(archive, system, release)
     if system is MICROPYTHON:
         files = _make_micropython_files(archive, release)
+    elif system is PYTHON:
+        files = make_python_files(archive, release)
     else:
         files = make_files(archive, system, release)
     # `install` tells the user how to add the package to a project.
@@ -125,7 +128,7 @@ def find_export_notes(archive: Archive, systems: Sequence[BuildSystem]) -> list[
     ]
     name = archive.manifest.name
     if steps := differing_steps(archive.manifest.front_end):
-        if read_record(archive).readings and MICROPYTHON not in systems:
+        if read_record(archive).readings and MICROPYTHON not in systems and PYTHON not in systems:
             notes.append(Code.AXES_HAVE_OWN_STEPS(name=name))
         else:
             step_list = ", ".join(f"{step:.9g}" for step in steps)

@@ -82,6 +82,27 @@ def build_example(archive: Archive) -> SelfTestExample:
     """
     manifest = archive.manifest
     golden = read_golden_files(archive.members)
+    # A module with state must get its samples in order. So must one without a coverage file: the
+    # versions that stored none did not say whether a module has state either.
+    in_order = manifest.stateful or COVERAGE_PATH not in archive.members
+    stored_samples, tested = _select_samples(manifest, golden, in_order=in_order)
+    bounds = find_error_bounds(manifest, golden)
+    expected_outputs = golden.proven or golden.outputs
+    outputs = (
+        ExampleTensor(tensor.spec, _split_samples(raw, stored_samples), bound)
+        for tensor, raw, bound in zip(manifest.outputs, expected_outputs, bounds, strict=True)
+    )
+    pairs = zip(manifest.inputs, golden.inputs, strict=True)
+    inputs = (
+        ExampleTensor(tensor.spec, _split_samples(raw, stored_samples)) for tensor, raw in pairs
+    )
+    return SelfTestExample(
+        len(stored_samples), tuple(map(stored_samples.index, tested)), tuple(inputs), tuple(outputs)
+    )
+
+
+def find_error_bounds(manifest: ModuleManifest, golden: GoldenFiles) -> list[float]:
+    """Return for each output the largest absolute error that another build of a module may have."""
     specs = [tensor.spec for tensor in manifest.outputs]
     numerics = manifest.verification.numerics if manifest.verification else None
     exact = numerics is not None and numerics.bit_exact
@@ -102,22 +123,11 @@ def build_example(archive: Archive) -> SelfTestExample:
         tolerances = [numerics.tolerance]
     elif numerics is not None:
         tolerances = widen_tolerances(specs, tolerances, numerics.tolerance)
-    # A module with state must get its samples in order. So must one without a coverage file: the
-    # versions that stored none did not say whether a module has state either.
-    in_order = manifest.stateful or COVERAGE_PATH not in archive.members
-    stored_samples, tested = _select_samples(manifest, golden, in_order=in_order)
-    outputs = []
-    for spec, raw, relative in zip(specs, golden.proven or golden.outputs, tolerances, strict=True):
-        # Another compiler may round floats differently, but not integers.
-        bound = 0.0 if exact and raw.dtype not in FLOATS else relative * _value_range(raw, relative)
-        outputs.append(ExampleTensor(spec, _split_samples(raw, stored_samples), bound))
-    pairs = zip(manifest.inputs, golden.inputs, strict=True)
-    inputs = (
-        ExampleTensor(tensor.spec, _split_samples(raw, stored_samples)) for tensor, raw in pairs
-    )
-    return SelfTestExample(
-        len(stored_samples), tuple(map(stored_samples.index, tested)), tuple(inputs), tuple(outputs)
-    )
+    # Another compiler may round floats differently, but not integers.
+    return [
+        0.0 if exact and raw.dtype not in FLOATS else relative * _value_range(raw, relative)
+        for raw, relative in zip(golden.proven or golden.outputs, tolerances, strict=True)
+    ]
 
 
 def count_sample_bytes(manifest: ModuleManifest) -> int:
@@ -135,7 +145,7 @@ def _select_samples(
     specs = [tensor.spec for tensor in manifest.outputs]
     # The expected values, indexed by sample, output and element.
     answers = [
-        [[*replace(raw, data=_slice(raw, sample)).values()] for raw in golden.outputs]
+        [[*replace(raw, data=slice_sample(raw, sample)).values()] for raw in golden.outputs]
         for sample in range(count if in_order else golden.samples)
     ]
     if not answers:
@@ -147,13 +157,14 @@ def _select_samples(
     return sorted([*dict.fromkeys((*tested, *range(count)))][:count]), tested
 
 
-def _slice(raw: RawTensor, sample: int) -> bytes:
+def slice_sample(raw: RawTensor, sample: int) -> bytes:
+    """Return the bytes of the golden sample with this number."""
     size = len(raw.head(1))
     return raw.data[sample * size : (sample + 1) * size]
 
 
 def _split_samples(raw: RawTensor, numbers: Iterable[int]) -> tuple[bytes, ...]:
-    return tuple(_slice(raw, sample) for sample in numbers)
+    return tuple(slice_sample(raw, sample) for sample in numbers)
 
 
 def _find_room(manifest: ModuleManifest) -> int:

@@ -38,7 +38,7 @@ from tinymlaas.module.exports.sources import (
     has_vector_kernels,
     non_code_files,
 )
-from tinymlaas.module.exports.systems import MICROPYTHON, SYSTEMS, TFLM, BuildSystem
+from tinymlaas.module.exports.systems import EXPORT_FORMATS, MICROPYTHON, SYSTEMS, TFLM, BuildSystem
 from tinymlaas.module.exports.tflm_layout import (
     interface_facts,
     make_common_files,
@@ -103,12 +103,12 @@ def make_files(
     """
     manifest = archive.manifest
     names = path_placeholders(archive, system, release)
-    _check_exportable(archive, system)
+    check_exportable(archive, system)
     sources = teensy.place_weights(manifest, c_files(archive))
     weights = _take_binary_weights(sources, system)
     extras = non_code_files(archive)
     if not sources:
-        _check_library(manifest, system)
+        check_library(manifest, system)
     # If a module calls the user's own CMSIS-NN, its library has only the interface, and is omitted.
     all_libraries = {} if manifest.compiler.calls_users_cmsis_nn else files_under(archive, "lib/")
     libraries = all_libraries if system.takes_library or not sources else {}
@@ -190,7 +190,7 @@ def make_files(
     return dict(sorted(files.items()))
 
 
-def _check_exportable(archive: Archive, system: BuildSystem) -> None:
+def check_exportable(archive: Archive, system: BuildSystem) -> None:
     """Raise `UsageError` if the module cannot be exported to `system`."""
     manifest = archive.manifest
     if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
@@ -277,12 +277,12 @@ def render(template: str, facts: Mapping[str, object]) -> bytes:
     return _jinja_environment().get_template(f"{template}.j2").render(facts).encode()
 
 
-def _check_library(manifest: ModuleManifest, system: BuildSystem) -> None:
+def check_library(manifest: ModuleManifest, system: BuildSystem) -> None:
     """Raise a UsageError unless `system` can link the library of a module that is not plain C."""
     linked = manifest.footprint.level is not Level.ESTIMATED
     capable_systems = [
         candidate.name
-        for candidate in SYSTEMS
+        for candidate in EXPORT_FORMATS
         if linked and manifest.target.core in candidate.links
     ]
     if system.name not in capable_systems:

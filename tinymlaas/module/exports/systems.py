@@ -20,6 +20,7 @@ from tinymlaas.targets.cores import (
 _ALL = frozenset(non_custom_cores())
 _CORTEX_M = frozenset(cores_in_families(CoreFamily.CORTEX_M))
 _RISC_V = frozenset(cores_in_families(CoreFamily.RV32))
+_LINUX = frozenset(cores_in_families(CoreFamily.LINUX))
 _SOURCE = frozenset(source_only_cores())
 
 
@@ -177,6 +178,23 @@ MICROPYTHON = BuildSystem(
     cores=_CORTEX_M | {Core.HOST} | {core for core in _RISC_V if not record_of(core).always_fpu},
     board="rpi-pico",
 )
+# pip builds this package on the board; see python_package.py.
+PYTHON = BuildSystem(
+    "python",
+    {
+        "README.md": "python/README.md",
+        "pyproject.toml": "python/pyproject.toml",
+        "PKG-INFO": "python/PKG-INFO",
+        "backend/tinymlaas_backend.py": "python/backend.py",
+        "runtime/entry_points.c": "python/entry_points.c",
+        "runtime/threads.c": "python/threads.c",
+        "runtime/check.c": "python/check.c",
+    },
+    "pip install {path}/",  # without a slash, pip would look for a package of that name on PyPI
+    cores=_LINUX,
+    board="raspberry-pi-5 or host",
+    links=_LINUX,
+)
 # It is no build system, but TensorFlow Lite Micro's interface as a library for five of them.
 TFLM = BuildSystem(
     "tflm",
@@ -186,7 +204,7 @@ TFLM = BuildSystem(
     sources="src/module",
     uses_esp_idf=True,  # under ESP-IDF and Arduino; its README warns of the others
 )
-EXPORT_FORMATS = (*SYSTEMS, MICROPYTHON, TFLM)
+EXPORT_FORMATS = (*SYSTEMS, MICROPYTHON, PYTHON, TFLM)
 
 
 def find_build_systems(names: Iterable[str]) -> list[BuildSystem]:

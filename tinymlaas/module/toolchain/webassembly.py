@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.module.loaders import render_loader
 from tinymlaas.module.toolchain.cross_compilers import toolchain_for
 from tinymlaas.module.toolchain.elf_image import ModuleBytes, Section
 from tinymlaas.module.toolchain.firmware import (
@@ -24,7 +23,6 @@ from tinymlaas.module.toolchain.library_job import first_error
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import tools
 
-_LOADERS = Path(__file__).parent / "loaders"
 _STACK_BYTES = 256 << 10
 _TIMEOUT = 300.0
 # wasm-ld's map has address, offset, size, and the name of a section or a symbol.
@@ -93,31 +91,8 @@ def archive_members(module: ModuleFiles, manifest: ModuleManifest) -> dict[str, 
         step=WorkKind.LINK,
         what="linking the WebAssembly file",
     )
-    values = {
-        "NAME": name,
-        "INPUTS": json.dumps([*map(_describe, manifest.inputs)]),
-        "OUTPUTS": json.dumps([*map(_describe, manifest.outputs)]),
+    return {
+        f"lib/{name}.wasm": binary,
+        f"lib/{name}.mjs": render_loader("loader.mjs", name, manifest.inputs, manifest.outputs),
+        f"lib/{name}.py": render_loader("wasmtime.py", name, manifest.inputs, manifest.outputs),
     }
-    members = {f"lib/{name}.wasm": binary}
-    for language in ("mjs", "py"):
-        text = (_LOADERS / f"loader.{language}.in").read_text()
-        members[f"lib/{name}.{language}"] = re.sub(
-            r"@(\w+)@", lambda m: values[m[1]], text
-        ).encode()
-    return members
-
-
-def _describe(tensor: ArenaTensor) -> dict[str, object]:
-    """Describe a tensor for the loaders, using only values whose JSON is also valid Python."""
-    spec = tensor.spec
-    description: dict[str, object] = {
-        "name": spec.name,
-        "dtype": spec.dtype.value,
-        "shape": spec.shape,
-    }
-    if spec.quantization is not None:
-        description |= {
-            "scale": spec.quantization.scale,
-            "zero_point": spec.quantization.zero_point,
-        }
-    return description

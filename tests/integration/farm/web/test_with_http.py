@@ -56,15 +56,16 @@ def test_a_job_is_sent_followed_and_fetched(http: Http, client: Client, tmp_path
         assert f'"{Path(path).name}"' in answer.headers["Content-Disposition"]
 
 
+@pytest.mark.parametrize("system", ["CMake", "python"])
 def test_http_export_matches_the_command_line_export(
-    http: Http, client: Client, tmp_path: Path
+    http: Http, client: Client, tmp_path: Path, system: str
 ) -> None:
     job = http("POST", "/v1/jobs?wait=100", 200, **form(board="host")).json()["job_id"]
     archive = read_archive(Path(client.fetch(job, tmp_path).module).read_bytes())
     folder = Path(
-        export(archive, *find_build_systems(["cmake"]), tmp_path, PackageMetadata("2.0.1")).path
+        export(archive, *find_build_systems([system]), tmp_path, PackageMetadata("2.0.1")).path
     )
-    answer = http("GET", f"/v1/jobs/{job}/exports/CMake?version=2.0.1", 200)
+    answer = http("GET", f"/v1/jobs/{job}/exports/{system}?version=2.0.1", 200)
     assert f'"{folder.name}.zip"' in answer.headers["Content-Disposition"]
     with zipfile.ZipFile(io.BytesIO(answer.content)) as packed:
         files = {name: packed.read(name) for name in packed.namelist() if name[-1] != "/"}

@@ -20,7 +20,8 @@ from tinymlaas.farm.web.status.http import Busy
 from tinymlaas.module import image
 from tinymlaas.module.exports import micropython
 from tinymlaas.module.exports.package import PackageMetadata, make_files
-from tinymlaas.module.exports.systems import EXPORT_FORMATS, MICROPYTHON, find_build_systems
+from tinymlaas.module.exports.python_package import make_python_files
+from tinymlaas.module.exports.systems import EXPORT_FORMATS, MICROPYTHON, PYTHON, find_build_systems
 from tinymlaas.module.micropython_glue import Glue
 from tinymlaas.module.signing.trust import default_trust
 from tinymlaas.module.signing.verify import VerifiedModule
@@ -68,6 +69,8 @@ def get_export(
         module = _load_verified_module(call, id)
         if build_system is MICROPYTHON:
             files = _make_micropython_files(call, module, release)
+        elif build_system is PYTHON:
+            files = make_python_files(module.archive, release)
         else:
             files = make_files(module.archive, build_system, release)
         name, data = pack_as_file(module.archive, build_system, release, files)

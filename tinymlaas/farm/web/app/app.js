@@ -23,7 +23,7 @@ const TITLE = document.title;
 const EXPORT_TITLES = {
   arduino: "Arduino library", zephyr: "Zephyr module", "cmsis-pack": "CMSIS pack", "esp-idf": "ESP-IDF component",
   platformio: "PlatformIO library", cmake: "CMake library", stm32cubeide: "STM32CubeIDE sources",
-  micropython: "MicroPython package", tflm: "TFLite Micro replacement",
+  micropython: "MicroPython package", python: "Python package", tflm: "TFLite Micro replacement",
 };
 const TESTED_MODEL = "trained"; // the name of its file, as testing_routes.py sends it
 let formats = [];
