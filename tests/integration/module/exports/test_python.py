@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import os
 import platform
-import runpy
 import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
-from types import SimpleNamespace
+from types import ModuleType
 
 import numpy as np
 import pytest
@@ -38,6 +38,7 @@ _CLASSES = ["cat", 'quote"\\', "größe", "@NAME@"]
 _IMAGES = np.random.default_rng(0).normal(size=(6, 1, 16, 24, 32)).astype(np.float32)
 _COUNT_THREADS = """
 import os, numpy as np, net
+net._MIN_SHARED_SECONDS = 0
 def count_new_threads(**arguments):
     before = len(os.listdir("/proc/self/task"))
     model = net.Model(**arguments)
@@ -70,12 +71,16 @@ def _run_pip(*arguments: str | Path, **variables: str) -> subprocess.CompletedPr
     )
 
 
-def _install(package: Path, name: str = "net") -> SimpleNamespace:
-    """Install `package` into the folder ``site`` beside it, and return its names."""
+def _install(package: Path, name: str = "net") -> ModuleType:
+    """Install `package` into the folder ``site`` beside it, and import it."""
     site = package.with_name("site")
     pip = _run_pip("install", package, "--target", site)
     assert pip.returncode == 0, pip.stderr
-    return SimpleNamespace(**runpy.run_path(str(site / name / "__init__.py")))
+    spec = spec_from_file_location(name, site / name / "__init__.py")
+    module = module_from_spec(spec)
+    spec.loader.exec_module(module)
+    module._MIN_SHARED_SECONDS = 0  # so that the use of threads does not depend on the clock
+    return module
 
 
 def _compile(user: Cli, folder: Path, model: bytes, *options: str) -> Path:
@@ -101,7 +106,7 @@ def package(user: Cli, tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture(scope="module")
-def net(package: Path) -> SimpleNamespace:
+def net(package: Path) -> ModuleType:
     return _install(package)
 
 
@@ -125,14 +130,17 @@ def test_python_threads_may_share_a_model_or_have_their_own(net) -> None:
 
 
 @pytest.mark.usefixtures("net")
-def test_threads_follow_the_argument_or_else_the_affinity(package) -> None:
+def test_threads_follow_the_models_size_the_argument_and_the_affinity(package) -> None:
     script = f"""{_COUNT_THREADS}
+net._MIN_SHARED_SECONDS = 1e9  # every model is small
+print(count_new_threads(threads=2))
+net._MIN_SHARED_SECONDS = 0
 print(count_new_threads(threads=1), count_new_threads(threads=3), count_new_threads(threads=2))
 os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
 print(net.Model().threads)
 """
     printed = run(sys.executable, "-c", script, cwd=package.with_name("site"))
-    assert printed.split() == ["0", "2", "0", "1"]
+    assert printed.split() == ["0", "0", "2", "0", "1"]
 
 
 @pytest.mark.parametrize(("limit", "threads"), [("max 100000", 8), ("250000 100000", 3)])
@@ -172,12 +180,12 @@ def test_wrong_arguments_are_refused_and_other_forms_of_an_input_are_not(net) ->
             net.Model(threads=threads)
 
 
-def test_export_needs_a_linux_board_and_avoids_pythons_own_names(modules: Modules) -> None:
+def test_export_needs_a_linux_board_and_avoids_pythons_own_names(package, modules: Modules) -> None:
     with pytest.raises(UsageError, match="raspberry-pi-5 or host"):
         make_python_files(read_archive(modules("digits").read_bytes()), PackageMetadata())
-    archive = read_archive(modules("digits", "host").read_bytes())
+    archive = read_archive(package.with_name("net-host.zip").read_bytes())
     for name in ("json", "lambda", "numpy"):
-        members = {path.replace("digits", name): data for path, data in archive.members.items()}
+        members = {path.replace("net", name): data for path, data in archive.members.items()}
         manifest = archive.manifest.model_copy(update={"name": name})
         renamed = replace(archive, manifest=manifest, members=members)
         files = make_python_files(renamed, PackageMetadata())
@@ -233,7 +241,7 @@ def test_each_instance_keeps_its_own_state_until_it_is_reset(user: Cli, tmp_path
     state = n("Tanh", n("Add", "x", "h"))
     model = n.model(n("Neg", state), state)
     net = _install(_compile(user, tmp_path, model, "--state", f"h={state}"))
-    first, second = net.Model(), net.Model()
+    first, second = net.Model(threads=2), net.Model()
     steps = np.random.default_rng(0).normal(size=(5, 1, 4))
     for _ in range(2):
         expected = np.zeros((1, 4))
