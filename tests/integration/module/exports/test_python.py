@@ -62,6 +62,23 @@ for _ in range(10):
         os._exit(0 if is_right else 1)
     assert os.waitpid(child, 0)[1] == 0
 """
+# No iteration ends until four run at once, and most of the threads' own shares are empty.
+_MEETING = """
+#include <pthread.h>
+#include <unistd.h>
+void tinymlaas_python_limit_threads(int threads);
+int main(void) {
+  pthread_barrier_t meeting;
+  pthread_barrier_init(&meeting, NULL, 4);
+  tinymlaas_python_limit_threads(4);
+  alarm(60);
+  for (int turn = 0; turn < 20; turn++) {
+#pragma omp parallel for
+    for (int i = 0; i < 4; i++) pthread_barrier_wait(&meeting);
+    usleep(turn % 2 * 2000); /* the helpers fall asleep */
+  }
+}
+"""
 
 
 def _run_pip(*arguments: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
@@ -155,6 +172,13 @@ def test_default_threads_stay_within_a_containers_quota(net, monkeypatch, limit,
 @pytest.mark.usefixtures("net")
 def test_child_of_a_fork_runs_with_threads_of_its_own(package) -> None:
     run(sys.executable, "-c", _FORK, cwd=package.with_name("site"))
+
+
+def test_all_threads_join_a_loop_with_few_iterations(package, tmp_path: Path) -> None:
+    (tmp_path / "meeting.c").write_text(_MEETING)
+    run("gcc", "-fopenmp", "-c", "meeting.c", cwd=tmp_path)
+    run("gcc", "meeting.o", package / "runtime/threads.c", "-pthread", "-lm", cwd=tmp_path)
+    run(tmp_path / "a.out")
 
 
 def test_wrong_arguments_are_refused_and_other_forms_of_an_input_are_not(net) -> None:
