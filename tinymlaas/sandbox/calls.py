@@ -165,6 +165,7 @@ class JobOptions(TypedDict):
     what: str  # the step's name for error messages
     log: NotRequired[Path]  # file for the job's output
     seconds: NotRequired[float | None]  # wall-clock limit, if less than the step's
+    min_seconds: NotRequired[float]  # raises the step's default limits on time to this
     files: NotRequired[int | None]  # bytes of files, in place of the step's default limit
     readable: NotRequired[Sequence[Path]]  # folders that are visible to the job
     preload: NotRequired[Sequence[str]]  # heavy modules; jobs with the same ones share a zygote
@@ -253,10 +254,16 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
 
 
 def _adjust_limits(limits: Limits, job: JobOptions) -> Limits:
-    """Return the step's `limits` as `job` asks; a limit of files that the user has set stays."""
+    """Return the step's `limits` as `job` asks; none that the user has set is raised."""
+    defaults = DEFAULTS[job["step"]]
+    min_seconds = int(job.get("min_seconds", 0))
+    if limits.seconds == defaults.seconds:
+        limits = replace(limits, seconds=max(limits.seconds, min_seconds))
+    if limits.cpu == defaults.cpu:
+        limits = replace(limits, cpu=max(limits.cpu, min_seconds))
     if (seconds := job.get("seconds")) is not None:
         limits = replace(limits, seconds=min(int(seconds) or 1, limits.seconds))
-    if (files := job.get("files")) and limits.files == DEFAULTS[job["step"]].files:
+    if (files := job.get("files")) and limits.files == defaults.files:
         limits = replace(limits, files=files)
     return limits
 

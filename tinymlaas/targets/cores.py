@@ -363,6 +363,11 @@ def family_of(core: Core) -> CoreFamily:
     return _RECORDS_BY_NAME[core].family
 
 
+def runs_in_qemu_user(core: Core) -> bool:
+    """Return whether this machine simulates the Linux programs of a CPU core."""
+    return (_RECORDS_BY_NAME[core].runner or "").startswith("qemu")
+
+
 def non_custom_cores() -> tuple[Core, ...]:
     """Return all CPU cores except `custom`, the placeholder for a vendor's own core."""
     return tuple(core for core in Core if family_of(core) is not CoreFamily.CUSTOM)

@@ -128,7 +128,10 @@ def describe_coverage(coverage: Coverage) -> str:
         first += " and float64"
     second = f"; {other_references[0]} is the second reference" if other_references else ""
     weakly = "weakly, " if coverage.weak else ""
-    parts = [f"{weakly}on {coverage.inputs:,} inputs{samples_suffix} against {first}{second}"]
+    inputs = f"{coverage.inputs_on_target:,} inputs{samples_suffix}"
+    parts = [f"{weakly}on {inputs} against {first}{second}"]
+    if coverage.inputs_on_host:
+        parts.append(describe_host_inputs(coverage.inputs_on_host))
     if coverage.rms_error:
         parts.append(f"an RMS error of {format_error(coverage.rms_error, None)}")
     if coverage.tensors:
@@ -142,6 +145,11 @@ def describe_coverage(coverage: Coverage) -> str:
             f"{coverage.searched:,} candidate test inputs ran only in the reference, on the host"
         )
     return "; ".join(parts)
+
+
+def describe_host_inputs(count: int) -> str:
+    """Say that `count` further test inputs ran only in a build for the host."""
+    return f"{count:,} more only in a build for the host"
 
 
 def best_candidate(result: CompileResult) -> CandidateReport | None:

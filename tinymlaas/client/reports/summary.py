@@ -403,6 +403,8 @@ def _describe_verification(report: CandidateReport) -> str:
             match += f" (RMS {report_text.format_error(coverage.rms_error, None)})"
     level = f", {report.level}" if report.level else ""
     layers = "; its layers only on the host" if coverage and coverage.layers_on_host else ""
+    if coverage and coverage.inputs_on_host:
+        layers = f"; {report_text.describe_host_inputs(coverage.inputs_on_host)}"
     if coverage and coverage.outputs_only:
         layers = "; a mixed model, judged by its outputs only"
     run_by = f" by the compiler {report.chip.run_by}" if report.chip and report.chip.run_by else ""
@@ -423,7 +425,7 @@ def _coverage_text(coverage: Coverage | None) -> str:
         return ""
     samples_suffix = f" and {coverage.samples:,} of your samples" if coverage.samples else ""
     weakly = "weakly, " if coverage.weak else ""
-    return f", {weakly}on {coverage.inputs:,} test inputs{samples_suffix}"
+    return f", {weakly}on {coverage.inputs_on_target:,} test inputs{samples_suffix}"
 
 
 def _describe_run_and_error(report: CandidateReport) -> str:

@@ -82,6 +82,8 @@ class Coverage(Model):
 
     # The number of generated inputs.
     inputs: int
+    # Those of them that ran only in a build of the module's sources for the host.
+    inputs_on_host: int = omittable(0)
     # The number of the user's samples.
     samples: int = 0
     # Those of both for which rounding or an overflow decides the outputs.
@@ -114,6 +116,11 @@ class Coverage(Model):
     outputs_only: bool = omittable(False)
     # The worst output's RMS error, as a share of its range, if the module is only near.
     rms_error: float | None = omittable(None)
+
+    @property
+    def inputs_on_target(self) -> int:
+        """The number of generated inputs that the module itself ran."""
+        return self.inputs - self.inputs_on_host
 
     def weighed(self) -> Coverage:
         """Return a copy in which `weak` says whether a wrong module could have passed."""

@@ -181,6 +181,10 @@ class Verification(Model):
     numerics: Numerics
     # Locates a difference that rounding does not explain.
     layers: Layers | None = None
+    # If not all test inputs ran on `machine`, those that did. `numerics` covers only these.
+    inputs_on_machine: int = omittable(0)
+    # The other test inputs, which passed in a build of the module's sources for the host.
+    inputs_on_host: int = omittable(0)
     # The time of one inference on a board.
     milliseconds: float | None = omittable(None)
     # The cycles of one inference on a board, with warm caches.

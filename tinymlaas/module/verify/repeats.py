@@ -26,6 +26,8 @@ _GARBAGE = {
     0xFF: "NaNs (bytes 0xFF)",
     0x7F: "huge numbers (bytes 0x7F)",
 }
+GARBAGE_ORDERS = tuple(FILL | garbage for garbage in _GARBAGE)
+"""The orders that fill the arena with each kind of garbage."""
 
 
 @dataclass(frozen=True)
@@ -76,8 +78,8 @@ def plan_fills(samples: int) -> list[int]:
 
     A module without state that reads this garbage then differs from its reference.
     """
-    fills = [FILL | garbage for garbage in _GARBAGE][: max(samples - 1, 0)]
-    return [0] * (samples - len(fills)) + fills
+    fills = GARBAGE_ORDERS[: max(samples - 1, 0)]
+    return [*[0] * (samples - len(fills)), *fills]
 
 
 def _make_repeat_sequence(numbers: Sequence[int], order: int, fault: str) -> list[Repeat]:

@@ -55,7 +55,7 @@ from tinymlaas.module.verify.split_run import run_in_parts
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.shared_calls import call_shared
 from tinymlaas.targets.core_record import CoreFamily
-from tinymlaas.targets.cores import family_of, record_of
+from tinymlaas.targets.cores import family_of, record_of, runs_in_qemu_user
 from tinymlaas.targets.machines import Machine
 from tinymlaas.targets.simulator_choice import UNICORN
 from tinymlaas.targets.xtensa import target_of_library
@@ -63,6 +63,8 @@ from tinymlaas.targets.xtensa import target_of_library
 __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
 
 _DEFAULT_TIMEOUT = 300.0
+_LINK_SECONDS = 120.0  # that a sandbox job gets beyond its program's timeout
+_MAX_SECONDS_PER_MAC = 60e-9  # qemu-user takes 7 to 18 ns in floats, on an idle processor
 # Bytes on each side of the arena. The small cores have little RAM to spare.
 _GUARD = 256
 _SMALL_GUARD = 16
@@ -98,6 +100,7 @@ def run_module(
     *,
     cache: Path | None = None,
     timeout: float = _DEFAULT_TIMEOUT,
+    macs: int = 0,
     layers: tuple[CompiledLayer, ...] | None = None,
     sequence: bool = True,
     thorough: bool = False,
@@ -107,13 +110,15 @@ def run_module(
     trace_all: bool = False,
     arena_samples: Collection[int] = (),
     skip_repeats: bool = False,
+    garbage: Sequence[int] | None = None,
     bound_stack: bool = False,
     on_first_sample: Callable[[JobResult], None] = lambda _: None,
 ) -> RunResult:
     """Run ``lib<name>.a`` on `samples`, each with one array per input, on the core of `target`.
 
     `timeout` (seconds) limits one run of the program, and begins anew with each output that a
-    simulator writes. The sandbox's limits apply to the whole.
+    simulator writes. The sandbox's limits apply to the whole. In qemu-user both grow with the
+    `macs` of an inference.
     `cache` keeps harness objects between calls. No process and no file is left behind. If
     `layers` is given, even as an empty tuple, the first sample is traced for the cycle model. With
     `slow_arena` the trace also counts accesses to the arena. With `trace_all`, every sample is
@@ -127,6 +132,7 @@ def run_module(
     `instructions` and `stack_bytes` are those of the first five samples.
     With `skip_repeats`, only a module with state repeats any; the caller must check all outputs.
     Any other then runs in parts, and `on_first_sample` gets the result of the first one early.
+    With `garbage`, the orders that fill the arena before each sample, it runs in one piece instead.
     The result has the arena after each sample whose index is in `arena_samples`; see
     `can_show_arena`. With `bound_stack`, the result's `stack` has a bound where the code gives one.
 
@@ -141,6 +147,8 @@ def run_module(
     if reason is not None:
         raise CannotSimulate(reason)
     check_installed(target.core)
+    if runs_in_qemu_user(target.core):
+        timeout = max(timeout, _MAX_SECONDS_PER_MAC * macs * len(samples))
     target = target.without_memory()  # a machine has its own, so boards share the run
     inputs = tuple(tensor.spec for tensor in boundary.inputs)
     outputs = tuple(tensor.spec for tensor in boundary.outputs)
@@ -162,7 +170,7 @@ def run_module(
     fills = [0] * len(samples)
     has_independent_samples = thorough and skip_repeats and not stateful and bool(samples)
     if has_independent_samples:
-        fills = repeats.plan_fills(len(samples))
+        fills = repeats.plan_fills(len(samples)) if garbage is None else list(garbage)
     elif thorough:
         is_slow_simulator = (
             target.accelerator in ETHOS_U or family_of(target.core) is CoreFamily.MSP430
@@ -198,7 +206,8 @@ def run_module(
         bounds_stack=bound_stack and can_bound_stack(target.core) and not target.accelerator,
     )
     run = partial(_run_in_sandbox, arena_bytes=boundary.arena.size)
-    job_result = run_in_parts(job, run, on_first_sample) if has_independent_samples else run(job)
+    is_split = has_independent_samples and garbage is None
+    job_result = run_in_parts(job, run, on_first_sample) if is_split else run(job)
     # Decode and check the harness's output.
     saved_arena = b""
     if arena is not None:
@@ -223,6 +232,7 @@ def _run_in_sandbox(job: RunJob, arena_bytes: int) -> JobResult:
         tools=_tool_versions(job),
         step=WorkKind.SIMULATE,
         what="running the module",
+        min_seconds=job.timeout + _LINK_SECONDS,
         hears=make_input_counter(_list_output_ends(job, arena_bytes)),
     )
 

@@ -107,6 +107,7 @@ class RunResult:
         sample_work: The work of all samples, if all were traced.
         stack: The use of the stack. It covers all samples, also where `stack_bytes` covers only the
             golden ones.
+        samples_on_host: How many samples ran in a build for the host, and not on `machine`.
     """
 
     outputs: tuple[tuple[Array, ...], ...]
@@ -127,6 +128,7 @@ class RunResult:
     arenas: tuple[bytes, ...] = ()
     sample_work: SampleWork | None = None
     stack: StackUse | None = None
+    samples_on_host: int = 0
 
 
 @dataclass(frozen=True)

@@ -89,12 +89,14 @@ class Reference:
     """Test inputs with the reference runtime's outputs, and a second runtime's for a few.
 
     `inner_arrays` are the first one's tensors between layers; see `inner`.
+    A module stores the first `golden_count` inputs.
     """
 
     facts: ReferenceInfo
     vectors: Vectors
     second: tuple[Array, ...] = ()
     inner_arrays: tuple[Array, ...] = ()
+    golden_count: int = GOLDEN_SAMPLES
 
     @property
     def inner(self) -> InnerTensors:
@@ -112,7 +114,7 @@ class Reference:
     @property
     def golden(self) -> Vectors:
         """The first few test inputs and outputs, which a module stores as golden vectors."""
-        return self.vectors.select(slice(GOLDEN_SAMPLES))
+        return self.vectors.select(slice(self.golden_count))
 
     @property
     def samples(self) -> list[list[Array]]:
@@ -338,7 +340,7 @@ def _with_fallbacks(ask: Callable[[Effort], GoldenVectors], *efforts: Effort) ->
 
 
 def _max_samples(summary: ModelSummary) -> int:
-    return GOLDEN_SAMPLES + budget.extra_count(summary)
+    return GOLDEN_SAMPLES + budget.extra_count(summary) + budget.contrast_count(summary)
 
 
 def _validate_reference(

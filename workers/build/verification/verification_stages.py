@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from weakref import WeakValueDictionary
 
@@ -56,6 +57,7 @@ from tinymlaas.targets.cores import family_of
 from tinymlaas.targets.xtensa import explain_stand_in
 from tinymlaas.workers.build.compiling.job_limits import check_footprint_within
 from tinymlaas.workers.build.compiling.vendor_chip import reported_footprint
+from tinymlaas.workers.build.verification import core_and_host
 from tinymlaas.workers.build.verification.accelerator_work import add_accelerator_cycles
 from tinymlaas.workers.build.verification.arena_comparison import ArenaView
 from tinymlaas.workers.build.verification.disputed_outputs import blame_the_file_if_disputed
@@ -211,7 +213,7 @@ class VerificationStages:
         except CannotLink as error:
             footprint = object_footprint(library, compiled, task.target)
             return LinkAndRunOutcome(footprint, remark=str(error))
-        return self._simulate_and_verify(files, compiled, library, footprint)
+        return self._simulate_and_verify(files, output, library, footprint)
 
     def _test_inputs(self, reference: Reference) -> list[list[Array]]:
         """Return the inputs to run the module on: normally all generated samples of `reference`.
@@ -337,9 +339,10 @@ class VerificationStages:
         return host_run.outputs
 
     def _simulate_and_verify(
-        self, files: ModelFiles, compiled: Compiled, library: Library, footprint: Footprint
+        self, files: ModelFiles, output: CompilerOutput, library: Library, footprint: Footprint
     ) -> LinkAndRunOutcome:
         """Run the module in a simulator, if there is one, and check its outputs and stack use."""
+        compiled = output.compiled
         reference = self._get_reference_outputs(files)
         target = self._task.target
         try:
@@ -350,7 +353,12 @@ class VerificationStages:
                 )
             view = self._make_arena_view(compiled)
             dumped_samples = view.samples_to_show(reference.inner, target)
-            simulation = self._simulate(compiled, library, footprint, reference, dumped_samples)
+            if core_and_host.can_share(self._job, compiled):
+                if core_and_host.has_fallback(library):
+                    reference = self.load_reference(files)  # it ends with an input for that
+                reference, simulation = self._share_with_host(output, library, footprint, reference)
+            else:
+                simulation = self._simulate(compiled, library, footprint, reference, dumped_samples)
         except CannotSimulate as error:
             if compiled.accelerator is not None:
                 raise UnsupportedModel(
@@ -446,6 +454,7 @@ class VerificationStages:
             compiled,
             self._test_inputs(reference),
             cache=self._cache,
+            macs=self._task.summary.macs,
             layers=tuple(
                 layer.model_copy(update={"function": renamed.get(layer.function, layer.function)})
                 for layer in compiled.layers
@@ -457,6 +466,14 @@ class VerificationStages:
             arena_samples=dumped_samples,
             slow_arena=FAST_REGION in self._task.options,
         )
+
+    def _share_with_host(
+        self, output: CompilerOutput, library: Library, footprint: Footprint, reference: Reference
+    ) -> tuple[Reference, RunResult]:
+        """Run some test inputs in the simulator, and the others on the host."""
+        self._announce("running in the simulator")
+        shared_run = core_and_host.SharedRun(self._task, output, library, reference, self._cache)
+        return shared_run.run(partial(self._report_figures, footprint, None))
 
     def _compare_with_reference(
         self,
@@ -509,6 +526,7 @@ class VerificationStages:
             return replace(
                 evidence, remark="; ".join(filter(None, (evidence.remark, _ONLY_ITSELF)))
             )
+        on_host = simulation.samples_on_host
         verification = Verification(
             level=simulation.level,
             machine=simulation.machine,
@@ -519,9 +537,12 @@ class VerificationStages:
             stack_bytes=simulation.stack_bytes,
             numerics=verdict.numerics,
             layers=verdict.layers,
+            inputs_on_machine=len(simulation.outputs) - on_host if on_host else 0,
+            inputs_on_host=on_host,
         )
+        coverage = verdict.coverage.model_copy(update={"inputs_on_host": on_host})
         return replace(
-            evidence, verification=verification, golden=verdict.golden, coverage=verdict.coverage
+            evidence, verification=verification, golden=verdict.golden, coverage=coverage
         )
 
 

@@ -31,7 +31,7 @@ def build_case(case: Case, compiler: Compiler, cache: Path, store: MemoryStore |
 def unverified(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let builds pass without a run, so that only later checks can find a fault."""
 
-    def prove(stages, files, compiled, library, footprint) -> LinkAndRunOutcome:
+    def prove(stages, files, output, library, footprint) -> LinkAndRunOutcome:
         return LinkAndRunOutcome(footprint, golden=stages._get_reference_outputs(files).golden)
 
     monkeypatch.setattr(VerificationStages, "_simulate_and_verify", prove)

@@ -269,6 +269,9 @@ def verification_table(verification: Verification) -> UncutTable:
     simulator = verification.simulator.partition(" (")[0]
     # We have only the user's word that it ran on a real board.
     table.add_row("ran on", f"{verification.machine} ({simulator or 'as stated by its user'})")
+    if verification.inputs_on_host:
+        on_host = report_text.describe_host_inputs(verification.inputs_on_host)
+        table.add_row("test inputs", f"{verification.inputs_on_machine:,} there; {on_host}")
     reference = report_text.describe_reference(verification.reference)
     table.add_row("reference", f"{reference}, {verification.samples} golden samples")
     table.add_row("max abs error", f"{numerics.max_abs_error:.3g}")

@@ -14,10 +14,10 @@ from tinymlaas.contract.device import CapabilityClass, Fpu
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompileTask
-from tinymlaas.contract.module.variants import is_slow_to_simulate
+from tinymlaas.contract.module.variants import has_convolution, is_slow_to_simulate
 from tinymlaas.contract.tensors import DType
 from tinymlaas.module.verify.reference.decisions import SOFTMAX, guess_scores_output
-from tinymlaas.targets.cores import record_of
+from tinymlaas.targets.cores import record_of, runs_in_qemu_user
 
 GOLDEN_SAMPLES = 5
 EPISODE_CALLS = 64
@@ -71,9 +71,23 @@ def count_ops(summary: ModelSummary) -> int:
 
 def runs_each_input_once(task: CompileTask) -> bool:
     """Return whether inferences take so long to simulate that no input is repeated."""
-    runner = record_of(task.target.core).runner or ""
-    is_slow_on_linux = runner.startswith("qemu") and task.summary.macs >= _MANY_LINUX_MACS
-    return is_slow_on_linux or is_slow_to_simulate(task)
+    return is_slow_on_linux(task) or is_slow_to_simulate(task)
+
+
+def is_slow_on_linux(task: CompileTask) -> bool:
+    """Return whether an inference takes seconds in the simulator of a Linux board."""
+    return runs_in_qemu_user(task.target.core) and task.summary.macs >= _MANY_LINUX_MACS
+
+
+def contrast_count(summary: ModelSummary) -> int:
+    """Return how many inputs of high contrast follow the extra ones; see `core_and_host`."""
+    is_large = summary.macs >= _MANY_LINUX_MACS
+    return int(is_large and has_convolution(summary) and is_plain_float(summary))
+
+
+def is_plain_float(summary: ModelSummary) -> bool:
+    """Return whether a model has no state, and rounds nothing to quantised values."""
+    return not (summary.quantised or summary.int8_weights or summary.stateful or summary.stream)
 
 
 def golden_input_count(summary: ModelSummary) -> int:

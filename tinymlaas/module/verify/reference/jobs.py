@@ -34,9 +34,9 @@ from tinymlaas.module.verify.reference.decisions import classify, guess_scores_o
 from tinymlaas.module.verify.reference.front_ends import find_readings, make_signals
 from tinymlaas.module.verify.reference.hints import Hints, Tracer
 from tinymlaas.module.verify.reference.inner_tensors import InnerTensors, plan_inner_tensors
-from tinymlaas.module.verify.reference.input_search import NEVER, InputSearch
+from tinymlaas.module.verify.reference.input_search import NEVER, InputSearch, Run
 from tinymlaas.module.verify.reference.onnx_hints import onnx_hints
-from tinymlaas.module.verify.reference.random_inputs import InputGenerator, Sample
+from tinymlaas.module.verify.reference.random_inputs import InputGenerator, Sample, raise_contrast
 from tinymlaas.module.verify.reference.rounding_tolerance import measure_rounding_error
 from tinymlaas.module.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.module.verify.reference.sequences import SequenceSearch, find_telling_start
@@ -127,7 +127,10 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         return _stream_test_vectors(files, summary.stream, effort)
     if not summary.inputs or not budget.extra_count(summary):
         samples = golden_inputs(summary, budget.GOLDEN_SAMPLES)
-        return _ReferenceRunner(files, None, samples[0], effort, sequence=True).run_checked(samples)
+        runner = _ReferenceRunner(files, None, samples[0], effort, sequence=True)
+        if budget.contrast_count(summary) and effort is not Effort.PLAIN:
+            samples += _try_contrast_input(samples[0], runner.open_fastest().run)
+        return runner.run_checked(samples)
     hints = find_input_hints(files)
     non_negative = effort is Effort.BOTH and needs_non_negative_inputs(files)
     generator = InputGenerator(summary, hints, non_negative=non_negative)
@@ -137,9 +140,12 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         vectors = runner.run_checked(golden)
         return replace(vectors, remark=vectors.remark or _ONLY_USUAL_INPUTS)
     watch = runner.choose_watch(golden[0])
-    search = InputSearch(summary, generator, runner.open_fastest(watch.tensor_ids).run, watch)
+    run = runner.open_fastest(watch.tensor_ids).run
+    search = InputSearch(summary, generator, run, watch)
     selection = search.choose(replace_golden=not summary.stateful)
     samples = [*selection.golden, *selection.further]
+    if budget.contrast_count(summary):
+        samples += _try_contrast_input(samples[0], lambda x: run(x)[: len(summary.outputs)])
     searched = search.calls
     if summary.stateful:
         fast_reference = runner.open_fastest(watch.only_logits().tensor_ids)
@@ -154,6 +160,15 @@ def generate_vectors(files: ModelFiles, effort: Effort) -> GoldenVectors:
         searched += episodes.calls
     needed = len(selection.golden) + selection.needed if hints.all_leaves else NEVER
     return replace(runner.run_checked(samples), needed=needed, searched=searched)
+
+
+def _try_contrast_input(typical: Sample, run: Run) -> list[Sample]:
+    """Return an input of high contrast, unless the reference has no finite outputs for it."""
+    sample = raise_contrast(typical)
+    with suppress(UnsupportedModel):
+        if all(np.isfinite(output).all() for output in run(sample)):
+            return [sample]
+    return []
 
 
 def _scaled_test_vectors(

@@ -39,6 +39,7 @@ _MAGNITUDES = (
         (500, 1),
     ),
 )
+_CONTRAST_GAIN = 2.0**16  # still far above a layer's biases if the model divides by 255
 _MAX_COLOURS = 4  # an axis up to this length is no side of a picture
 _FLOATS = (DType.FLOAT32, DType.FLOAT16)
 _WIDE_INTEGERS = (DType.INT32, DType.INT64)
@@ -322,6 +323,19 @@ class InputGenerator:
 def flatten_sample(sample: Sample) -> Array:
     """Flatten a sample's input tensors into a single float64 vector."""
     return np.concatenate([np.ravel(array).astype(np.float64) for array in sample])
+
+
+def raise_contrast(sample: Sample) -> Sample:
+    """Return a typical `sample` with huge floats in one part of each tensor, and zeros elsewhere.
+
+    Such a picture makes a Winograd layer fall back on its direct convolution.
+    """
+    arrays = []
+    for array in sample:
+        is_zero = _choose_zero_part(array.shape).reshape(array.shape)
+        gain = _CONTRAST_GAIN if array.dtype == np.float32 else 1
+        arrays.append(np.where(is_zero, 0, gain * array).astype(array.dtype))
+    return arrays
 
 
 def _choose_zero_part(shape: tuple[int, ...]) -> Array:

@@ -55,6 +55,7 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 
 _TIMEOUT = 300.0  # seconds
+_MACS_PER_INSTRUCTION = 4  # the most, with vectors of floats
 # How the interface in a stored module calls its compiler's init, of which no manifest tells.
 _INIT_CALL = b"  const int32_t status = "
 Runners = Callable[[str], object]
@@ -142,6 +143,7 @@ def run_archive(
         return merge_runs(runs)
     library = partial(simulator_library, core=archive.manifest.target.core)
     module = _ArchivedModuleFiles(_read_file(archive, library), _read_file(archive, header_path))
+    instructions = (manifest.verification and manifest.verification.instructions) or 0
     return run_module(
         module,
         manifest.name,
@@ -149,6 +151,7 @@ def run_archive(
         manifest,
         samples,
         cache=cache,
+        macs=_MACS_PER_INSTRUCTION * instructions,
         sequence=sequence,
         thorough=thorough,
         resets=resets,
