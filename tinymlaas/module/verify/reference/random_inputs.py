@@ -40,6 +40,7 @@ _MAGNITUDES = (
     ),
 )
 _CONTRAST_GAIN = 2.0**16  # still far above a layer's biases if the model divides by 255
+_CONTRAST_EDGE = 1.7  # leaves a corner of zeros whose sides are 30% of the picture's
 _MAX_COLOURS = 4  # an axis up to this length is no side of a picture
 _FLOATS = (DType.FLOAT32, DType.FLOAT16)
 _WIDE_INTEGERS = (DType.INT32, DType.INT64)
@@ -326,23 +327,25 @@ def flatten_sample(sample: Sample) -> Array:
 
 
 def raise_contrast(sample: Sample) -> Sample:
-    """Return a typical `sample` with huge floats in one part of each tensor, and zeros elsewhere.
+    """Return a typical `sample` with huge floats, and with zeros in a part of each tensor.
 
-    Such a picture makes a Winograd layer fall back on its direct convolution.
+    Such a picture makes the first Winograd layers fall back on their direct convolution. Deep
+    layers no longer see the zeros, and transform the huge values.
     """
     arrays = []
     for array in sample:
-        is_zero = _choose_zero_part(array.shape).reshape(array.shape)
+        is_zero = _choose_zero_part(array.shape, _CONTRAST_EDGE).reshape(array.shape)
         gain = _CONTRAST_GAIN if array.dtype == np.float32 else 1
         arrays.append(np.where(is_zero, 0, gain * array).astype(array.dtype))
     return arrays
 
 
-def _choose_zero_part(shape: tuple[int, ...]) -> Array:
+def _choose_zero_part(shape: tuple[int, ...], edge: float = 1.0) -> Array:
     """Return a flat mask of all but one corner of a picture, or of the second half of a row.
 
     The corner's edge is diagonal, so that it cuts a kernel's tiles at every offset. That holds for
-    any order of the axes.
+    any order of the axes. At the `edge`, an element's shares of the way along each axis have this
+    sum.
     """
     positions = np.indices(shape, sparse=True)
     shares = [
@@ -350,7 +353,7 @@ def _choose_zero_part(shape: tuple[int, ...]) -> Array:
     ]
     if len(shares) < 2:
         return np.arange(prod(shape)) >= prod(shape) / 2
-    return np.broadcast_to(sum(shares) >= 1, shape).ravel()
+    return np.broadcast_to(sum(shares) >= edge, shape).ravel()
 
 
 def _dtype_range(spec: TensorSpec) -> tuple[float, float]:
