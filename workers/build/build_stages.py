@@ -407,6 +407,7 @@ class Stages:
                 compiled,
                 samples,
                 cache=self._cache,
+                macs=task.summary.macs,
                 sequence=False,
             ).outputs
 

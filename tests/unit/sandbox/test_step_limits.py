@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.sandbox import WorkKind
+from tinymlaas.sandbox import WorkKind, calls
 from tinymlaas.sandbox.step_limits import DEFAULTS, cap_memory, parse
 
 
@@ -39,3 +39,11 @@ def test_step_limits_are_capped_by_the_machine() -> None:
     found = cap_memory(DEFAULTS, 1 << 30)
     assert {each.memory for each in found.values()} == {1 << 30}
     assert cap_memory(DEFAULTS, None) == dict(DEFAULTS)
+
+
+def test_a_long_job_raises_only_limits_on_time_that_are_the_defaults() -> None:
+    job = calls.JobOptions(step=WorkKind.SIMULATE, what="a run", min_seconds=5000)
+    limits = parse("simulate.cpu=100")[WorkKind.SIMULATE]
+    adjusted = calls._adjust_limits(limits, job)
+    assert (adjusted.seconds, adjusted.cpu) == (5000, 100)
+    assert calls._adjust_limits(limits, job | {"min_seconds": 5}) == limits

@@ -252,7 +252,7 @@ class LayerProbe:
             run = partial(
                 run_module, library, task.name, target, recording_module, cache=self.cache
             )
-            return lambda samples: run(samples).outputs
+            return lambda samples: run(samples, macs=task.summary.macs).outputs
 
         return compiled, link
 

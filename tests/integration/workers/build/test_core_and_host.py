@@ -1,4 +1,4 @@
-"""A large float module for Linux shares its inputs with the host, and its faults are still found."""
+"""A large float module for Linux shares its inputs with the host, and its faults are found."""
 
 from __future__ import annotations
 
