@@ -77,8 +77,8 @@ def choose_loud_inputs(samples: Sequence[list[Array]]) -> list[int]:
     def rate_zeros(row: int) -> tuple[bool, bool]:
         return not is_flat(samples[row]), np.mean(points[row] == 0) >= _MIN_ZERO_SHARE
 
-    loudest, *others = sorted(points, key=rate_loudness, reverse=True)
-    return [loudest, max(others, key=rate_zeros)]
+    loudest, *quieter_rows = sorted(points, key=rate_loudness, reverse=True)
+    return [loudest, max(quieter_rows, key=rate_zeros)]
 
 
 class SharedRun:
