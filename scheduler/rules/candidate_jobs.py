@@ -11,6 +11,7 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
+from tinymlaas.contract.module.variants import is_worth_trying
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.rules.board_options import fast_ram_options, npu_speed_options
@@ -151,7 +152,7 @@ def make_candidate_jobs(
         settings.objective,
         settings.options,
         race=settings.race,
-        suits=lambda variant: variant.suits(inspection.summary, settings.target),
+        suits=lambda variant: is_worth_trying(variant, inspection.summary, settings.target),
         packs=settings.flash_matters and bool(inspection.packable) and not is_updatable,
         saves_ram=settings.ram_matters,
     )

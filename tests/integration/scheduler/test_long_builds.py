@@ -48,7 +48,7 @@ def test_a_long_build_shows_its_figures_early_and_gives_the_same_module_on_any_m
     assert SO_FAR not in dict(events)
 
     monkeypatch.setattr(variants, "_MANY_MACS", 0)
-    monkeypatch.setattr(budget, "_MANY_LINUX_MACS", 0)
+    monkeypatch.setattr(budget, "MANY_LINUX_MACS", 0)
     shared, events = compile_digits(board, tmp_path / "shared")
     linked, timed, ended = (what for who, what in events if who == SO_FAR)
     assert Code.NOT_YET_VERIFIED.matches(linked)

@@ -92,6 +92,23 @@ def test_conditional_variant_races_only_when_its_condition_holds(unmet: dict[str
     assert parse(sent, WorkerSeen).data == standing
 
 
+@pytest.mark.parametrize(
+    ("core", "macs", "count"),
+    [("aarch64", 249_000_000, 2), ("aarch64", 250_000_000, 1), ("cortex-m4", 250_000_000, 2)],
+)
+def test_a_large_model_for_linux_is_not_built_again_without_decompositions(
+    core: str, macs: int, count: int
+) -> None:
+    variant = ConditionalVariant(
+        options={"decompose": "off"}, cores=[core], operators=["Relu"], dtypes=["float32"]
+    )
+    one = compiler(options={"decompose": ("on", "off")}, conditional_variants=(variant,))
+    one = one.model_copy(update={"cores": (Core(core),)})
+    model = summary(Relu=DType.FLOAT32).model_copy(update={"macs": macs})
+    settings = BuildSettings(CapabilityClass(core=Core(core)), race=True)
+    assert len(make_candidate_jobs(inspection(model), [one], settings, str)) == count
+
+
 def test_unusable_candidate_is_reported_once_for_all_its_variants() -> None:
     options = {"objective": ("latency", "flash")}
     described = [

@@ -12,8 +12,11 @@ from __future__ import annotations
 from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
 from tinymlaas.contract.device import CapabilityClass, MemoryKind, Mve
 from tinymlaas.contract.models.model import ModelSummary
-from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, ConditionalVariant
 from tinymlaas.contract.requests.objective import Objective
+
+MANY_LINUX_MACS = 250_000_000
+"""From this size, verifying a module takes most of a job's time on a simulated Linux board."""
 
 _FEW_MACS = 100_000  # only larger convolutions get kernels that trade flash for speed
 _MANY_MACS = 50_000_000  # QEMU takes about two seconds for these with Helium
@@ -44,11 +47,22 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
     # On Linux the plain kernels of a large model take minutes to verify, and never beat vectors.
     vectors_decide = for_speed and task.target.core.hosted and summary.macs >= _MANY_MACS
     changes = [*compiler.variants] if may_share_code or cycles_decide or vectors_decide else []
-    changes += (variant.options for variant in conditional if variant.suits(summary, task.target))
+    changes += (
+        variant.options for variant in conditional if is_worth_trying(variant, summary, task.target)
+    )
     saves_ram = Objective.RAM in compiler.options.get("objective", ())
     if cycles_decide and saves_ram and (_has_costly_strips(task) or is_slow_to_simulate(task)):
         changes.append({"objective": Objective.RAM.value})
     return [task.options | change for change in changes if task.options | change != task.options]
+
+
+def is_worth_trying(
+    variant: ConditionalVariant, summary: ModelSummary, target: CapabilityClass
+) -> bool:
+    """Return whether a job should race a compiler's conditional `variant`."""
+    # Products take most of a large model's time, and a decomposed one gets our vector kernels too.
+    is_large = target.core.hosted and summary.macs >= MANY_LINUX_MACS
+    return variant.suits(summary, target) and not (is_large and "decompose" in variant.options)
 
 
 def is_slow_to_simulate(task: CompileTask) -> bool:

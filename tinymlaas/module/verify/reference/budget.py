@@ -14,7 +14,7 @@ from tinymlaas.contract.device import CapabilityClass, Fpu
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompileTask
-from tinymlaas.contract.module.variants import has_convolution, is_slow_to_simulate
+from tinymlaas.contract.module.variants import MANY_LINUX_MACS, has_convolution, is_slow_to_simulate
 from tinymlaas.contract.tensors import DType
 from tinymlaas.module.verify.reference.decisions import SOFTMAX, guess_scores_output
 from tinymlaas.targets.cores import record_of, runs_in_qemu_user
@@ -55,7 +55,6 @@ _MAX_STREAM_HOPS = 1000
 _STREAM_WINDOWS = 3
 _MAX_STREAM_FACTOR = 5
 _GOLDEN_HOPS = 32
-_MANY_LINUX_MACS = 250_000_000  # qemu-user takes about two seconds for these, in floats
 _GOLDEN_BYTES = 128 << 10
 
 
@@ -76,12 +75,12 @@ def runs_each_input_once(task: CompileTask) -> bool:
 
 def is_slow_on_linux(task: CompileTask) -> bool:
     """Return whether an inference takes seconds in the simulator of a Linux board."""
-    return runs_in_qemu_user(task.target.core) and task.summary.macs >= _MANY_LINUX_MACS
+    return runs_in_qemu_user(task.target.core) and task.summary.macs >= MANY_LINUX_MACS
 
 
 def contrast_count(summary: ModelSummary) -> int:
     """Return how many inputs of high contrast follow the extra ones; see `core_and_host`."""
-    is_large = summary.macs >= _MANY_LINUX_MACS
+    is_large = summary.macs >= MANY_LINUX_MACS
     return int(is_large and has_convolution(summary) and is_plain_float(summary))
 
 
