@@ -7,6 +7,7 @@ from pathlib import Path
 
 import numpy as np
 import pytest
+from onnx import TensorProto
 from onnx.helper import make_node as node
 
 from tests.integration.workers.build.planted_builds import (
@@ -100,6 +101,24 @@ def test_golden_outputs_differ_where_features_lie_far_from_zero() -> None:
     found = inspect(planted.classifier(), "model")
     scores = make_reference(ModelFiles(found.summary, found.model)).golden.outputs[1]
     assert len(np.unique(scores.round(3), axis=0)) == 5
+
+
+def test_an_attention_mask_gets_only_zeros_and_ones() -> None:
+    """A 3 would give infinity, and the golden outputs would be NaN, whatever the module does."""
+    nodes = [
+        node("Cast", ["mask"], ["real"], to=FLOAT),
+        node("Sub", ["one", "real"], ["hidden"]),
+        node("Mul", ["hidden", "lowest"], ["penalty"]),
+        node("Add", ["x", "penalty"], ["scores"]),
+        node("Softmax", ["scores"], ["y"]),
+    ]
+    inputs = {"x": ((1, 16), FLOAT), "mask": ((1, 16), TensorProto.INT64)}
+    constants = {"one": np.float32(1), "lowest": np.finfo(np.float32).min}
+    model = onnx_model(nodes, inputs, {"y": ((1, 16), FLOAT)}, constants)
+    inspected = inspect(model.SerializeToString(), "model")
+    vectors = make_reference(ModelFiles(inspected.summary, inspected.model)).vectors
+    assert set(vectors.inputs[1].ravel()) == {0, 1}
+    assert np.isfinite(vectors.outputs[0]).all()
 
 
 def test_golden_outputs_have_a_range_where_inputs_near_zero_hardly_move_them() -> None:

@@ -190,7 +190,13 @@ class Tracer:
         flat_indices, gains, offsets = np.broadcast_arrays(*changed)
         scaled = AffineTensor(flat_indices, gains, offsets, tensor.shaped)
         self._record(result, scaled)
-        self._record_centre_and_spread(flat_indices, scaled.inputs_for(0.0), 1 / np.abs(gains))
+        centre = scaled.inputs_for(0.0)
+        self._record_centre_and_spread(flat_indices, centre, 1 / np.abs(gains))
+        # A transformer multiplies 1 − mask by the lowest float, so any other value gives NaN.
+        mask_indices = flat_indices[(centre == 1) & (np.abs(gains) >= _MAX_VALUE)]
+        self.hints.low[mask_indices] = 0
+        self.hints.high[mask_indices] = 1
+        self.hints.index[mask_indices] = True
 
     def _get_if_alignable(self, source: Name, *constants: Array | float) -> AffineTensor | None:
         """Return a traced tensor, unless per-element constants cannot be aligned with it."""
