@@ -205,11 +205,13 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
     seccomp_filter = (
         b"" if job_settings.unsafe else seccomp.compile_filter(_PROFILES.get(step, Profile.TOOLS))
     )
-    job_request = JobRequest(
-        function, limits, seccomp_filter, pickle.dumps(args, pickle.HIGHEST_PROTOCOL)
-    )
     zygote_spec = ZygoteSpec(tuple(job.get("preload", ())), tuple(job.get("readable", ())))
     modules = (function.partition(":")[0], *job.get("imports", ()), *_LIBRARIES.get(step, ()))
+
+    def make_request() -> JobRequest:
+        """Pickle the arguments. They may hold a model, so the copy is kept only to be sent."""
+        arguments = pickle.dumps(args, pickle.HIGHEST_PROTOCOL)
+        return JobRequest(function, limits, seccomp_filter, arguments)
 
     def read_answer(next_frame: _NextFrame) -> bytearray | None:
         with fork_server.log_path(log).open("ab") as sink:
@@ -222,7 +224,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
         with _plain.borrow(
             (*zygote_spec.preload, *modules), zygote_spec.readable, reuse=reuse
         ) as process:
-            process.send(job_request)
+            process.send(make_request())
             if (answer := read_answer(process.receive)) is None:
                 raise MachineFault(
                     f"{job_name} was stopped: its process was killed. Check the machine's load and "
@@ -236,7 +238,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
         with connection, _close_on_cancel(connection):
             with contextlib.suppress(OSError):  # the answer says what went wrong
                 send_modules(connection, modules)
-                send_job_request(connection, job_request)
+                send_job_request(connection, make_request())
             return read_answer(functools.partial(receive, connection))
 
     try:

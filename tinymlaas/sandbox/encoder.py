@@ -24,10 +24,15 @@ def encode(value: Any) -> bytes:
     """Encode `value`: None, numbers, text, bytes, enums, sequences, mappings with text keys, numpy
     arrays, dataclasses and pydantic models of these.
     """
+    return b"".join(encode_in_pieces(value))
+
+
+def encode_in_pieces(value: Any) -> list[bytes]:
+    """Return what `encode` joins; the bytes in `value`, which may be large, are not copied."""
     parts: list[bytes] = []
     json_value = _to_json_value(value, parts)
     text = json.dumps({"value": json_value, "sizes": [len(part) for part in parts]}).encode()
-    return b"".join((LENGTH.pack(len(text)), text, *parts))
+    return [LENGTH.pack(len(text)), text, *parts]
 
 
 def _to_json_value(value: Any, parts: list[bytes]) -> Any:  # noqa: PLR0911 - one line a kind

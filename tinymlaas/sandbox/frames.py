@@ -47,6 +47,11 @@ class JobRequest:
     filter: bytes
     arguments: bytes | bytearray
 
+    def free_arguments(self) -> None:
+        """Give back the memory of arguments that have come through a socket, and are used up."""
+        if isinstance(self.arguments, bytearray):
+            self.arguments.clear()
+
 
 def send_job_request(to: socket.socket, order: JobRequest) -> None:
     """Send a job request, with its pickled arguments, into the sandbox. Raises OSError."""

@@ -66,7 +66,7 @@ def run_job(
         supervisor_socket = _close_other_descriptors(ends)
         _drop_privileges(order.filter, supervisor_socket, bare=processes is None)
         with open(_ANSWER, "wb", closefd=False) as pipe:
-            pipe.write(compute_answer(order))
+            pipe.writelines(compute_answer(order))
         status = 0
     except BaseException:  # nothing may escape: this is a fork of another process
         traceback.print_exc()

@@ -54,7 +54,7 @@ def _take_standard_streams() -> tuple[BinaryIO, BinaryIO]:
 
 def _serve(order: JobRequest, answers: BinaryIO) -> None:
     with _enter_new_folder():
-        answer = memoryview(compute_answer(order, limited=False))
+        answer = memoryview(b"".join(compute_answer(order, limited=False)))
     sys.stdout.flush()
     sys.stderr.flush()
     ending: dict[str, object] = {"status": 0}

@@ -149,6 +149,7 @@ class _SupervisedJob:
             supervisor_end.close()
             ends = perform.Descriptors(answer[1], log[1], job_end)
             perform.run_job(order, folder, ends, processes)
+        order.free_arguments()
         os.close(answer[1])
         os.close(log[1])
         job_end.close()

@@ -228,3 +228,7 @@ def table_hunger() -> None:
 def make_sparse_file(size: int) -> None:
     with open("sparse", "wb") as file:
         file.truncate(size)
+
+
+def measure_resident_bytes(_argument: bytes) -> int:
+    return int(Path("/proc/self/statm").read_text().split()[1]) * mmap.PAGESIZE

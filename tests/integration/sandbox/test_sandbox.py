@@ -236,3 +236,11 @@ def test_sandbox_sees_pythonpath_packages_but_not_neighbouring_files(
     monkeypatch.syspath_prepend(tmp_path)
     seen = job("installed", "theirs", str(tmp_path), returns=list[str], preload=("theirs",))
     assert seen == ["single.py", "theirs", "theirs-1.dist-info"]
+
+
+def test_a_job_holds_a_large_argument_once(small: None) -> None:
+    size = 40 << 20
+    without, with_argument = (
+        job("measure_resident_bytes", bytes(n), returns=int) for n in (0, size)
+    )
+    assert 0.9 * size < with_argument - without < 1.2 * size
